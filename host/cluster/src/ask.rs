@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use vnode_ring::{ClusterMap, MapError};
+use vnode_ring::{ClusterMap, MapError, NodeName};
 
 use super::raft::Proposal;
 use super::raft::encoding::{EncodingError, decode, encode};
@@ -47,6 +47,22 @@ pub(crate) struct About {
     pub(crate) map: Arc<ClusterMap>,
     /// The numbers of those who vote.
     pub(crate) voters: BTreeSet<u64>,
+}
+
+impl About {
+    /// Whether a node is a member under that number.
+    pub(crate) fn lists(&self, node: &NodeName, number: u64) -> bool {
+        let member = self.map.members().get(node);
+        member.is_some_and(|member| member.card.number == number)
+    }
+
+    /// Where other nodes reach the members.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        let members = self.map.members().values();
+        members
+            .map(|member| member.card.addresses.peer.clone())
+            .collect()
+    }
 }
 
 impl Ask {

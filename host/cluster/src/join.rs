@@ -4,27 +4,23 @@
 //! only member, and begins an empty log under the new number; the new claimant fills it. Which cluster it belongs to is on disk
 //! before the old log goes, so a crash at any moment leaves it in one of the two.
 
+mod door;
+
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use rand::seq::SliceRandom;
 use tokio::time::{Instant, timeout};
-use vnode_ring::{
-    Change, ClusterId, ClusterMap, MapError, MapEvent, MemberStatus, NodeName, Staged,
-};
+use vnode_ring::{Change, ClusterId, MapError, MapEvent, MemberStatus, NodeName, Staged};
 
+use self::door::Door;
 use crate::ask::{About, Answer, Ask};
 use crate::cluster::{Cluster, ClusterError, PROPOSE_WITHIN};
-use crate::hello::{self, DialError};
-use crate::link::Link;
+use crate::hello::DialError;
 use crate::raft::Consensus;
 use crate::standing::Standing;
 use crate::tls::Tls;
-use crate::wire::{Hello, PROTOCOL, Purpose};
 
-/// Time for a member to say what its cluster is.
-const ABOUT_WITHIN: Duration = Duration::from_secs(2);
 /// Time for a member to have a join agreed on: a little more than it gives itself.
 const JOIN_WITHIN: Duration = Duration::from_secs(6);
 /// Time for the claimant to bring the map to a node that was let in. It comes by itself, also later.
@@ -91,62 +87,6 @@ pub enum JoinError {
     /// This node's disk or consensus fails.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-}
-
-/// A connection to a member, from outside its cluster.
-struct Door {
-    address: String,
-    link: Link,
-}
-
-impl Door {
-    async fn open(address: &str, name: &NodeName, tls: Option<&Tls>) -> Result<Door, DialError> {
-        let hello = Hello {
-            protocol: PROTOCOL,
-            cluster: None,
-            node: name.clone(),
-            purpose: Purpose::Control,
-            to: None,
-        };
-        let dialled = hello::dial(address, &hello, tls).await?;
-        Ok(Door {
-            address: address.to_owned(),
-            link: Link::open(dialled.stream),
-        })
-    }
-
-    /// The same at an address that somebody typed.
-    async fn find(address: &str, name: &NodeName, tls: Option<&Tls>) -> Result<Door, DialError> {
-        match Door::open(address, name, tls).await {
-            Err(error) => Err(hello::explain(error).await),
-            found => found,
-        }
-    }
-
-    async fn ask(&self, ask: &Ask, within: Duration) -> Result<Answer, JoinError> {
-        let deadline = Instant::now() + within;
-        match self.link.call(&ask.encode(), deadline).await {
-            Ok(answer) => Ok(Answer::decode(&answer)),
-            Err(_) => Err(JoinError::Silent {
-                address: self.address.clone(),
-            }),
-        }
-    }
-
-    async fn about(&self) -> Result<About, JoinError> {
-        match self.ask(&Ask::About, ABOUT_WITHIN).await? {
-            Answer::About(about) => Ok(about),
-            Answer::Failed(why) => Err(self.failed(why)),
-            _ => Err(self.failed("it answers another question".into())),
-        }
-    }
-
-    fn failed(&self, why: String) -> JoinError {
-        JoinError::Failed {
-            address: self.address.clone(),
-            why,
-        }
-    }
 }
 
 /// What the ring of the cluster is to which a member's address belongs.
@@ -256,22 +196,20 @@ impl Cluster {
     ) -> Result<(), ClusterError> {
         let directory = self.consensus_path(number);
         let id = about.map.cluster();
-        let members = about.map.members().iter();
-        let members = members.map(|(node, member)| (node, &member.card.addresses.peer));
         self.standing()
             .change(|standing| {
                 standing.cluster = id;
                 standing.number = number;
                 standing.since = since;
-                standing.contacts = members.clone().map(|(_, at)| at.clone()).collect();
+                standing.contacts = about.addresses();
                 standing.offered.clear();
             })
             .map_err(ClusterError::from)?;
         let old = self.consensus();
         old.stop().await;
         self.me.set_cluster(Some(id));
-        for (node, address) in members {
-            self.peers.set_address(node, address);
+        for (node, member) in about.map.members() {
+            self.peers.set_address(node, &member.card.addresses.peer);
         }
         let new = Consensus::start(number, id, &directory, &self.peers).await?;
         {
@@ -312,13 +250,7 @@ impl Cluster {
     /// had. Whether the other members listen or not; says whether one has agreed. None if they have let it in meanwhile, which it does
     /// not know yet: then there is nothing to take back.
     pub async fn give_up_joining(&self) -> Option<bool> {
-        let mut addresses = self.awaits();
-        let map = self
-            .map()
-            .filter(|map| Some(map.cluster()) == self.me.cluster());
-        let members = map.iter().flat_map(|map| map.members());
-        let others = members.filter(|(node, _)| **node != self.name);
-        addresses.extend(others.map(|(_, member)| member.card.addresses.peer.clone()));
+        let addresses = self.addresses_of_others();
         if timeout(GIVE_UP_WITHIN, self.is_let_in(&addresses)).await == Ok(true) {
             return None;
         }
@@ -375,46 +307,10 @@ impl Cluster {
     }
 
     /// What the node at that address says of this node's cluster.
-    async fn about_at(&self, address: &str) -> Option<About> {
+    pub(crate) async fn about_at(&self, address: &str) -> Option<About> {
         let door = Door::open(address, &self.name, self.me.tls()).await.ok()?;
         let about = door.about().await.ok()?;
         (Some(about.map.cluster()) == self.me.cluster()).then_some(about)
-    }
-
-    /// Whether a member says that this node, which knows `map`, is none any more. One that was removed while it was cut off is
-    /// told nothing: nobody counts on it. Else takes the map from who has a newer one: the way from the claimant may be cut.
-    pub async fn is_forgotten(&self, map: &ClusterMap) -> bool {
-        let number = self.consensus().number();
-        let standing = self.standing().now().clone();
-        if standing.number != number {
-            // It is just about to begin another membership, of which the old number is none.
-            return false;
-        }
-        let (mut addresses, mut known) = (standing.contacts, standing.since);
-        if map.cluster() == standing.cluster {
-            let others = map.members().iter().filter(|(node, _)| **node != self.name);
-            // An attempt to reach one that is cut off takes long, and who answers first may know as little as this node.
-            let (broken, mut reached): (Vec<_>, Vec<_>) =
-                others.partition(|(node, _)| self.peers.is_broken(node));
-            reached.shuffle(&mut *self.rng.lock().unwrap_or_else(PoisonError::into_inner));
-            let members = reached.into_iter().chain(broken);
-            addresses.extend(members.map(|(_, member)| member.card.addresses.peer.clone()));
-            known = map.epoch();
-        }
-        for address in &addresses {
-            if let Some(about) = self.about_at(address).await
-                && about.map.epoch() >= known
-            {
-                let me = about.map.members().get(&self.name);
-                let is_member = me.is_some_and(|me| me.card.number == number);
-                if is_member {
-                    self.learn(about.map);
-                    return false;
-                }
-                return !about.voters.contains(&number);
-            }
-        }
-        false
     }
 
     /// The map has come to the membership of that number: nobody need be asked for it any more, and older logs may go. Not when the

@@ -9,7 +9,7 @@
 //! - [`wire`], [`hello`], [`link`], `keeper`, [`peers`] carry requests between nodes; `ask` is what they say.
 //! - [`liveness`] tells who is up as seen here; [`damping`] keeps its answer calm.
 //! - [`driver`] does what follows from the map: views, voters, handing partitions over, going.
-//! - [`join`] makes this node a member of another cluster; `handover` moves partitions.
+//! - [`join`] makes this node a member of another cluster; `returning` is what a member asks that was away; `handover` moves partitions.
 //! - [`recovery`] goes on with one node when the majority of the voters is lost for good.
 //! - `standing` is what the node is to its cluster, on disk; [`events`] is the feed for those who watch.
 //! - [`mod@failpoint`] ends the node where a test wants it to, or has something fail there.
@@ -34,6 +34,7 @@ pub mod net;
 pub mod peers;
 pub mod raft;
 pub mod recovery;
+mod returning;
 mod standing;
 pub mod stream;
 pub mod tls;

@@ -1,0 +1,62 @@
+//! What a member that was away finds out by asking the others, since the consensus would not tell it.
+
+use std::sync::PoisonError;
+
+use rand::seq::SliceRandom;
+use vnode_ring::ClusterMap;
+
+use crate::ask::About;
+use crate::cluster::Cluster;
+
+impl Cluster {
+    /// Where the other members are, in a good order to ask them.
+    pub(crate) fn addresses_of_others(&self) -> Vec<String> {
+        let map = self.map();
+        let map = map.filter(|map| Some(map.cluster()) == self.me.cluster());
+        let members = map.iter().flat_map(|map| map.members());
+        let others = members.filter(|(node, _)| **node != self.name);
+        // An attempt to reach one that is cut off takes long, and who answers first may know as little as this node.
+        let (broken, mut reached): (Vec<_>, Vec<_>) =
+            others.partition(|(node, _)| self.peers.is_broken(node));
+        reached.shuffle(&mut *self.rng.lock().unwrap_or_else(PoisonError::into_inner));
+        let members = reached.into_iter().chain(broken);
+        let mut addresses = self.awaits();
+        addresses.extend(members.map(|(_, member)| member.card.addresses.peer.clone()));
+        addresses
+    }
+
+    /// The first answer of another member that is good enough.
+    pub(crate) async fn ask_around(&self, suffices: impl Fn(&About) -> bool) -> Option<About> {
+        for address in self.addresses_of_others() {
+            if let Some(about) = self.about_at(&address).await.filter(&suffices) {
+                return Some(about);
+            }
+        }
+        None
+    }
+
+    /// Whether a member says that this node, which knows `map`, is none any more. One that was removed while it was cut off is
+    /// told nothing: nobody counts on it. Else takes the map from who has a newer one: the way from the claimant may be cut.
+    pub async fn is_forgotten(&self, map: &ClusterMap) -> bool {
+        let number = self.consensus().number();
+        let standing = self.standing().now().clone();
+        if standing.number != number {
+            // It is just about to begin another membership, of which the old number is none.
+            return false;
+        }
+        let known = match map.cluster() == standing.cluster {
+            true => map.epoch(),
+            false => standing.since,
+        };
+        let knows_as_much =
+            |about: &About| about.map.cluster() == standing.cluster && about.map.epoch() >= known;
+        let Some(about) = self.ask_around(knows_as_much).await else {
+            return false;
+        };
+        if about.lists(&self.name, number) {
+            self.learn(about.map);
+            return false;
+        }
+        !about.voters.contains(&number)
+    }
+}
