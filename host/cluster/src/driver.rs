@@ -202,6 +202,7 @@ async fn tend_on(
         if mended.is_none_or(|at| at.elapsed() > MEND_PAUSE) && cluster.mend_consensus().await {
             mended = Some(Instant::now());
         }
+        cluster.resume_join().await;
         let map = maps.borrow_and_update().clone();
         sight.mark_unchanged();
         if let Some(map) = map
@@ -274,10 +275,7 @@ impl Cluster {
             // The map is that of a membership before.
             return Place::Member;
         }
-        // Others may have told of the map before the claimant brings it. While the log is empty somebody has to be asked at each start.
-        if consensus.knows(&self.name) {
-            log_unwritten(self.arrived(consensus.number()));
-        }
+        log_unwritten(self.note_arrival(&consensus));
         let mut card = self.card.clone();
         card.number = consensus.number();
         if member.card != card || member.status == MemberStatus::Down {

@@ -6,7 +6,7 @@
 //! certificate names.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -32,6 +32,8 @@ const PARTING: Duration = Duration::from_millis(100);
 pub struct Me {
     name: NodeName,
     cluster: Mutex<Option<ClusterId>>,
+    /// Another cluster, of which a member has lately asked for this node by its name.
+    missed_by: Mutex<Option<ClusterId>>,
     tls: Option<Arc<Tls>>,
 }
 
@@ -42,6 +44,7 @@ impl Me {
         Me {
             name,
             cluster: Mutex::new(cluster),
+            missed_by: Mutex::default(),
             tls,
         }
     }
@@ -67,6 +70,13 @@ impl Me {
     /// Says that the node has joined a cluster, or left it. Connections that are open stay.
     pub fn set_cluster(&self, cluster: Option<ClusterId>) {
         *self.cluster.lock().unwrap_or_else(PoisonError::into_inner) = cluster;
+    }
+
+    /// The other cluster that has last taken this node for a member. Whoever acts on it takes it out.
+    pub(crate) fn missed_by(&self) -> MutexGuard<'_, Option<ClusterId>> {
+        self.missed_by
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What to say to `to`; none asks who answers.
@@ -495,6 +505,7 @@ fn judge(frame: &[u8], me: &Me, stream: &PeerStream) -> Result<Result<Hello, Str
     if let (Some(theirs), Some(mine)) = (hello.cluster, me.cluster())
         && theirs != mine
     {
+        *me.missed_by() = Some(theirs);
         return Ok(Err(format!(
             "{name} belongs to cluster {mine}, you belong to {theirs}; a node must leave its cluster before it joins another"
         )));

@@ -3,6 +3,9 @@
 //! The node asks a member to be let in under a new number. When that is agreed on, it leaves the consensus of which it was the
 //! only member, and begins an empty log under the new number; the new claimant fills it. Which cluster it belongs to is on disk
 //! before the old log goes, so a crash at any moment leaves it in one of the two.
+//!
+//! The answer may be lost, or the node may end before it comes. So whom it asks is on disk first, and when that cluster calls for it, it
+//! goes on by itself.
 
 mod door;
 
@@ -16,9 +19,10 @@ use vnode_ring::{Change, ClusterId, MapError, MapEvent, MemberStatus, NodeName, 
 use self::door::Door;
 use crate::ask::{About, Answer, Ask};
 use crate::cluster::{Cluster, ClusterError, PROPOSE_WITHIN};
+use crate::failpoint::failpoint;
 use crate::hello::DialError;
 use crate::raft::Consensus;
-use crate::standing::Standing;
+use crate::standing::{Asked, Standing};
 use crate::tls::Tls;
 
 /// Time for a member to have a join agreed on: a little more than it gives itself.
@@ -107,7 +111,7 @@ impl Cluster {
     /// What this node holds stays on its disk, if it `has_rows`. Returns when it knows the map of its cluster, or should have known it.
     ///
     /// # Errors
-    /// See [`JoinError`]; the node then is where it was, or joins as it restarts.
+    /// See [`JoinError`]; the node then is where it was, and joins later if it was let in all the same.
     pub async fn join(self: &Arc<Self>, address: &str, has_rows: bool) -> Result<(), JoinError> {
         // One after the other, and nobody is let in meanwhile.
         let _one = self.joining.write().await;
@@ -133,7 +137,16 @@ impl Cluster {
             return Err(JoinError::Removed);
         }
         let number = self.number_in(about.map.cluster());
+        let asked = Asked {
+            cluster: about.map.cluster(),
+            contacts: about.addresses(),
+        };
+        let noted = self
+            .standing()
+            .change(|standing| standing.asked = Some(asked));
+        noted.map_err(ClusterError::from)?;
         let since = self.ask_to_join(&door, number).await?;
+        failpoint("let-in");
         // The member may have gone to another cluster itself, and this node with it.
         if door.about().await?.map.cluster() != about.map.cluster() {
             return Err(door.failed("it has joined another cluster meanwhile; try again".into()));
@@ -147,6 +160,32 @@ impl Cluster {
         });
         drop(timeout(MAP_WITHIN, here).await);
         Ok(())
+    }
+
+    /// Goes on with a join of whose outcome this node has not heard, if that cluster calls for it and has let it in.
+    pub(crate) async fn resume_join(self: &Arc<Self>) {
+        let missed_by = self.me.missed_by().take();
+        let asked = self.standing().now().asked.clone();
+        let Some(asked) = asked.filter(|asked| Some(asked.cluster) == missed_by) else {
+            return;
+        };
+        if self.joining.try_read().is_err() || self.consensus().others() > 0 {
+            return;
+        }
+        for address in &asked.contacts {
+            if let Ok(door) = Door::open(address, &self.name, self.me.tls()).await
+                && let Ok(about) = door.about().await
+                && about.lists(&self.name, self.number_in(asked.cluster))
+            {
+                // Its rows were no hindrance when it asked.
+                match self.join(address, false).await {
+                    Ok(()) => return,
+                    Err(error) => {
+                        tracing::warn!(%error, "a join that was interrupted does not go on yet")
+                    }
+                }
+            }
+        }
     }
 
     /// The number of this node's membership of another cluster. It asks for the same each time: it may have been let in and not have
@@ -203,6 +242,7 @@ impl Cluster {
                 standing.since = since;
                 standing.contacts = about.addresses();
                 standing.offered.clear();
+                standing.asked = None;
             })
             .map_err(ClusterError::from)?;
         let old = self.consensus();
@@ -313,11 +353,13 @@ impl Cluster {
         (Some(about.map.cluster()) == self.me.cluster()).then_some(about)
     }
 
-    /// The map has come to the membership of that number: nobody need be asked for it any more, and older logs may go. Not when the
-    /// node has begun another one meanwhile, whose log would go instead.
-    pub(crate) fn arrived(&self, number: u64) -> Result<(), ClusterError> {
+    /// Once the log has come to where this membership began, nobody need be asked for the map at a start any more, and older logs may go.
+    /// Not when the node has begun another one meanwhile, whose log would go instead.
+    pub(crate) fn note_arrival(&self, consensus: &Consensus) -> Result<(), ClusterError> {
+        let (number, epoch) = (consensus.number(), consensus.epoch());
         let mut standing = self.standing();
-        if standing.now().number == number && !standing.now().contacts.is_empty() {
+        let now = standing.now();
+        if now.number == number && epoch >= now.since && !now.contacts.is_empty() {
             standing.change(|standing| standing.contacts.clear())?;
             // While nobody can begin another membership.
             self.forget_others(number);

@@ -256,11 +256,9 @@ impl Consensus {
         self.maps.clone()
     }
 
-    /// Whether the log has come to where this node was let in under its number.
-    pub(crate) fn knows(&self, node: &NodeName) -> bool {
-        let map = self.maps.borrow();
-        let member = map.as_ref().and_then(|map| map.members().get(node));
-        member.is_some_and(|member| member.card.number == self.number)
+    /// The epoch to which the log has come; 0 while it is empty.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.maps.borrow().as_ref().map_or(0, |map| map.epoch())
     }
 
     /// How many other members the newest map has.

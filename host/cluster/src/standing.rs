@@ -13,6 +13,8 @@ use crate::raft::frames::{FrameError, Frames, read_whole};
 
 /// The file in the directory of the cluster.
 const FILE: &str = "standing";
+/// So many of the last fields earlier builds may not have written. Each is a zero byte when it is empty.
+const LATER_FIELDS: usize = 2;
 
 /// Why it cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -50,6 +52,16 @@ pub(crate) struct Standing {
     pub incarnation: u64,
     /// The clusters from which its rows may be.
     pub rows_from: BTreeSet<ClusterId>,
+    /// Another cluster that may have let it in, which it has not heard.
+    pub asked: Option<Asked>,
+}
+
+/// A cluster that a node has asked to let it in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Asked {
+    pub cluster: ClusterId,
+    /// Addresses of its members.
+    pub contacts: Vec<String>,
 }
 
 impl Standing {
@@ -64,6 +76,7 @@ impl Standing {
             offered: BTreeMap::new(),
             incarnation: 0,
             rows_from: BTreeSet::from([cluster]),
+            asked: None,
         }
     }
 }
@@ -103,10 +116,18 @@ impl StandingFile {
         };
         match payloads.as_slice() {
             [(_, payload)] => {
-                let what = "standing of a node";
-                // Earlier builds did not write the last field, which then is empty.
-                let older = || decode(what, &[payload, [0].as_slice()].concat());
-                Ok(Some(decode(what, payload).or_else(|_| older())?))
+                let filled = |fields| {
+                    decode(
+                        "standing of a node",
+                        &[payload.clone(), vec![0; fields]].concat(),
+                    )
+                };
+                let older = |error| {
+                    (1..=LATER_FIELDS)
+                        .find_map(|fields| filled(fields).ok())
+                        .ok_or(error)
+                };
+                Ok(Some(filled(0).or_else(older)?))
             }
             others => Err(StandingError::Shape {
                 path: path.to_path_buf(),
@@ -160,10 +181,12 @@ mod tests {
         let mut standing = first();
         standing.rows_from.clear();
         let mut bytes = encode("standing", &standing).unwrap();
-        assert_eq!(bytes.pop(), Some(0));
-        Frames::replace(&directory.path().join(FILE), &bytes).unwrap();
-        let read = StandingFile::read_in(directory.path()).unwrap();
-        assert_eq!(read, Some(standing));
+        for _ in 0..LATER_FIELDS {
+            assert_eq!(bytes.pop(), Some(0));
+            Frames::replace(&directory.path().join(FILE), &bytes).unwrap();
+            let read = StandingFile::read_in(directory.path()).unwrap();
+            assert_eq!(read.as_ref(), Some(&standing));
+        }
     }
 
     #[test]

@@ -152,6 +152,9 @@ fn what_cannot_join_is_told_why() {
     let other = Cluster::apart(3, &["--storage", "memory", "--ring-size", "16"]);
     let sizes = ["64 partitions", "has 16", "new data directory"];
     other.node(3).refuses(&join, &sizes);
+    // A member is in one cluster.
+    let elsewhere = ["cluster", "join", &other.node(3).http.to_string()];
+    cluster.node(2).refuses(&elsewhere, &["let it leave first"]);
     // Nor is there room for two of one name.
     other
         .node(2)

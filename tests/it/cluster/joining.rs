@@ -208,3 +208,40 @@ fn a_member_that_lacks_a_service_of_others_is_named_by_each_of_them() {
         });
     }
 }
+
+#[test]
+fn a_node_that_ended_before_it_heard_that_it_was_let_in_joins_when_it_is_back() {
+    let mut cluster = Cluster::faulty(2, DISK);
+    assert_eq!(cluster.node(2).client().run("SET k v"), Reply::ok());
+    cluster.end_at(2, "let-in", 0);
+    let first = cluster.node(1).http.to_string();
+    let joined = cluster.node(2).cli(&["cluster", "join", &first]);
+    assert!(!joined.status.success());
+    cluster.restart(2);
+    cluster.commit();
+    assert_eq!(cluster.node(1).client().run("GET k"), "v".into());
+}
+
+#[test]
+fn a_minority_lets_nobody_in() {
+    let mut cluster = Cluster::of(2, DISK);
+    let third = cluster.add(&[]);
+    let follower = 3 - cluster.claimant();
+    cluster.kill(3 - follower);
+    let address = cluster.node(follower).http.to_string();
+    let join = ["cluster", "join", &address];
+    cluster
+        .node(third)
+        .refuses(&join, &["cannot let this node in"]);
+    assert_eq!(cluster.node(third).json("/v1/status")["verdict"], "ok");
+    cluster.restart(3 - follower);
+    eventually("the node to be let in", || {
+        cluster
+            .node(third)
+            .cli(&join)
+            .status
+            .success()
+            .then_some(())
+    });
+    cluster.commit();
+}

@@ -27,7 +27,14 @@ fn a_node_that_crashes_while_it_joins_is_in_or_is_not() {
         world.run_for(Duration::from_millis(300));
         world.act("n1", Action::Commit);
         world.run_for(Duration::from_millis(300));
+        let is_listed = world.newest().unwrap().members().contains_key(&name("n2"));
+        world.start("n2");
+        // Before the operator tidies up, who would remove a member that is none.
+        world.until("both sides agree", Duration::from_secs(10), |world| {
+            world.members().contains(&"n2") == is_listed
+        });
         world.settle();
+        assert_eq!(world.members().contains(&"n2"), is_listed);
         assert!(world.members().contains(&"n3"));
         assert!(!world.board().counts.contains_key("stranded"));
     }
