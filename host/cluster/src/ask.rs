@@ -12,8 +12,8 @@ use super::raft::encoding::{EncodingError, decode, encode};
 /// A request. New kinds are added at the end; a node refuses kinds that it does not know.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Ask {
-    /// Something of the consensus, for the membership of that number.
-    Raft(u64, Vec<u8>),
+    /// Something of the consensus, for the membership of that number in that [era](crate::raft::era).
+    Raft { to: u64, era: u64, request: Vec<u8> },
     /// To have a change of the map agreed on. A node that does not lead refuses, but for those who want to join.
     Propose(Box<Proposal>),
     /// What a node has to know before it joins, or when it hears nothing of its cluster.
@@ -39,6 +39,8 @@ pub(crate) enum Answer {
     Vnodes(Vec<u8>),
     /// It cannot be done here, and why.
     Failed(String),
+    /// The consensus here is in this era, and hears nobody of another one.
+    OtherEra(u64),
 }
 
 /// A cluster, for nodes outside of it.
@@ -47,6 +49,8 @@ pub(crate) struct About {
     pub(crate) map: Arc<ClusterMap>,
     /// The numbers of those who vote.
     pub(crate) voters: BTreeSet<u64>,
+    /// The [era](crate::raft::era) of its consensus.
+    pub(crate) era: u64,
 }
 
 impl About {

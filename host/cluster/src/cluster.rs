@@ -93,7 +93,7 @@ pub struct Cluster {
     pub(crate) name: NodeName,
     pub(crate) me: Arc<Me>,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) consensus: Mutex<Arc<Consensus>>,
+    consensus: Mutex<Arc<Consensus>>,
     /// The map of the present consensus.
     pub(crate) maps: watch::Sender<Option<Arc<ClusterMap>>>,
     directory: PathBuf,
@@ -148,8 +148,7 @@ impl Cluster {
         let (cluster, number) = (now.cluster, now.number);
         let me = Arc::new(Me::new(founding.name.clone(), Some(cluster), founding.tls));
         let (peers, gone) = Peers::new(Arc::clone(&me), SmallRng::from_rng(&mut rng));
-        let path = consensus_path(&directory, number);
-        let consensus = Consensus::start(number, cluster, &path, &peers).await?;
+        let consensus = Consensus::start(&now, &directory, &peers).await?;
         let card = Card {
             number,
             addresses: founding.addresses,
@@ -208,7 +207,7 @@ impl Cluster {
     }
 
     /// Hands the maps of the present consensus on.
-    pub(crate) fn follow(self: &Arc<Self>) {
+    fn follow(self: &Arc<Self>) {
         let consensus = self.consensus();
         let mut maps = consensus.maps();
         let this = Arc::clone(self);
@@ -292,20 +291,22 @@ impl Cluster {
             return false;
         };
         tracing::error!(%why, "the consensus of this node has ended; it is started again");
-        let number = old.number();
-        let cluster = self.standing().now().cluster;
-        let path = self.consensus_path(number);
-        match Consensus::start(number, cluster, &path, &self.peers).await {
-            Ok(new) => {
-                let consensus = self.consensus.lock();
-                *consensus.unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
-                self.follow();
-            }
-            Err(error) => {
-                tracing::error!(%error, "the consensus does not start; it is tried again");
-            }
+        if let Err(error) = self.start_consensus().await {
+            tracing::error!(%error, "the consensus does not start; it is tried again");
         }
         true
+    }
+
+    /// Starts the consensus that the standing names, in the place of the one before.
+    pub(crate) async fn start_consensus(self: &Arc<Self>) -> Result<(), ConsensusError> {
+        let standing = self.standing().now().clone();
+        let new = Consensus::start(&standing, &self.directory, &self.peers).await?;
+        *self
+            .consensus
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+        self.follow();
+        Ok(())
     }
 
     /// What this node is to its cluster, to read or to change. Never held for long.
@@ -313,14 +314,9 @@ impl Cluster {
         self.standing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where the consensus of a membership keeps its log.
-    pub(crate) fn consensus_path(&self, number: u64) -> PathBuf {
-        consensus_path(&self.directory, number)
-    }
-
     /// Removes the logs of the memberships before this one.
-    pub(crate) fn forget_others(&self, number: u64) {
-        let keep = self.consensus_path(number);
+    pub(crate) fn forget_others(&self, standing: &Standing) {
+        let keep = standing.log_in(&self.directory);
         let Ok(entries) = std::fs::read_dir(&self.directory) else {
             return;
         };
@@ -395,17 +391,21 @@ impl Cluster {
     }
 
     async fn answer_to(&self, from: &NodeName, request: &[u8], vnodes: &impl Vnodes) -> Answer {
+        let consensus = self.consensus();
         match Ask::decode(request) {
             Ok(Ask::Vnodes(request)) => Answer::Vnodes(vnodes.answer(request).await),
             // What a membership before has promised does not bind this one, which began with an empty log.
-            Ok(Ask::Raft(to, _)) if to != self.consensus().number() => {
+            Ok(Ask::Raft { to, .. }) if to != consensus.number() => {
                 Answer::Failed(format!("{} begins another membership", self.name))
             }
-            Ok(Ask::Raft(_, request)) => {
+            Ok(Ask::Raft { era, .. }) if era != consensus.era().epoch() => {
+                consensus.era().hear_of(era);
+                Answer::OtherEra(consensus.era().epoch())
+            }
+            Ok(Ask::Raft { request, .. }) => {
                 if self.claimant().as_ref() == Some(from) {
                     *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
                 }
-                let consensus = self.consensus();
                 Answer::Raft(consensus.answer(&request).await)
             }
             Ok(Ask::Propose(proposal)) => {
@@ -416,7 +416,8 @@ impl Cluster {
                 Some(map) if Some(map.cluster()) == self.me.cluster() => {
                     Answer::About(ask::About {
                         map,
-                        voters: self.consensus().voters(),
+                        voters: consensus.voters(),
+                        era: consensus.era().epoch(),
                     })
                 }
                 _ => Answer::Failed("this node is joining a cluster itself".into()),
@@ -479,8 +480,4 @@ impl Greeter {
         let hello = self.me.hello(wire::Purpose::Requests, Some(node.clone()));
         Ok(hello::dial(&address, &hello, self.me.tls()).await?.stream)
     }
-}
-
-fn consensus_path(directory: &std::path::Path, number: u64) -> PathBuf {
-    directory.join(format!("{number:016x}"))
 }

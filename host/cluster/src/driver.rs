@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use vnode_ring::{ClusterMap, MapEvent, MemberStatus, NodeName, View};
 
+use crate::ask::About;
 use crate::cluster::{Cluster, ClusterError, Vnodes};
 use crate::damping::{Sight, Unheard};
 use crate::raft::Peer;
@@ -256,11 +257,17 @@ enum Place {
 }
 
 impl Cluster {
-    async fn tend_once(&self, map: &ClusterMap, vnodes: &impl Vnodes) -> Place {
+    async fn tend_once(self: &Arc<Self>, map: &ClusterMap, vnodes: &impl Vnodes) -> Place {
         if self.gives_up.load(Ordering::Relaxed) && self.is_joining() {
             return self.go("it has given up joining").await;
         }
         let consensus = self.consensus();
+        let recovered = |about: &About| about.era > consensus.era().epoch();
+        if consensus.era().take_news()
+            && let Some(about) = self.ask_around(recovered).await
+        {
+            return self.follow_recovery(about).await;
+        }
         if !consensus.leads() && self.silence() > SILENCE_MAX && self.is_forgotten(map).await {
             return self.go("it was removed from the cluster").await;
         }
@@ -295,6 +302,21 @@ impl Cluster {
             }
         }
         self.hand_over(map, vnodes).await;
+        Place::Member
+    }
+
+    /// Another node has gone on without the majority: its log counts, and that of this node no longer does.
+    async fn follow_recovery(self: &Arc<Self>, about: About) -> Place {
+        let (number, epoch) = (self.consensus().number(), about.map.epoch());
+        if !about.lists(&self.name, number) {
+            return self.go("its cluster was recovered without it").await;
+        }
+        // First, so that nobody is told of the new era with a map of the old one.
+        self.learn(Arc::clone(&about.map));
+        log_unwritten(self.begin_log(&about, number, epoch).await);
+        let text = format!("{} follows the recovery of its cluster", self.name);
+        self.feed
+            .add("member", Some(self.name.as_str()), epoch, text);
         Place::Member
     }
 

@@ -9,8 +9,8 @@
 
 mod door;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
@@ -151,7 +151,9 @@ impl Cluster {
         if door.about().await?.map.cluster() != about.map.cluster() {
             return Err(door.failed("it has joined another cluster meanwhile; try again".into()));
         }
-        self.begin_membership(&about, number, since).await?;
+        self.begin_log(&about, number, since).await?;
+        let text = format!("{} asks to join cluster {}", self.name, about.map.cluster());
+        self.feed.add("member", Some(self.name.as_str()), 0, text);
         // Whoever asked for this goes on with the cluster, and would find the one that this node has left.
         let mut maps = self.maps();
         let here = maps.wait_for(|map| {
@@ -226,44 +228,31 @@ impl Cluster {
         }
     }
 
-    /// Leaves the consensus of this node alone for that of the cluster, under the number it was let in by.
-    async fn begin_membership(
+    /// Leaves the consensus in which this node is for that of the cluster, with an empty log, under the number it was let in by.
+    pub(crate) async fn begin_log(
         self: &Arc<Self>,
         about: &About,
         number: u64,
         since: u64,
     ) -> Result<(), ClusterError> {
-        let directory = self.consensus_path(number);
         let id = about.map.cluster();
-        self.standing()
-            .change(|standing| {
-                standing.cluster = id;
-                standing.number = number;
-                standing.since = since;
-                standing.contacts = about.addresses();
+        self.standing().change(|standing| {
+            if standing.cluster != id {
                 standing.offered.clear();
-                standing.asked = None;
-            })
-            .map_err(ClusterError::from)?;
-        let old = self.consensus();
-        old.stop().await;
+            }
+            standing.cluster = id;
+            standing.number = number;
+            standing.since = since;
+            standing.contacts = about.addresses();
+            standing.asked = None;
+            (standing.era, standing.log_era) = (about.era, about.era);
+        })?;
+        self.consensus().stop().await;
         self.me.set_cluster(Some(id));
         for (node, member) in about.map.members() {
             self.peers.set_address(node, &member.card.addresses.peer);
         }
-        let new = Consensus::start(number, id, &directory, &self.peers).await?;
-        {
-            let consensus = self.consensus.lock();
-            *consensus.unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
-        }
-        self.follow();
-        self.feed.add(
-            "member",
-            Some(self.name.as_str()),
-            0,
-            format!("{} asks to join cluster {id}", self.name),
-        );
-        Ok(())
+        Ok(self.start_consensus().await?)
     }
 
     /// The addresses of members of the cluster that this node has asked to join, until its own log has come to that.
@@ -362,7 +351,7 @@ impl Cluster {
         if now.number == number && epoch >= now.since && !now.contacts.is_empty() {
             standing.change(|standing| standing.contacts.clear())?;
             // While nobody can begin another membership.
-            self.forget_others(number);
+            self.forget_others(standing.now());
         }
         Ok(())
     }
@@ -381,12 +370,11 @@ impl Cluster {
     pub(crate) async fn forget_cluster(&self) {
         self.consensus().stop().await;
         let mut next = self.alone();
-        let number = next.number;
         let mut standing = self.standing();
         next.rows_from.extend(&standing.now().rows_from);
         // What cannot be forgotten now is when the node starts: it is no member, as the others say.
         if standing.change(|standing| *standing = next).is_ok() {
-            self.forget_others(number);
+            self.forget_others(standing.now());
         }
     }
 }

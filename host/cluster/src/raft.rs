@@ -8,6 +8,7 @@
 //! the simulation with the feature `single-term-leader`).
 
 pub(crate) mod encoding;
+pub mod era;
 pub(crate) mod frames;
 pub mod log;
 pub mod machine;
@@ -18,12 +19,14 @@ mod snapshots;
 mod state;
 pub mod voters;
 
+use self::era::Era;
 use self::machine::OpenError;
 use self::network::Network;
 use self::runtime::Runtime;
 use self::state::Outcomes;
 pub use self::state::Proposal;
 use crate::peers::Peers;
+use crate::standing::Standing;
 use openraft::error::{ClientWriteError, Fatal, RaftError};
 use openraft::raft::ClientWriteResponse;
 use openraft::{ChangeMembers, Config, ConfigError, RaftMetrics, SnapshotPolicy};
@@ -36,7 +39,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::watch;
 use vnode_ring::MapError;
-use vnode_ring::{ClusterId, ClusterMap, NodeName};
+use vnode_ring::{ClusterMap, NodeName};
 
 /// How often the leader shows itself, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 100;
@@ -159,6 +162,7 @@ impl From<Fatal<u64>> for ConsensusError {
 /// The consensus as one member takes part in it.
 pub struct Consensus {
     number: u64,
+    era: Arc<Era>,
     raft: Raft,
     maps: watch::Receiver<Option<Arc<ClusterMap>>>,
     outcomes: watch::Receiver<Outcomes>,
@@ -166,25 +170,29 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// Takes up what the directory has, or starts there as a member that knows nothing. `number` is this membership's.
+    /// Takes up the log that the directory of the cluster has for this standing, or starts there as a member that knows nothing.
     ///
     /// # Errors
     /// When the directory cannot be used.
-    pub fn start<'a>(
-        number: u64,
-        cluster: ClusterId,
+    pub(crate) fn start<'a>(
+        standing: &'a Standing,
         directory: &'a Path,
         peers: &Arc<Peers>,
     ) -> Boxed<'a, Result<Consensus, ConsensusError>> {
-        let network = Network::new(Arc::clone(peers));
+        let (number, era) = (standing.number, Arc::new(Era::new(standing.era)));
+        let network = Network::new(Arc::clone(peers), Arc::clone(&era));
         Box::pin(async move {
-            let (log, machine) = machine::open(directory)?;
+            let (log, machine) = machine::open(&standing.log_in(directory))?;
             let (maps, agreed_voters) = (machine.maps(), machine.voters());
             let outcomes = machine.outcomes();
-            let config = config(&cluster.to_string())?;
+            let config = config(&standing.cluster.to_string())?;
             let raft = Raft::new(number, config, network, log, machine).await?;
+            if standing.era > 0 {
+                stand_back_until(standing.era, raft.clone(), maps.clone());
+            }
             Ok(Consensus {
                 number,
+                era,
                 raft,
                 maps,
                 outcomes,
@@ -321,6 +329,11 @@ impl Consensus {
         ended.filter(|why| !matches!(why, Fatal::Stopped))
     }
 
+    /// With whom it talks.
+    pub(crate) fn era(&self) -> &Era {
+        &self.era
+    }
+
     /// This membership's number.
     pub fn number(&self) -> u64 {
         self.number
@@ -330,6 +343,16 @@ impl Consensus {
     pub(crate) fn metrics(&self) -> RaftMetrics<u64, Peer> {
         self.raft.metrics().borrow().clone()
     }
+}
+
+/// Has a node stand in no election until its log has come to a recovery: the voters that the log names before it are none any more.
+fn stand_back_until(era: u64, raft: Raft, mut maps: watch::Receiver<Option<Arc<ClusterMap>>>) {
+    raft.runtime_config().elect(false);
+    tokio::spawn(async move {
+        let arrived = maps.wait_for(|map| map.as_ref().is_some_and(|map| map.epoch() >= era));
+        let has_arrived = arrived.await.is_ok();
+        raft.runtime_config().elect(has_arrived);
+    });
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ pub enum Recovered {
 /// See [`force_new_cluster`] for what is given up. A node that waits to be let into a cluster gives that up instead.
 ///
 /// # Errors
-/// Then nothing has changed.
+/// Then it has to be called again before the node starts.
 pub fn recover(directory: &Path, node: &NodeName) -> Result<Recovered, RecoveryError> {
     let nothing = || RecoveryError::Nothing {
         directory: directory.display().to_string(),
@@ -56,10 +56,8 @@ pub fn recover(directory: &Path, node: &NodeName) -> Result<Recovered, RecoveryE
         // It tells the others when it has started.
         peer_address: String::new(),
     };
-    let path = directory.join(format!("{:016x}", standing.number));
-    Ok(Recovered::Voter(force_new_cluster(
-        &path,
-        standing.number,
-        me,
-    )?))
+    let voter = force_new_cluster(&standing.log_in(directory), standing.number, me)?;
+    let era = voter.epoch;
+    StandingFile::replace_in(directory, &Standing { era, ..standing })?;
+    Ok(Recovered::Voter(voter))
 }

@@ -14,7 +14,7 @@ use crate::raft::frames::{FrameError, Frames, read_whole};
 /// The file in the directory of the cluster.
 const FILE: &str = "standing";
 /// So many of the last fields earlier builds may not have written. Each is a zero byte when it is empty.
-const LATER_FIELDS: usize = 2;
+const LATER_FIELDS: usize = 4;
 
 /// Why it cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +42,7 @@ pub(crate) struct Standing {
     pub cluster: ClusterId,
     /// The number of its membership.
     pub number: u64,
-    /// The epoch of the map since which it is a member.
+    /// The epoch of the map since which it is a member, or follows a recovery.
     pub since: u64,
     /// Addresses of members, while the node does not know the cluster's map.
     pub contacts: Vec<String>,
@@ -54,6 +54,10 @@ pub(crate) struct Standing {
     pub rows_from: BTreeSet<ClusterId>,
     /// Another cluster that may have let it in, which it has not heard.
     pub asked: Option<Asked>,
+    /// The [era](crate::raft::era) of its consensus.
+    pub era: u64,
+    /// The era in which its log was begun: an earlier one on the node that was recovered.
+    pub log_era: u64,
 }
 
 /// A cluster that a node has asked to let it in.
@@ -77,7 +81,17 @@ impl Standing {
             incarnation: 0,
             rows_from: BTreeSet::from([cluster]),
             asked: None,
+            era: 0,
+            log_era: 0,
         }
+    }
+
+    /// Where in the directory of the cluster its consensus keeps the log.
+    pub(crate) fn log_in(&self, directory: &Path) -> PathBuf {
+        directory.join(match self.log_era {
+            0 => format!("{:016x}", self.number),
+            era => format!("{:016x}-{era}", self.number),
+        })
     }
 }
 

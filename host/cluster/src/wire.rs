@@ -17,7 +17,7 @@ use vnode_ring::{ClusterId, NodeName};
 use super::liveness::Identity;
 
 /// The version of everything in this file. Nodes talk only to nodes with the same.
-pub const PROTOCOL: u16 = 2;
+pub const PROTOCOL: u16 = 3;
 
 /// The longest frame of a hello or its answer, in bytes.
 pub const HELLO_BYTES_MAX: usize = 2 * 1024;

@@ -13,8 +13,8 @@ use crate::data_dir::DataDir;
 /// What is given up.
 const WARNING: &str = "\
 the node becomes the only voter, with the cluster map as it last knew it. Given up is what the lost voters agreed on and this
-node had not received: of several survivors take the one with the highest epoch (`host cluster status --format json`). No lost
-voter, and no survivor that knew more, may ever start with its old data directory again: empty it, and let the node join anew";
+node had not received: of several survivors take the one with the highest epoch (`host cluster status --format json`). Recover
+one node only. The others follow it as soon as they reach it, and so does a lost one that comes back; one that was removed by then ends";
 
 /// Makes the node of that data directory the only voter.
 pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<Exit> {
@@ -44,7 +44,7 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
         return Ok(Exit::Ok);
     }
     session.print(&format!(
-        "{name} is the only voter now, with the map of epoch {}\n{WARNING}\n\
+        "{name} is the only voter now, and the epoch has leapt to {}\n{WARNING}\n\
          next: start it, then `host cluster force-remove NODE` or `force-replace` for each node that is lost\n",
         recovered.epoch
     ))?;

@@ -1,6 +1,7 @@
 //! What the consensus says to other nodes: three requests and their answers.
 
 use super::encoding::{EncodingError, decode, encode};
+use super::era::Era;
 use super::{HEARTBEAT_MS, Peer, Raft, TypeConfig};
 use crate::ask::{self, Ask};
 use crate::peers::{PeerError, Peers};
@@ -60,13 +61,14 @@ enum CallError {
 #[derive(Clone)]
 pub struct Network {
     peers: Arc<Peers>,
+    era: Arc<Era>,
 }
 
 impl Network {
-    /// Over `peers`.
+    /// Over `peers`, to those of them that are in the same era.
     #[must_use]
-    pub fn new(peers: Arc<Peers>) -> Self {
-        Self { peers }
+    pub fn new(peers: Arc<Peers>, era: Arc<Era>) -> Self {
+        Self { peers, era }
     }
 }
 
@@ -76,6 +78,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     async fn new_client(&mut self, id: u64, peer: &Peer) -> Link {
         Link {
             peers: Arc::clone(&self.peers),
+            era: Arc::clone(&self.era),
             id,
             peer: peer.clone(),
         }
@@ -85,6 +88,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 /// The way to one other node.
 pub struct Link {
     peers: Arc<Peers>,
+    era: Arc<Era>,
     id: u64,
     peer: Peer,
 }
@@ -99,10 +103,15 @@ impl Link {
             reason,
         };
         let node = NodeName::new(name).map_err(|error| failed(error.to_string()))?;
-        let request = Ask::Raft(self.id, request).encode();
+        let (to, era) = (self.id, self.era.epoch());
+        let request = Ask::Raft { to, era, request }.encode();
         let answer = self.peers.call(&node, request, deadline).await?;
         let answer = match ask::Answer::decode(&answer) {
             ask::Answer::Raft(answer) => answer,
+            ask::Answer::OtherEra(other) => {
+                self.era.hear_of(other);
+                return Err(failed("only one of both nodes knows of a recovery".into()));
+            }
             ask::Answer::Failed(reason) => return Err(failed(reason)),
             _ => return Err(self.unexpected()),
         };

@@ -3,11 +3,12 @@
 use super::log::{Content, Log, LogError};
 use super::snapshots::{Snapshot, SnapshotError, Snapshots};
 use super::state::State;
-use super::{Entry, LogId, Peer, Vote};
+use super::{Entry, LogId, Peer, Proposal, Vote};
 use openraft::{CommittedLeaderId, EntryPayload, LogIdOptionExt, Membership};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use thiserror::Error;
+use vnode_ring::MapEvent;
 
 /// Why there is no new cluster. The directory is as it was.
 #[derive(Debug, Error)]
@@ -29,7 +30,7 @@ pub enum RecoverError {
 /// What the new cluster starts from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Recovered {
-    /// The epoch of the map.
+    /// The epoch of the map, after its leap.
     pub epoch: u64,
     /// How many of the last entries this node did not know to be agreed on. They are kept: some may have been acknowledged.
     pub uncertain: u64,
@@ -37,13 +38,16 @@ pub struct Recovered {
 
 /// Makes the node the only voter of a new cluster, with the last map it had. The node must be stopped.
 ///
-/// Given up is what the lost voters agreed on and this node had not yet received. No other node of the old cluster may
-/// start with its old directory again: it would follow the old voters, and the two clusters would each change the map.
-/// Empty those directories and let the nodes join.
+/// Given up is what the lost voters agreed on and this node had not yet received. The epoch leaps beyond all of that, and
+/// begins another [era](super::era).
 ///
 /// # Errors
 /// There is nothing to start from, or it is damaged. After a failed write, call it again: it is done in one step.
-pub fn force_new_cluster(directory: &Path, id: u64, me: Peer) -> Result<Recovered, RecoverError> {
+pub(crate) fn force_new_cluster(
+    directory: &Path,
+    id: u64,
+    me: Peer,
+) -> Result<Recovered, RecoverError> {
     let nothing = || RecoverError::Nothing {
         path: directory.to_path_buf(),
     };
@@ -55,7 +59,7 @@ pub fn force_new_cluster(directory: &Path, id: u64, me: Peer) -> Result<Recovere
     Ok(recovered)
 }
 
-/// Adds the entry that makes this node the only voter. `None` when there are no entries at all.
+/// Adds the entries that make this node the only voter and have the epoch leap. `None` when there is no map.
 fn take_over(
     content: &mut Content,
     snapshot: Option<Snapshot>,
@@ -83,16 +87,22 @@ fn take_over(
     let known = content.committed.max(included);
     let voted = content.vote.map_or(0, |vote| vote.leader_id().get_term());
     let term = last.leader_id.term.max(voted) + 1;
-    let log_id = LogId::new(CommittedLeaderId::new(term, id), last.index + 1);
     let only = Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, me)]));
-    let payload = EntryPayload::Membership(only);
-    content
-        .entries
-        .insert(log_id.index, Entry { log_id, payload });
-    content.committed = Some(log_id);
+    let leap = Proposal {
+        // As good as drawn, since the number of the membership was.
+        id: !(id ^ last.index),
+        event: MapEvent::Recovered,
+    };
+    let epoch = state.take(&leap).ok()?;
+    let payloads = [EntryPayload::Membership(only), EntryPayload::Normal(leap)];
+    for (index, payload) in (last.index + 1..).zip(payloads) {
+        let log_id = LogId::new(CommittedLeaderId::new(term, id), index);
+        content.entries.insert(index, Entry { log_id, payload });
+        content.committed = Some(log_id);
+    }
     content.vote = Some(Vote::new(term, id));
     Some(Recovered {
-        epoch: state.epoch(),
-        uncertain: log_id.index.saturating_sub(known.next_index()),
+        epoch,
+        uncertain: (last.index + 1).saturating_sub(known.next_index()),
     })
 }

@@ -53,7 +53,7 @@ async fn hellos_at_the_wrong_place_are_refused_with_a_reason() {
     let table: [(_, &[&str]); 4] = [
         (
             newer,
-            &["b speaks protocol 2, you speak 3; run the same version on both nodes"],
+            &["b speaks protocol 3, you speak 4; run the same version on both nodes"],
         ),
         (
             stranger,

@@ -13,6 +13,7 @@
 mod board;
 mod moments;
 mod node;
+mod recoveries;
 mod same;
 mod scenarios;
 mod storm;

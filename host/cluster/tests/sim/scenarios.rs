@@ -4,11 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use vnode_cluster::raft::Peer;
-use vnode_cluster::raft::recover::force_new_cluster;
 use vnode_ring::{Change, PartitionId};
 
-use crate::node::{Action, RING, address, name};
+use crate::node::{Action, RING, name};
 use crate::world::World;
 
 fn place(text: &str) -> Change {
@@ -151,34 +149,6 @@ fn a_node_that_comes_back_serves_nothing_that_it_owned_before() {
     world.run_for(Duration::from_secs(2));
     world.settle();
     assert_eq!(world.members(), ["n1", "n2"]);
-}
-
-#[test]
-fn a_lone_node_begins_a_new_cluster_when_the_others_are_lost() {
-    let mut world = World::formed(6, 3);
-    let number = world.newest().unwrap().members()[&name("n1")].card.number;
-    for node in ["n1", "n2", "n3"] {
-        world.crash(node);
-    }
-    for node in ["n2", "n3"] {
-        fs::remove_dir_all(world.directory(node)).unwrap();
-        world.board().forced.insert(node);
-    }
-    let me = Peer {
-        name: "n1".into(),
-        peer_address: address("n1"),
-    };
-    let log = world.directory("n1").join(format!("{number:016x}"));
-    let recovered = force_new_cluster(&log, number, me).unwrap();
-    world.settle();
-    assert_eq!(world.members(), ["n1"]);
-    assert!(world.newest().unwrap().epoch() > recovered.epoch);
-    for node in ["n2", "n3"] {
-        world.act(node, Action::Join("n1"));
-    }
-    world.run_for(Duration::from_secs(2));
-    world.settle();
-    assert_eq!(world.members(), ["n1", "n2", "n3"]);
 }
 
 #[test]

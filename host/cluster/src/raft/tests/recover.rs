@@ -5,6 +5,7 @@ use std::path::Path;
 
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
+use vnode_ring::map::RECOVERY_LEAP;
 
 use super::{entries, id, network, proposal};
 use crate::raft::log::Log;
@@ -30,11 +31,11 @@ async fn a_lone_node_goes_on_with_its_last_map_as_the_only_voter() {
         let directory = tempfile::tempdir().unwrap();
         written(directory.path(), with_snapshot).await;
         let recovered = force_new_cluster(directory.path(), 2, Peer::default()).unwrap();
-        let (epoch, uncertain) = (10, 3);
+        let (epoch, uncertain) = (10 + RECOVERY_LEAP, 3);
         assert_eq!(recovered, Recovered { epoch, uncertain });
-        // Once more, as after a failure to report: nothing else happens.
+        // Once more, as after a failure to report: it only leaps again.
         let again = force_new_cluster(directory.path(), 2, Peer::default()).unwrap();
-        let uncertain = 0;
+        let (epoch, uncertain) = (epoch + RECOVERY_LEAP, 0);
         assert_eq!(again, Recovered { epoch, uncertain });
 
         let (log, machine) = machine::open(directory.path()).unwrap();
@@ -42,7 +43,7 @@ async fn a_lone_node_goes_on_with_its_last_map_as_the_only_voter() {
         let raft = Raft::new(2, config, network(), log, machine).await.unwrap();
         raft.wait(None).current_leader(2, "it leads").await.unwrap();
         let written = raft.client_write(proposal(10)).await.unwrap();
-        assert_eq!(written.data, Ok(11));
+        assert_eq!(written.data, Ok(epoch + 1));
         let metrics = raft.metrics().borrow().clone();
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
         assert_eq!(voters, BTreeSet::from([2]));

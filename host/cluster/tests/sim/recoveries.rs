@@ -1,0 +1,117 @@
+//! One node goes on without the majority, and what becomes of the others.
+
+use std::fs;
+use std::time::Duration;
+
+use vnode_cluster::recovery::{Recovered, recover};
+use vnode_ring::Change;
+
+use crate::node::{Action, name};
+use crate::world::World;
+
+const LOST: [&str; 2] = ["n2", "n3"];
+
+/// Has a node stage its location, and waits until it knows of that.
+fn change_at(world: &mut World, node: &'static str, place: &str) {
+    let change = Change::Location(Some(place.to_owned()));
+    world.act(node, Action::Stage(node, change.clone()));
+    world.until("a change is made", Duration::from_secs(5), |world| {
+        let staged = world.map(node).unwrap().staged();
+        staged.iter().any(|staged| staged.change == change)
+    });
+}
+
+/// Three nodes that do not run. The first is recovered, at that epoch; the others had agreed on more without it.
+fn recovered(seed: u64) -> (World, u64) {
+    let mut world = World::formed(seed, 3);
+    // A log that takes several messages.
+    for rack in 0..70 {
+        change_at(&mut world, "n1", &format!("rack {rack}"));
+    }
+    world.crash("n1");
+    world.run_for(Duration::from_secs(3));
+    change_at(&mut world, "n2", "given up");
+    for node in LOST {
+        world.crash(node);
+    }
+    match recover(&world.directory("n1"), &name("n1")).unwrap() {
+        Recovered::Voter(voter) => (world, voter.epoch),
+        Recovered::Alone => panic!("it was a member"),
+    }
+}
+
+fn start(world: &mut World, nodes: &[&'static str]) {
+    for node in nodes {
+        world.start(node);
+    }
+    world.until("they live", Duration::from_secs(5), |world| {
+        nodes.iter().all(|node| world.map(node).is_some())
+    });
+}
+
+#[test]
+fn nodes_that_were_emptied_join_the_one_that_went_on() {
+    let (mut world, epoch) = recovered(6);
+    for node in LOST {
+        fs::remove_dir_all(world.directory(node)).unwrap();
+        world.board().forced.insert(node);
+    }
+    world.settle();
+    assert_eq!(world.members(), ["n1"]);
+    assert!(world.newest().unwrap().epoch() > epoch);
+    for node in LOST {
+        world.act(node, Action::Join("n1"));
+    }
+    world.run_for(Duration::from_secs(2));
+    world.settle();
+    assert_eq!(world.members(), ["n1", "n2", "n3"]);
+}
+
+#[test]
+fn a_lost_majority_that_comes_back_follows_whoever_crashes_meanwhile() {
+    for seed in 0..12 {
+        let (mut world, epoch) = recovered(seed);
+        start(&mut world, &LOST);
+        change_at(&mut world, "n3", "given up, too");
+        start(&mut world, &["n1"]);
+        world.until("one hears of it", Duration::from_secs(10), |world| {
+            world.map("n2").unwrap().epoch() >= epoch
+        });
+        world.run_for(Duration::from_millis(seed / 2 * 150));
+        world.crash(["n1", "n2"][seed as usize % 2]);
+        world.run_for(Duration::from_secs(2));
+        world.settle();
+        let map = world.newest().unwrap();
+        for node in LOST.map(name) {
+            assert_eq!(map.members()[&node].location, None);
+            assert!(map.staged().iter().all(|staged| staged.node != node));
+        }
+        world.until("all vote again", Duration::from_secs(10), |world| {
+            world.board().live["n2"].cluster.voters().len() == 3
+        });
+        world.crash("n1");
+        change_at(&mut world, "n2", "without the one that went on");
+    }
+}
+
+#[test]
+fn a_lost_majority_that_was_removed_ends_and_undoes_nothing() {
+    for seed in 0..4 {
+        let (mut world, _) = recovered(seed);
+        start(&mut world, &["n1"]);
+        for node in LOST {
+            world.act("n1", Action::Stage(node, Change::ForceRemove));
+        }
+        world.run_for(Duration::from_secs(3));
+        world.act("n1", Action::Commit);
+        world.run_for(Duration::from_secs(3));
+        let alone = world.map("n1").unwrap();
+        assert_eq!(alone.members().len(), 1);
+        start(&mut world, &LOST);
+        world.until("they end", Duration::from_secs(10), |world| {
+            world.board().gone == LOST.into()
+        });
+        assert_eq!(world.map("n1").unwrap(), alone);
+        change_at(&mut world, "n1", "afterwards");
+    }
+}
