@@ -119,10 +119,10 @@ impl Coordinator {
         let (me, map) = (view.me(), view.map());
         let has_copies = self.services.iter().any(|service| service.n() > 1);
         let looks = match before {
-            None => self.holds_nothing(),
+            None => map.members().len() > 1 && self.holds_nothing(),
             Some(before) => before.ring().size() == map.ring().size(),
         };
-        if !looks || !has_copies || map.members().len() == 1 {
+        if !looks || !has_copies {
             return Vec::new();
         }
         let is_known = |before: &ClusterMap, partition| {

@@ -195,6 +195,36 @@ fn one_node_goes_on_when_the_others_are_lost_for_good() {
     assert!((1..60).contains(&kept.count()));
 }
 
+/// It owns all replicas of each key from then on, and two that are empty would be enough for a read.
+#[test]
+fn the_last_member_fills_what_it_takes_over_from_what_it_has() {
+    let mut cluster = Cluster::of(3, DISK);
+    let mut client = cluster.node(3).client();
+    let is_here = |n: &usize| {
+        insist(&mut client, &format!("VNODE.WITH W 3 -- SET k{n} v"));
+        let replicas = client.run(&format!("VNODE.PREFLIST k{n}")).items();
+        replicas
+            .into_iter()
+            .any(|replica| replica.items()[1].text() == "node3@test")
+    };
+    let held: Vec<usize> = (0..100).filter(is_here).collect();
+    assert!(held.len() > 80, "{held:?}");
+    for number in 1..=3 {
+        cluster.kill(number);
+    }
+    let recovered = run(&["recover", "--force", "--data", arg(&cluster.node(3).data)]);
+    assert!(recovered.status.success(), "{}", text(&recovered));
+    cluster.restart(3);
+    for lost in ["node1@test", "node2@test"] {
+        cluster.node(3).must(&["cluster", "force-remove", lost]);
+    }
+    cluster.commit_on(3);
+    let mut client = cluster.node(3).client();
+    for n in held {
+        assert_eq!(client.run(&format!("GET k{n}")), "v".into(), "k{n}");
+    }
+}
+
 /// The others look for it where it was, and it cannot hear who leads now.
 #[test]
 fn a_node_comes_back_at_another_address_under_another_claimant() {
