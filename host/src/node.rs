@@ -242,7 +242,7 @@ impl Node {
             let peer = net::listen(peer).map_err(system("listen for other nodes"))?;
             membership.take_part(peer, &shared)?;
         }
-        control.block_on(membership::refuse_if_removed(&shared));
+        control.block_on(membership::check_with_others(&shared))?;
         let (terminate, acceptor, end_http, http) = {
             let _context = control.enter();
             let terminate =

@@ -1,6 +1,6 @@
 //! What nodes ask each other over control links, and what they answer.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -49,6 +49,8 @@ pub(crate) struct About {
     pub(crate) map: Arc<ClusterMap>,
     /// The numbers of those who vote.
     pub(crate) voters: BTreeSet<u64>,
+    /// Replicas of a key on the node that was asked, by the names of the services.
+    pub(crate) replicas: BTreeMap<String, u16>,
     /// The [era](crate::raft::era) of its consensus.
     pub(crate) era: u64,
 }

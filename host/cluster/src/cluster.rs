@@ -23,6 +23,7 @@ pub use self::proposing::ProposeError;
 use crate::ask::{self, Answer, Ask};
 use crate::events::Feed;
 use crate::hello::{self, DialError, Me};
+use crate::join::OtherReplicas;
 use crate::peers::{PeerError, Peers};
 use crate::raft::{Consensus, ConsensusError};
 use crate::standing::{Standing, StandingError, StandingFile};
@@ -53,6 +54,9 @@ pub enum ClusterError {
         /// Whom it asked.
         contacts: Vec<String>,
     },
+    /// It would keep keys elsewhere than the other members.
+    #[error(transparent)]
+    OtherReplicas(#[from] OtherReplicas),
     /// The first event was not accepted.
     #[error("the cluster cannot begin: {0}")]
     Found(#[from] ProposeError),
@@ -100,6 +104,7 @@ pub struct Cluster {
     standing: Mutex<StandingFile>,
     pub(crate) card: Card,
     pub(crate) location: Option<String>,
+    pub(crate) replicas: BTreeMap<String, u16>,
     pub(crate) feed: Feed,
     /// Written while this node asks to join, read while another one is let in.
     pub(crate) joining: RwLock<()>,
@@ -122,6 +127,8 @@ pub struct Founding {
     pub location: Option<String>,
     /// Replicas of a key, for a new cluster.
     pub n: u16,
+    /// Replicas of a key on this node, by the names of the services.
+    pub replicas: BTreeMap<String, u16>,
     /// The ring, for a new cluster.
     pub ring: (vnode_ring::RingSize, vnode_ring::HashId),
     /// Its certificates, if it talks TLS with other nodes.
@@ -164,6 +171,7 @@ impl Cluster {
             standing: Mutex::new(standing),
             card,
             location: founding.location,
+            replicas: founding.replicas,
             feed: Feed::default(),
             joining: RwLock::default(),
             rng: Mutex::new(rng),
@@ -417,6 +425,7 @@ impl Cluster {
                     Answer::About(ask::About {
                         map,
                         voters: consensus.voters(),
+                        replicas: self.replicas.clone(),
                         era: consensus.era().epoch(),
                     })
                 }

@@ -88,9 +88,23 @@ pub enum JoinError {
         /// Where.
         address: String,
     },
+    /// It would keep keys elsewhere than the members.
+    #[error(transparent)]
+    OtherReplicas(#[from] OtherReplicas),
     /// This node's disk or consensus fails.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
+}
+
+/// Two nodes disagree on how many replicas a key has, so that one would miss what is written through the other.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{service} has n={theirs} in the cluster and n={ours} on this node; start it with --n {theirs}, or with n = {theirs} in [service.{service}]"
+)]
+pub struct OtherReplicas {
+    service: String,
+    theirs: u16,
+    ours: u16,
 }
 
 /// What the ring of the cluster is to which a member's address belongs.
@@ -136,6 +150,7 @@ impl Cluster {
         if has_rows && was_in(self.standing().now()) {
             return Err(JoinError::Removed);
         }
+        self.compare_replicas(&about)?;
         let number = self.number_in(about.map.cluster());
         let asked = Asked {
             cluster: about.map.cluster(),
@@ -161,6 +176,23 @@ impl Cluster {
             map.is_some_and(|map| map.cluster() == about.map.cluster())
         });
         drop(timeout(MAP_WITHIN, here).await);
+        Ok(())
+    }
+
+    /// Refuses to work with a member that has another n for a service of this node.
+    pub(crate) fn compare_replicas(&self, about: &About) -> Result<(), OtherReplicas> {
+        for (service, &ours) in &self.replicas {
+            if let Some(&theirs) = about.replicas.get(service)
+                && theirs != ours
+            {
+                let service = service.clone();
+                return Err(OtherReplicas {
+                    service,
+                    theirs,
+                    ours,
+                });
+            }
+        }
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use rand::seq::SliceRandom;
 use vnode_ring::ClusterMap;
 
 use crate::ask::About;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, ClusterError};
 
 impl Cluster {
     /// Where the other members are, in a good order to ask them.
@@ -58,5 +58,16 @@ impl Cluster {
             return false;
         }
         !about.voters.contains(&number)
+    }
+
+    /// Compares how many replicas each service has here and on the first member that answers, if one does.
+    ///
+    /// # Errors
+    /// When they differ.
+    pub async fn check_replicas(&self) -> Result<(), ClusterError> {
+        if let Some(about) = self.ask_around(|_| true).await {
+            self.compare_replicas(&about)?;
+        }
+        Ok(())
     }
 }

@@ -8,6 +8,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use vnode_ring::{
     Addresses as Reached, Change, ClusterMap, GuestCard, HashId, MemberStatus, NodeName, RingSize,
     View,
@@ -84,6 +85,10 @@ pub(super) async fn open(
         guests: services.iter().map(guest).collect(),
         location: config.location.clone(),
         n: u16::try_from(config.replication.n).unwrap_or(u16::MAX),
+        replicas: services
+            .iter()
+            .map(|service| (service.name().to_owned(), service.n()))
+            .collect(),
         ring,
         tls,
     };
@@ -195,16 +200,21 @@ fn doors(cluster: &Arc<Cluster>, liveness: &Arc<Liveness>, shared: &Arc<Shared>)
     }
 }
 
-/// Has a node refuse commands that was removed while it was away: nobody would ever learn what clients write here until it has found out
-/// and ends. Where no member answers soon it serves on, as a minority does.
-pub(super) async fn refuse_if_removed(shared: &Shared) {
+/// Asks the other members before this node serves. One that was removed while it was away refuses commands: nobody would ever learn what
+/// clients write here until it has found out and ends. One with another n than theirs does not start. Where no member answers soon it
+/// serves on, as a minority does.
+pub(super) async fn check_with_others(shared: &Shared) -> Result<(), ClusterError> {
     let Some(map) = shared.cluster.map() else {
-        return;
+        return Ok(());
     };
-    let asked = tokio::time::timeout(ASKED_WITHIN, shared.cluster.is_forgotten(&map));
-    if asked.await.unwrap_or(false) {
+    let (is_forgotten, replicas) = tokio::join!(
+        timeout(ASKED_WITHIN, shared.cluster.is_forgotten(&map)),
+        timeout(ASKED_WITHIN, shared.cluster.check_replicas()),
+    );
+    if is_forgotten.unwrap_or(false) {
         shared.coordinator.drain();
     }
+    replicas.unwrap_or(Ok(()))
 }
 
 /// Joins the cluster that the settings name, unless the node is in one already.

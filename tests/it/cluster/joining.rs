@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
 use std::thread::JoinHandle;
 
 use tests::resp::Reply;
@@ -244,4 +245,28 @@ fn a_minority_lets_nobody_in() {
             .then_some(())
     });
     cluster.commit();
+}
+
+/// What the second node says when it does not start on that directory.
+fn refused_start(data: &Path, flags: &[&str]) -> String {
+    let node = ["--vnode", "kv", "--name", "node2@test", "--port", "0"];
+    let started = tests::run(&[&node[..], &["--data", tests::arg(&data)], flags].concat());
+    assert_eq!(started.status.code(), Some(1), "{}", tests::text(&started));
+    tests::text(&started)
+}
+
+#[test]
+fn a_node_with_another_number_of_replicas_neither_joins_nor_comes_back() {
+    let words = "has n=3 in the cluster and n=1 on this node; start it with --n 3";
+    let mut cluster = Cluster::of(2, DISK);
+    let first = cluster.node(1).http.to_string();
+    let third = cluster.add(&["--n", "1"]);
+    cluster
+        .take(third)
+        .refuses(&["cluster", "join", &first], &[words]);
+    cluster.kill(2);
+    let said = refused_start(&cluster.node(2).data, &["--n", "1"]);
+    assert!(said.contains(words), "{said}");
+    cluster.restart(2);
+    cluster.agree();
 }

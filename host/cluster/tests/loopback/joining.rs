@@ -30,6 +30,7 @@ pub(super) async fn open(directory: &Path, node: &str, peer: &str) -> Arc<Cluste
         guests: BTreeMap::new(),
         location: None,
         n: 3,
+        replicas: BTreeMap::new(),
         ring: (RingSize::new(8).unwrap(), HashId::V1),
         tls: None,
     };

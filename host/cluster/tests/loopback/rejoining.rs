@@ -152,6 +152,7 @@ async fn open(directory: &Path) -> Arc<Cluster> {
         guests: BTreeMap::new(),
         location: None,
         n: 3,
+        replicas: BTreeMap::new(),
         ring: (RingSize::new(8).unwrap(), HashId::V1),
         tls: None,
     };

@@ -1,6 +1,6 @@
 //! One node of the simulation: the real control plane around a model of vnodes, and an operator who works at it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -70,9 +70,10 @@ fn founding(node: &str) -> Founding {
             peer: address(node),
             ..Addresses::default()
         },
-        guests: std::collections::BTreeMap::new(),
+        guests: BTreeMap::new(),
         location: None,
         n: 3,
+        replicas: BTreeMap::new(),
         ring: (RingSize::new(RING).unwrap(), HashId::V1),
         tls: None,
     }
