@@ -9,6 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use tests::copy;
 use tokio::runtime::Handle;
 use vnode_cluster::failpoint::tell_this_thread;
 
@@ -135,18 +136,6 @@ impl Deaths {
         copy(&self.directory.join(node), &self.kept(node));
         for other in self.machines.borrow().iter().filter(|one| **one != node) {
             turmoil::partition_oneway(node, *other);
-        }
-    }
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
-        match entry.file_type().unwrap().is_dir() {
-            true => copy(&from, &to),
-            false => drop(fs::copy(&from, &to).unwrap()),
         }
     }
 }

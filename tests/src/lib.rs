@@ -209,3 +209,16 @@ pub fn tree(folder: &Path) -> Vec<(PathBuf, Option<Vec<u8>>)> {
 pub fn arg(path: &impl AsRef<OsStr>) -> &str {
     path.as_ref().to_str().expect("UTF-8")
 }
+
+/// Copies a folder with all that is in it.
+pub fn copy(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to).expect("a folder");
+    for entry in std::fs::read_dir(from).expect("a folder") {
+        let entry = entry.expect("an entry");
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        match from.is_dir() {
+            true => copy(&from, &to),
+            false => drop(std::fs::copy(&from, &to).expect("a copy")),
+        }
+    }
+}

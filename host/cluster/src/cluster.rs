@@ -54,6 +54,16 @@ pub enum ClusterError {
         /// Whom it asked.
         contacts: Vec<String>,
     },
+    /// The member runs already.
+    #[error(
+        "{node} is running at {address}, and this data directory is a copy of its own\n  next: for one more node, use another --name and an empty directory; to move that one, end it and copy again"
+    )]
+    Copy {
+        /// The member.
+        node: NodeName,
+        /// Where it answers.
+        address: String,
+    },
     /// It would keep keys elsewhere than the other members.
     #[error(transparent)]
     OtherReplicas(#[from] OtherReplicas),
@@ -184,6 +194,7 @@ impl Cluster {
         } else {
             this.ask_for_map(&now.contacts).await?;
         }
+        this.check_is_no_copy().await?;
         Ok((this, gone))
     }
 

@@ -492,11 +492,6 @@ fn judge(frame: &[u8], me: &Me, stream: &PeerStream) -> Result<Result<Hello, Str
             "you say that you are {you}, and your certificate is for {names}; use one for {you}"
         )));
     }
-    if hello.node == *name {
-        return Ok(Err(format!(
-            "you and I are both {name}; either this is your own address, or two nodes have one name: rename one of them"
-        )));
-    }
     if let Some(to) = hello.to.as_ref().filter(|to| *to != name) {
         return Ok(Err(format!(
             "this is the address of {name}, not of {to}; correct the address of {to}"
@@ -510,5 +505,15 @@ fn judge(frame: &[u8], me: &Me, stream: &PeerStream) -> Result<Result<Hello, Str
             "{name} belongs to cluster {mine}, you belong to {theirs}; a node must leave its cluster before it joins another"
         )));
     }
+    if hello.node == *name {
+        return Ok(Err(namesake(name)));
+    }
     Ok(Ok(hello))
+}
+
+/// What a node says to one that has its name, and is of no other cluster.
+pub(crate) fn namesake(name: &NodeName) -> String {
+    format!(
+        "you and I are both {name}; either this is your own address, or two nodes have one name: rename one of them"
+    )
 }

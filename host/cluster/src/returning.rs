@@ -7,6 +7,8 @@ use vnode_ring::ClusterMap;
 
 use crate::ask::About;
 use crate::cluster::{Cluster, ClusterError};
+use crate::hello::{self, DialError};
+use crate::wire::Purpose;
 
 impl Cluster {
     /// Where the other members are, in a good order to ask them.
@@ -69,5 +71,26 @@ impl Cluster {
             self.compare_replicas(&about)?;
         }
         Ok(())
+    }
+
+    /// Refuses to come back at another address while this member still runs at the old one: both would serve its partitions and cast
+    /// its vote.
+    pub(crate) async fn check_is_no_copy(&self) -> Result<(), ClusterError> {
+        let map = self.map().filter(|map| map.members().len() > 1);
+        let me = map.as_ref().and_then(|map| map.members().get(&self.name));
+        let old = me.map(|me| &me.card.addresses.peer);
+        let Some(old) = old.filter(|old| **old != self.card.addresses.peer) else {
+            return Ok(());
+        };
+        let hello = self.me.hello(Purpose::Control, Some(self.name.clone()));
+        match hello::dial(old, &hello, self.me.tls()).await {
+            Err(DialError::Refused { address, reason })
+                if reason == hello::namesake(&self.name) =>
+            {
+                let node = self.name.clone();
+                Err(ClusterError::Copy { node, address })
+            }
+            _ => Ok(()),
+        }
     }
 }

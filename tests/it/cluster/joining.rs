@@ -270,3 +270,16 @@ fn a_node_with_another_number_of_replicas_neither_joins_nor_comes_back() {
     cluster.restart(2);
     cluster.agree();
 }
+
+#[test]
+fn a_copy_of_a_member_that_runs_does_not_start() {
+    let mut cluster = Cluster::of(2, DISK);
+    let copy = cluster.folder().join("copy");
+    cluster.kill(2);
+    tests::copy(&cluster.node(2).data, &copy);
+    cluster.restart(2);
+    let said = refused_start(&copy, &[]);
+    let words = format!("node2@test is running at {}", cluster.node(2).peer);
+    assert!(said.contains(&words), "{said}");
+    cluster.agree();
+}

@@ -1,10 +1,7 @@
 //! The first moments of a node that starts again in a cluster that runs: it has heard of nobody yet, and is not alone.
 
-use std::path::Path;
-use std::process::Command;
-
 use tests::resp::{Client, Reply};
-use tests::{Cluster, eventually, signal};
+use tests::{Cluster, copy, eventually, signal};
 
 use super::{MEMORY, hints, hints_gone, seen_down, settle};
 
@@ -180,11 +177,6 @@ fn end(cluster: &mut Cluster, number: usize) {
     eventually("the node to end", || {
         cluster.node_mut(number).has_ended().then_some(())
     });
-}
-
-fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp").arg("-r").args([from, to]).status();
-    assert!(copied.expect("cp is there").success());
 }
 
 /// The others know what it had written since, and would take its next writes for those.
