@@ -33,6 +33,8 @@ use vnode_cluster::{Cluster, ClusterError, Founding, Greeter, driver};
 
 /// Time for the other members to say whether this node is one still, before it serves.
 const ASKED_WITHIN: Duration = Duration::from_secs(2);
+/// Time for its own join to be committed, before a node says that it is ready.
+const COMMITTED_WITHIN: Duration = Duration::from_secs(5);
 /// How often a node tries to have its own join committed.
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
 
@@ -237,7 +239,8 @@ pub(super) async fn join(shared: &Arc<Shared>) -> Result<(), NodeError> {
     }
     if shared.config.auto_commit {
         let (cluster, node) = (Arc::clone(&shared.cluster), shared.name.clone());
-        tokio::spawn(commit(cluster, node));
+        // Who waits for the cluster to settle once this node is ready means the cluster with it. The task goes on if it takes longer.
+        drop(timeout(COMMITTED_WITHIN, tokio::spawn(commit(cluster, node))).await);
     }
     Ok(())
 }

@@ -160,10 +160,11 @@ fn what_cannot_join_is_told_why() {
         .node(2)
         .refuses(&join, &["another node named node2@test"]);
     let number = cluster.add(&["--join", &first, "--auto-commit"]);
-    eventually("the third node to get its share", || {
-        let view = cluster.node(number).json("/v1/cluster");
-        (shares(&view).len() == 3 && view["ready"] == true).then_some(())
-    });
+    let view = cluster.node(number).json("/v1/cluster");
+    assert_eq!(view["members"][2]["status"], "valid", "{view}");
+    cluster.node(number).must(&["cluster", "wait"]);
+    let shares = shares(&cluster.node(number).json("/v1/cluster"));
+    assert!(shares.iter().all(|(_, share)| *share >= 21), "{shares:?}");
     cluster.agree();
 }
 
