@@ -23,7 +23,7 @@ pub enum MemberStatus {
     Leaving,
     /// It owns nothing any more and may stop.
     Exiting,
-    /// An operator said that it will not come back soon: nobody waits for it.
+    /// An operator said that it will not come back soon: only transfers from and to it wait for it.
     Down,
 }
 

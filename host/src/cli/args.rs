@@ -211,7 +211,7 @@ pub enum Cluster {
         /// The lost node
         node: String,
     },
-    /// Say that a node will not be back soon: nobody waits for it; at once, without a plan
+    /// Say that a node will not be back soon: it keeps its partitions and loses its vote; at once, without a plan
     Down {
         /// The node, which has to be unreachable
         node: String,

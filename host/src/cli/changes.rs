@@ -95,7 +95,7 @@ pub(super) fn stage(session: &mut Session<'_>, wish: &Value) -> anyhow::Result<E
     let change: Change = client.view(body)?;
     let text = match change.action.as_str() {
         "down" => format!(
-            "{} is down{}: nobody waits for it; what it owns stays its own\n",
+            "{} is down{}: only its own transfers wait for it; what it owns stays its own\n",
             change.node,
             change
                 .epoch
@@ -246,7 +246,7 @@ mod tests {
         assert_eq!(asked, json!({"action": "down", "node": "b"}));
         assert_eq!(
             output,
-            "b is down, ring v9: nobody waits for it; what it owns stays its own\n"
+            "b is down, ring v9: only its own transfers wait for it; what it owns stays its own\n"
         );
     }
 

@@ -376,7 +376,7 @@ async fn mark_down(node: &Shared, about: NodeName) -> Result<Json<Value>, Proble
     if node.coordinator.view().is_seen(&about) {
         let detail = format!("{about} is up");
         return Err(Problem::new(StatusCode::CONFLICT, detail)
-            .hint("only a node that is unreachable can be marked down; `host cluster leave` lets it go in good order"));
+            .hint("only a node that is unreachable can be marked down, and it takes a few seconds to see that; `host cluster leave` lets it go in good order"));
     }
     let epoch = propose(node, MapEvent::MarkedDown(about.clone())).await?;
     Ok(Json(

@@ -61,7 +61,7 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
     let lacking = lacking(&plan.after).into_iter().map(|(service, nodes)| {
         let nodes = nodes.join(", ");
         format!(
-            "{nodes} does not serve {service}, which other members do, and gets no partition that has rows of it; start it again with that guest, too"
+            "{nodes} does not serve {service}, which other members do, and its partitions may wait for that; start it again with that guest, too"
         )
     });
     let given_up = plan.changes.iter().filter(|staged| {
@@ -77,11 +77,21 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
             staged.node
         )
     });
-    let away = plan.after.members().keys().filter_map(|node| {
+    let away = plan
+        .after
+        .members()
+        .keys()
+        .filter(|node| !view.is_seen(node));
+    let away = away.filter_map(|node| {
         let gets = plan.moves.iter().filter(|step| step.to == *node).count();
-        (gets > 0 && !view.is_seen(node)).then(|| {
-            format!("{node} is not up and gets {gets} partitions: their transfers wait until it is")
-        })
+        let gives = plan.moves.iter().filter(|step| step.from == *node).count();
+        let does = match (gets, gives) {
+            (0, 0) => return None,
+            (_, 0) => format!("gets {gets}"),
+            (0, _) => format!("gives {gives}"),
+            _ => format!("gets {gets} and gives {gives}"),
+        };
+        Some(format!("{node} is not up and {does} partitions: their transfers wait until it is, or is removed by force"))
     });
     let moving = view.map().versions().iter();
     let moving = moving.filter_map(|(service, versions)| Some((service, versions.under_way()?)));
@@ -251,7 +261,7 @@ pub(super) async fn commit(
     let id: PlanId = match (id.as_str(), shown) {
         ("shown", Some(shown)) => shown,
         ("shown", None) => {
-            let detail = "no plan was shown by this node";
+            let detail = "no plan was shown by this node, or nothing was staged then";
             return Err(Problem::new(StatusCode::CONFLICT, detail)
                 .hint("look at it first: `host cluster plan`"));
         }

@@ -94,7 +94,7 @@ fn a_plan_says_of_what_it_does_not_know_how_much_it_is() {
 }
 
 #[test]
-fn a_plan_says_who_gets_partitions_and_is_not_up() {
+fn a_plan_says_who_gets_or_gives_partitions_and_is_not_up() {
     let mut cluster = Cluster::of(3, MEMORY);
     cluster.kill(3);
     let first = cluster.node(1);
@@ -102,6 +102,13 @@ fn a_plan_says_who_gets_partitions_and_is_not_up() {
     first.must(&["cluster", "leave", "node2@test"]);
     let text = first.must(&["cluster", "plan"]);
     assert!(text.contains("node3@test is not up and gets "), "{text}");
+    first.must(&["cluster", "clear"]);
+    first.must(&["cluster", "down", "node3@test"]);
+    let fourth = cluster.add(&[]);
+    cluster.join(fourth);
+    let text = cluster.node(1).must(&["cluster", "plan"]);
+    let says = |line: &str| line.contains("node3@test is not up and") && line.contains(" gives ");
+    assert!(text.lines().any(says), "{text}");
 }
 
 #[test]
