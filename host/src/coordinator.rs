@@ -525,6 +525,7 @@ async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
 }
 
 /// The machine's wall clock, milliseconds since 1970.
+#[allow(clippy::disallowed_methods, reason = "the clock of real nodes")]
 pub(crate) fn now_ms() -> u64 {
     SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)

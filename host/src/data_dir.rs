@@ -291,6 +291,7 @@ fn write_identity(path: &Path, identity: &Identity) -> Result<(), DataDirError> 
     sealed::write(&file, &text).map_err(|error| explain(error, &file))
 }
 
+#[allow(clippy::disallowed_methods, reason = "not simulated")]
 fn new_identity(name: &str) -> Result<Identity, DataDirError> {
     let mut id = [0; 16];
     getrandom::fill(&mut id).map_err(DataDirError::Random)?;

@@ -2,6 +2,7 @@
 //!
 //! It runs on the control threads and reads snapshots, so it answers while every guest loops. Only commands wait for
 //! guests, and they have a deadline.
+#![allow(clippy::disallowed_methods, reason = "not simulated")]
 
 mod body;
 mod cluster;

@@ -179,6 +179,7 @@ pub struct Node {
 
 impl Node {
     /// Starts a node and returns when all its vnodes are there.
+    #[allow(clippy::disallowed_methods, reason = "not simulated")]
     pub fn start(config: Config) -> Result<Node, NodeError> {
         let started = Instant::now();
         let (resp, http, peer) = (

@@ -8,6 +8,7 @@
 //! - [`tax`]: the ratio of those two, measured in turn. `cargo bench --workspace --bench micro -- tax`.
 //!
 //! All of it runs on one thread. Whole nodes are measured by the scripts beside this folder.
+#![allow(clippy::disallowed_methods, reason = "not simulated")]
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,

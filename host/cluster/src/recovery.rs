@@ -40,6 +40,7 @@ pub enum Recovered {
 ///
 /// # Errors
 /// Then it has to be called again before the node starts.
+#[allow(clippy::disallowed_methods, reason = "no node runs meanwhile")]
 pub fn recover(directory: &Path, node: &NodeName) -> Result<Recovered, RecoveryError> {
     let nothing = || RecoveryError::Nothing {
         directory: directory.display().to_string(),

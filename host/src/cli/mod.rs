@@ -2,6 +2,7 @@
 //!
 //! Owns the tree of commands, their text output and the exit codes. It never runs a node: [`Invocation::node`] gives
 //! `main` the settings of one. Commands that ask about a running node go through `client`, in the JSON of the HTTP API.
+#![allow(clippy::disallowed_methods, reason = "not simulated")]
 
 mod args;
 mod bench;

@@ -6,6 +6,7 @@ use tokio::task::{JoinError, spawn_blocking};
 ///
 /// # Errors
 /// It panicked.
+#[allow(clippy::disallowed_methods, reason = "not in the simulator")]
 pub(super) async fn apart<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {

@@ -133,6 +133,7 @@ impl Queues {
 
 impl Pool {
     /// Starts two threads or more; none in the simulator.
+    #[allow(clippy::disallowed_methods, reason = "the simulator asks for none")]
     pub fn start(threads: usize) -> std::io::Result<Pool> {
         let threads = threads.max(2);
         let shared = Arc::new(Shared {

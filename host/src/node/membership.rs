@@ -364,6 +364,7 @@ pub(super) fn ring_keeper(data_dir: &Arc<Mutex<DataDir>>) -> KeepRing {
 }
 
 /// Random numbers that nobody else has.
+#[allow(clippy::disallowed_methods, reason = "not simulated")]
 pub(super) fn rng() -> Result<SmallRng, NodeError> {
     let mut seed = [0; 32];
     getrandom::fill(&mut seed)

@@ -44,6 +44,7 @@ pub struct Setup {
 ///
 /// # Errors
 /// As for [`Node::start`](super::Node::start).
+#[allow(clippy::disallowed_methods, reason = "the uptime is only shown")]
 pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), NodeError> {
     let Setup {
         mut config,

@@ -19,6 +19,7 @@ use crate::vnode::service::Service;
 use vnode_cluster::Greeter;
 
 /// Starts the executors' threads. Each makes its own vnodes, so that they start in parallel.
+#[allow(clippy::disallowed_methods, reason = "not simulated")]
 pub(super) fn start(
     coordinator: &Arc<Coordinator>,
     about: &Arc<About>,

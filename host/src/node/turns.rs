@@ -70,6 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[allow(clippy::disallowed_methods, reason = "not simulated")]
     fn a_thread_keeps_its_priority() {
         let thread = std::thread::spawn(|| {
             let mut polite = attributes().unwrap();

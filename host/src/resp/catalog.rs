@@ -2,6 +2,7 @@
 //!
 //! Owns who answers to a name: a built-in first, then `SERVICE.COMMAND`, then short names in the order in which the
 //! services were given. Built once for each set of guests in force; never changes and never runs anything.
+#![allow(clippy::disallowed_types, reason = "names are only looked up")]
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};

@@ -6,6 +6,10 @@
 //!
 //! How the `disk` backend works stands in `disk.rs`; it never loses what it reported as durable, and never serves bytes
 //! other than those written.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "the simulator brings its own stores"
+)]
 
 mod ack;
 mod batch;

@@ -27,6 +27,7 @@ pub struct CompileCache {
 
 impl CompileCache {
     /// Opens the cache in `folder`, which must exist; makes its key on first use.
+    #[allow(clippy::disallowed_methods, reason = "not simulated")]
     pub fn open(folder: &Path) -> std::io::Result<CompileCache> {
         let path = folder.join("key");
         let key = match std::fs::read(&path).ok().and_then(|k| k.try_into().ok()) {

@@ -99,6 +99,7 @@ struct Ticker {
 }
 
 impl Ticker {
+    #[allow(clippy::disallowed_methods, reason = "the clock of real guests")]
     fn start(engine: &wasmtime::Engine) -> std::io::Result<Ticker> {
         let stop = Arc::new(AtomicBool::new(false));
         if cfg!(feature = "sim") {

@@ -3,8 +3,9 @@
 //! After any trap or deadline the instance is useless; the caller takes the state back out and starts another one
 //! around it, which costs microseconds.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use wasmtime::Store;
 
 use super::bindings::exports::vnode::host::vnode as exported;

@@ -1,4 +1,5 @@
 //! Directories of certificates, and hands that are shaken with them.
+#![allow(clippy::disallowed_methods, reason = "not simulated")]
 
 use std::time::{Duration, SystemTime};
 
