@@ -21,7 +21,10 @@ pub(crate) struct Board {
     /// Nodes that have left the cluster and ended.
     pub(crate) gone: Vec<&'static str>,
     starts: BTreeMap<&'static str, u64>,
-    epochs: BTreeMap<&'static str, u64>,
+    /// The map that each node had last since it started.
+    epochs: BTreeMap<&'static str, (ClusterId, u64)>,
+    /// Every map that any node has had.
+    maps: BTreeMap<(ClusterId, u64), Arc<ClusterMap>>,
     /// How often what happened: to see that a run means something.
     pub(crate) counts: BTreeMap<String, u64>,
 }
@@ -39,6 +42,7 @@ impl Board {
     pub(crate) fn starts(&mut self, node: &'static str, runtime: Id) -> u64 {
         self.note(node, "starts");
         self.runtimes.insert(node, runtime);
+        self.epochs.remove(node);
         let starts = self.starts.entry(node).or_default();
         *starts += 1;
         *starts
@@ -105,13 +109,23 @@ impl Board {
         self.live.get(node)?.cluster.map()
     }
 
-    /// Notes maps that are new to a node.
+    /// Notes maps that are new to a node: each epoch has one map, whose owners are members, and no node that runs goes back to an earlier one.
     pub(crate) fn look(&mut self) {
         let nodes: Vec<&'static str> = self.live.keys().copied().collect();
         for node in nodes {
-            let epoch = self.map(node).map_or(0, |map| map.epoch());
-            if self.epochs.insert(node, epoch) != Some(epoch) {
-                self.note(node, &format!("map {epoch}"));
+            let map = self.map(node).unwrap();
+            let (cluster, epoch) = (map.cluster(), map.epoch());
+            match self.epochs.insert(node, (cluster, epoch)) {
+                Some(before) if before == (cluster, epoch) => continue,
+                Some((of, before)) => assert!(of != cluster || before < epoch, "{node} goes back"),
+                None => {}
+            }
+            self.note(node, &format!("map {epoch}"));
+            for owner in map.ring().owners() {
+                assert!(map.members().contains_key(owner), "{owner} is no member");
+            }
+            if let Some(agreed) = self.maps.insert((cluster, epoch), Arc::clone(&map)) {
+                assert_eq!(agreed, map, "{node} has another map");
             }
         }
     }

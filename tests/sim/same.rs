@@ -6,8 +6,8 @@ use std::process::Command;
 use crate::node::Served;
 use crate::{number, storm};
 
-/// The ring is resized in both. Part of that once ran on another thread, which ended at any moment of a step.
-const SEEDS: [u64; 2] = [1004, 1006];
+/// The ring is resized in the first two. Part of that once ran on another thread, which ended at any moment of a step.
+const SEEDS: [u64; 5] = [1004, 1006, 1007, 1008, 1009];
 /// Where this test, run again in a process of its own, finds the seed of which it is to print the run.
 const SEED: &str = "SIM_PRINT";
 

@@ -599,6 +599,22 @@ mod tests {
     }
 
     #[test]
+    fn a_frame_that_goes_the_wrong_way_is_refused() {
+        let (mut asked, mut answered) = (Vec::new(), Vec::new());
+        put_services(&mut asked, LinkEnd::default(), &[]);
+        put_stale(&mut answered, 1, 2);
+        let whole = |bytes: &[u8]| take(&mut bytes.into()).unwrap();
+        assert!(whole(&asked).answers().next().unwrap().is_err());
+        assert!(
+            whole(&answered)
+                .asked(Instant::now())
+                .next()
+                .unwrap()
+                .is_err()
+        );
+    }
+
+    #[test]
     fn an_endless_frame_is_refused_before_it_comes() {
         let mut buffer = BytesMut::from(&[0xff, 0xff, 0xff, 0xff][..]);
         assert!(take(&mut buffer).is_err());
