@@ -13,6 +13,7 @@ mod joining;
 mod kills;
 mod moving;
 mod plans;
+mod recoveries;
 mod registers;
 mod resizing;
 mod tls;

@@ -8,12 +8,13 @@ use vnode_ring::{ClusterMap, MapError, NodeName};
 
 use super::raft::Proposal;
 use super::raft::encoding::{EncodingError, decode, encode};
+use super::raft::era::Era;
 
 /// A request. New kinds are added at the end; a node refuses kinds that it does not know.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Ask {
     /// Something of the consensus, for the membership of that number in that [era](crate::raft::era).
-    Raft { to: u64, era: u64, request: Vec<u8> },
+    Raft { to: u64, era: Era, request: Vec<u8> },
     /// To have a change of the map agreed on. A node that does not lead refuses, but for those who want to join.
     Propose(Box<Proposal>),
     /// What a node has to know before it joins, or when it hears nothing of its cluster.
@@ -40,7 +41,7 @@ pub(crate) enum Answer {
     /// It cannot be done here, and why.
     Failed(String),
     /// The consensus here is in this era, and hears nobody of another one.
-    OtherEra(u64),
+    OtherEra(Era),
 }
 
 /// A cluster, for nodes outside of it.

@@ -20,7 +20,7 @@ use vnode_ring::{
 
 pub(crate) use self::proposing::PROPOSE_WITHIN;
 pub use self::proposing::ProposeError;
-use crate::ask::{self, Answer, Ask};
+use crate::ask::{Answer, Ask};
 use crate::events::Feed;
 use crate::hello::{self, DialError, Me};
 use crate::join::OtherReplicas;
@@ -165,7 +165,8 @@ impl Cluster {
         let (cluster, number) = (now.cluster, now.number);
         let me = Arc::new(Me::new(founding.name.clone(), Some(cluster), founding.tls));
         let (peers, gone) = Peers::new(Arc::clone(&me), SmallRng::from_rng(&mut rng));
-        let consensus = Consensus::start(&now, &directory, &peers).await?;
+        let consensus =
+            Consensus::start(&now, &directory, &founding.addresses.peer, &peers).await?;
         let card = Card {
             number,
             addresses: founding.addresses,
@@ -319,7 +320,8 @@ impl Cluster {
     /// Starts the consensus that the standing names, in the place of the one before.
     pub(crate) async fn start_consensus(self: &Arc<Self>) -> Result<(), ConsensusError> {
         let standing = self.standing().now().clone();
-        let new = Consensus::start(&standing, &self.directory, &self.peers).await?;
+        let address = &self.card.addresses.peer;
+        let new = Consensus::start(&standing, &self.directory, address, &self.peers).await?;
         *self
             .consensus
             .lock()
@@ -417,9 +419,9 @@ impl Cluster {
             Ok(Ask::Raft { to, .. }) if to != consensus.number() => {
                 Answer::Failed(format!("{} begins another membership", self.name))
             }
-            Ok(Ask::Raft { era, .. }) if era != consensus.era().epoch() => {
-                consensus.era().hear_of(era);
-                Answer::OtherEra(consensus.era().epoch())
+            Ok(Ask::Raft { era, .. }) if era.epoch != consensus.fence().own.epoch => {
+                consensus.fence().hear_of(era);
+                Answer::OtherEra(consensus.fence().own.clone())
             }
             Ok(Ask::Raft { request, .. }) => {
                 if self.claimant().as_ref() == Some(from) {
@@ -431,17 +433,7 @@ impl Cluster {
                 self.answer_proposal(from, &proposal, request.len()).await
             }
             Ok(Ask::PassOn(proposal)) => self.pass_on(from, &proposal).await,
-            Ok(Ask::About) => match self.map() {
-                Some(map) if Some(map.cluster()) == self.me.cluster() => {
-                    Answer::About(ask::About {
-                        map,
-                        voters: consensus.voters(),
-                        replicas: self.replicas.clone(),
-                        era: consensus.era().epoch(),
-                    })
-                }
-                _ => Answer::Failed("this node is joining a cluster itself".into()),
-            },
+            Ok(Ask::About) => self.about(),
             Err(error) => Answer::Failed(error.to_string()),
         }
     }

@@ -262,11 +262,11 @@ impl Cluster {
             return self.go("it has given up joining").await;
         }
         let consensus = self.consensus();
-        let recovered = |about: &About| about.era > consensus.era().epoch();
-        if consensus.era().take_news()
-            && let Some(about) = self.ask_around(recovered).await
+        if let Some(later) = consensus.fence().take_later()
+            && let Some(about) = self.about_at(&later.address).await
+            && about.era >= later.epoch
         {
-            return self.follow_recovery(about).await;
+            return self.follow_recovery(map, about).await;
         }
         if !consensus.leads() && self.silence() > SILENCE_MAX && self.is_forgotten(map).await {
             return self.go("it was removed from the cluster").await;
@@ -306,14 +306,25 @@ impl Cluster {
     }
 
     /// Another node has gone on without the majority: its log counts, and that of this node no longer does.
-    async fn follow_recovery(self: &Arc<Self>, about: About) -> Place {
+    async fn follow_recovery(self: &Arc<Self>, map: &ClusterMap, about: About) -> Place {
         let (number, epoch) = (self.consensus().number(), about.map.epoch());
         if !about.lists(&self.name, number) {
             return self.go("its cluster was recovered without it").await;
         }
-        // First, so that nobody is told of the new era with a map of the old one.
-        self.learn(Arc::clone(&about.map));
-        log_unwritten(self.begin_log(&about, number, epoch).await);
+        if map.cluster() == about.map.cluster()
+            && let Some(undone) = map.undone_by(&about.map)
+        {
+            tracing::error!(
+                "this node ends and leaves its directory as it is: its cluster was recovered from a node that had missed {undone}; \
+                 run `host recover` on this one to go on from what it knows, or `host cluster force-replace` it there"
+            );
+            return Place::Gone;
+        }
+        if let Err(error) = self.begin_log(&about, number, epoch).await {
+            tracing::error!(%error, "this node cannot follow the recovery of its cluster; it is tried again");
+            return Place::Member;
+        }
+        self.learn(about.map);
         let text = format!("{} follows the recovery of its cluster", self.name);
         self.feed
             .add("member", Some(self.name.as_str()), epoch, text);

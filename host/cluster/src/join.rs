@@ -99,7 +99,7 @@ pub enum JoinError {
 /// Two nodes disagree on how many replicas a key has, so that one would miss what is written through the other.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{service} has n={theirs} in the cluster and n={ours} on this node; start it with --n {theirs}, or with n = {theirs} in [service.{service}]"
+    "{service} has n={theirs} in the cluster and n={ours} on this node; start it with --n {theirs}, or with n = {theirs} in [service.{service}]; if {ours} is right, end the members with {theirs} first"
 )]
 pub struct OtherReplicas {
     service: String,
@@ -271,6 +271,9 @@ impl Cluster {
         self.standing().change(|standing| {
             if standing.cluster != id {
                 standing.offered.clear();
+                standing.log_era_before = None;
+            } else if standing.contacts.is_empty() {
+                standing.log_era_before = Some(standing.log_era);
             }
             standing.cluster = id;
             standing.number = number;

@@ -19,7 +19,7 @@ mod snapshots;
 mod state;
 pub mod voters;
 
-use self::era::Era;
+use self::era::{Era, Fence};
 use self::machine::OpenError;
 use self::network::Network;
 use self::runtime::Runtime;
@@ -162,7 +162,7 @@ impl From<Fatal<u64>> for ConsensusError {
 /// The consensus as one member takes part in it.
 pub struct Consensus {
     number: u64,
-    era: Arc<Era>,
+    fence: Arc<Fence>,
     raft: Raft,
     maps: watch::Receiver<Option<Arc<ClusterMap>>>,
     outcomes: watch::Receiver<Outcomes>,
@@ -177,10 +177,12 @@ impl Consensus {
     pub(crate) fn start<'a>(
         standing: &'a Standing,
         directory: &'a Path,
+        address: &str,
         peers: &Arc<Peers>,
     ) -> Boxed<'a, Result<Consensus, ConsensusError>> {
-        let (number, era) = (standing.number, Arc::new(Era::new(standing.era)));
-        let network = Network::new(Arc::clone(peers), Arc::clone(&era));
+        let (number, epoch, address) = (standing.number, standing.era, address.to_owned());
+        let fence = Arc::new(Fence::new(Era { epoch, address }));
+        let network = Network::new(Arc::clone(peers), Arc::clone(&fence));
         Box::pin(async move {
             let (log, machine) = machine::open(&standing.log_in(directory))?;
             let (maps, agreed_voters) = (machine.maps(), machine.voters());
@@ -192,7 +194,7 @@ impl Consensus {
             }
             Ok(Consensus {
                 number,
-                era,
+                fence,
                 raft,
                 maps,
                 outcomes,
@@ -330,8 +332,8 @@ impl Consensus {
     }
 
     /// With whom it talks.
-    pub(crate) fn era(&self) -> &Era {
-        &self.era
+    pub(crate) fn fence(&self) -> &Fence {
+        &self.fence
     }
 
     /// This membership's number.

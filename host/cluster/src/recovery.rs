@@ -8,6 +8,9 @@ use crate::raft::Peer;
 use crate::raft::recover::{RecoverError, Recovered as Voter, force_new_cluster};
 use crate::standing::{Standing, StandingError, StandingFile};
 
+/// More epochs than an era has: so far the next one is ahead where the clock is behind.
+const LEAP_MIN: u64 = 1_000_000;
+
 /// Why it does not go on.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
@@ -35,30 +38,38 @@ pub enum Recovered {
 }
 
 /// Makes a stopped node the only voter, with the last map it had. `directory` is that of the cluster in its data directory.
+/// The epoch leaps to the wall clock, `now_ms`: of two recoveries that know nothing of each other the later one counts.
 ///
 /// See [`force_new_cluster`] for what is given up. A node that waits to be let into a cluster gives that up instead.
 ///
 /// # Errors
 /// Then it has to be called again before the node starts.
 #[allow(clippy::disallowed_methods, reason = "no node runs meanwhile")]
-pub fn recover(directory: &Path, node: &NodeName) -> Result<Recovered, RecoveryError> {
+pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recovered, RecoveryError> {
     let nothing = || RecoveryError::Nothing {
         directory: directory.display().to_string(),
     };
-    let standing = StandingFile::read_in(directory)?.ok_or_else(nothing)?;
+    let mut standing = StandingFile::read_in(directory)?.ok_or_else(nothing)?;
     if !standing.contacts.is_empty() {
-        let mut alone = Standing::alone(&mut rand::make_rng());
-        alone.rows_from.extend(standing.rows_from);
-        StandingFile::replace_in(directory, &alone)?;
-        return Ok(Recovered::Alone);
+        let Some(before) = standing.log_era_before else {
+            let mut alone = Standing::alone(&mut rand::make_rng());
+            alone.rows_from.extend(standing.rows_from);
+            StandingFile::replace_in(directory, &alone)?;
+            return Ok(Recovered::Alone);
+        };
+        // It was about to follow another node, which is lost as well.
+        standing.log_era = before;
+        standing.contacts.clear();
     }
     let me = Peer {
         name: node.to_string(),
         // It tells the others when it has started.
         peer_address: String::new(),
     };
-    let voter = force_new_cluster(&standing.log_in(directory), standing.number, me)?;
-    let era = voter.epoch;
-    StandingFile::replace_in(directory, &Standing { era, ..standing })?;
+    // The era first: should the log not follow, the node is heard by nobody and stands in no election.
+    standing.era = now_ms.max(standing.era + LEAP_MIN);
+    StandingFile::replace_in(directory, &standing)?;
+    let log = standing.log_in(directory);
+    let voter = force_new_cluster(&log, standing.number, me, standing.era)?;
     Ok(Recovered::Voter(voter))
 }

@@ -5,12 +5,27 @@ use std::sync::PoisonError;
 use rand::seq::SliceRandom;
 use vnode_ring::ClusterMap;
 
-use crate::ask::About;
+use crate::ask::{About, Answer};
 use crate::cluster::{Cluster, ClusterError};
 use crate::hello::{self, DialError};
 use crate::wire::Purpose;
 
 impl Cluster {
+    /// What this node says of its cluster.
+    pub(crate) fn about(&self) -> Answer {
+        // In this order: an era is taken down before its first map is.
+        let (map, era) = (self.map(), self.standing().now().era);
+        match map.filter(|map| Some(map.cluster()) == self.me.cluster() && map.epoch() >= era) {
+            Some(map) => Answer::About(About {
+                map,
+                voters: self.consensus().voters(),
+                replicas: self.replicas.clone(),
+                era,
+            }),
+            None => Answer::Failed("this node is joining a cluster itself".into()),
+        }
+    }
+
     /// Where the other members are, in a good order to ask them.
     pub(crate) fn addresses_of_others(&self) -> Vec<String> {
         let map = self.map();
@@ -28,7 +43,7 @@ impl Cluster {
     }
 
     /// The first answer of another member that is good enough.
-    pub(crate) async fn ask_around(&self, suffices: impl Fn(&About) -> bool) -> Option<About> {
+    async fn ask_around(&self, suffices: impl Fn(&About) -> bool) -> Option<About> {
         for address in self.addresses_of_others() {
             if let Some(about) = self.about_at(&address).await.filter(&suffices) {
                 return Some(about);
@@ -56,7 +71,10 @@ impl Cluster {
             return false;
         };
         if about.lists(&self.name, number) {
-            self.learn(about.map);
+            // Whether it can follow a recovery is not decided here.
+            if about.era == standing.era {
+                self.learn(about.map);
+            }
             return false;
         }
         !about.voters.contains(&number)

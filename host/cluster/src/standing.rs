@@ -14,7 +14,7 @@ use crate::raft::frames::{FrameError, Frames, read_whole};
 /// The file in the directory of the cluster.
 const FILE: &str = "standing";
 /// So many of the last fields earlier builds may not have written. Each is a zero byte when it is empty.
-const LATER_FIELDS: usize = 4;
+const LATER_FIELDS: usize = 5;
 
 /// Why it cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +58,8 @@ pub(crate) struct Standing {
     pub era: u64,
     /// The era in which its log was begun: an earlier one on the node that was recovered.
     pub log_era: u64,
+    /// The same of the log that it had before it followed a recovery, which stays until the new one is filled.
+    pub log_era_before: Option<u64>,
 }
 
 /// A cluster that a node has asked to let it in.
@@ -83,6 +85,7 @@ impl Standing {
             asked: None,
             era: 0,
             log_era: 0,
+            log_era_before: None,
         }
     }
 

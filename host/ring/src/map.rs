@@ -9,6 +9,7 @@ mod error;
 mod id;
 pub mod limits;
 pub mod plan;
+mod recovery;
 pub mod resize;
 
 use std::collections::BTreeMap;
@@ -30,9 +31,6 @@ use crate::rollout::{self, Release, RolloutEvent, Surroundings, Versions};
 
 /// Members of a cluster at most, those that join among them. All nodes keep all of them in memory and in their logs.
 pub const MEMBERS_MAX: usize = 1024;
-
-/// By how much a recovery raises the epoch: beyond any that the lost voters may have agreed on, as etcd's `--bump-revision` does.
-pub const RECOVERY_LEAP: u64 = 1_000_000;
 
 /// A partition on its way to another owner. Its present owner serves it until the map says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,8 +118,9 @@ pub enum MapEvent {
     },
     /// Something happens to the resize that is under way.
     Resize(ResizeEvent),
-    /// One node goes on without the majority of the voters. Nothing changes but the epoch, by [`RECOVERY_LEAP`].
-    Recovered,
+    /// One node goes on without the majority of the voters. The epoch leaps to this one, beyond any that they may have agreed on, as with
+    /// etcd's `--bump-revision`; so do the numbers of tries.
+    Recovered(u64),
 }
 
 impl ClusterMap {
@@ -291,12 +290,11 @@ impl ClusterMap {
         next.happen(event)?;
         next.let_go();
         resize::finish(&mut next);
-        let step = match event {
-            MapEvent::Recovered => RECOVERY_LEAP,
-            _ => u64::from(next != *self),
-        };
-        next.ring = next.ring.at_epoch(self.epoch() + step);
-        *self = next;
+        if next != *self {
+            let epoch = next.epoch().max(self.epoch() + 1);
+            next.ring = next.ring.at_epoch(epoch);
+            *self = next;
+        }
         Ok(self.epoch())
     }
 
@@ -388,7 +386,11 @@ impl ClusterMap {
                 Ok(())
             }
             MapEvent::Resize(event) => resize::happen(self, event),
-            MapEvent::Recovered => Ok(()),
+            MapEvent::Recovered(epoch) => {
+                self.ring = self.ring.at_epoch(*epoch);
+                self.next_attempt = self.next_attempt.max(*epoch);
+                Ok(())
+            }
         }
     }
 

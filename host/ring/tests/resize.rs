@@ -372,3 +372,19 @@ fn what_is_said_of_another_resize_does_not_count() {
     assert!(map.resize().is_some_and(Resize::is_filling));
     assert!(map.ring().size().contains(PartitionId::from_id(15)));
 }
+
+#[test]
+fn a_recovery_may_be_further_in_a_resize_than_who_follows_it_but_not_behind() {
+    let mut map = cluster(3, 16);
+    let before = map.clone();
+    let id = begin(&mut map, 32);
+    let filling = map.clone();
+    fill(&mut map, id);
+    happen(&mut map, ResizeEvent::Flipped { id }).unwrap();
+    let history = [before, filling, map];
+    for (ours, known) in history.iter().enumerate() {
+        for (theirs, recovered) in history.iter().enumerate() {
+            assert_eq!(known.undone_by(recovered).is_some(), theirs < ours);
+        }
+    }
+}

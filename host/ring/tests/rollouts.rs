@@ -714,3 +714,13 @@ fn durations_of_several_nodes_are_added_up() {
     assert_eq!((both.commands, both.errors, both.traps), (15, 1, 1));
     assert_eq!(both.p99_us(), Some(500));
 }
+
+#[test]
+fn a_recovery_has_to_know_of_a_rollout_that_who_follows_it_has_seen() {
+    let before = cluster(16, &["a", "b", "c"]);
+    let mut map = before.clone();
+    happen(&mut map, begin("1", "2", terms())).unwrap();
+    assert_eq!(map.undone_by(&before).unwrap(), "a rollout of kv");
+    assert_eq!(before.undone_by(&map), None);
+    assert_eq!(map.undone_by(&map), None);
+}

@@ -8,13 +8,15 @@ use vnode_ring::NodeName;
 use super::args::Recover;
 use super::output::Session;
 use super::report::{Exit, Failure};
+use crate::coordinator::now_ms;
 use crate::data_dir::DataDir;
 
 /// What is given up.
 const WARNING: &str = "\
 the node becomes the only voter, with the cluster map as it last knew it. Given up is what the lost voters agreed on and this
 node had not received: of several survivors take the one with the highest epoch (`host cluster status --format json`). Recover
-one node only. The others follow it as soon as they reach it, and so does a lost one that comes back; one that was removed by then ends";
+one node only. The others follow it as soon as they reach it, and so does a lost one that comes back; one ends instead that is no
+member by this map, or has seen a resize or a rollout that this node has missed";
 
 /// Makes the node of that data directory the only voter.
 pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<Exit> {
@@ -33,7 +35,7 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
     }
     // Nobody may be using it.
     let directory = DataDir::open(path, &name)?;
-    let recovered = match recover(&directory.cluster_path(), &NodeName::new(&name)?)? {
+    let recovered = match recover(&directory.cluster_path(), &NodeName::new(&name)?, now_ms())? {
         Recovered::Voter(recovered) => recovered,
         Recovered::Alone => return alone(session, &name),
     };

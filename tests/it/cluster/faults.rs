@@ -1,7 +1,7 @@
 //! Nodes that end, stop or are lost, and what the others do meanwhile.
 
 use tests::resp::Reply;
-use tests::{Cluster, arg, eventually, run, signal, text};
+use tests::{Cluster, eventually, signal, text};
 
 use super::{
     DISK, MEMORY, get_everywhere, insist, seen_unreachable, set_and_get_everywhere, shares,
@@ -158,71 +158,6 @@ fn a_minority_serves_on_and_changes_nothing_and_agrees_afterwards() {
         staged.as_array().is_some_and(|staged| staged.len() <= 1),
         "{staged}"
     );
-}
-
-#[test]
-fn one_node_goes_on_when_the_others_are_lost_for_good() {
-    let mut cluster = Cluster::of(3, DISK);
-    set_and_get_everywhere(&cluster, "k", 60);
-    let data = cluster.node(1).data.clone();
-    let running = run(&["recover", "--force", "--data", arg(&data)]);
-    assert!(!running.status.success());
-    let said = text(&running);
-    assert!(said.contains("another process"), "{said}");
-    for number in 1..=3 {
-        cluster.kill(number);
-    }
-    let asked = run(&["recover", "--data", arg(&data)]);
-    assert_eq!(asked.status.code(), Some(5), "{}", text(&asked));
-    let recovered = run(&["recover", "--force", "--data", arg(&data)]);
-    assert!(recovered.status.success(), "{}", text(&recovered));
-    cluster.restart(1);
-    drop((cluster.take(2), cluster.take(3)));
-    let first = cluster.node(1);
-    for lost in ["node2@test", "node3@test"] {
-        let removed = eventually("the node to decide alone", || {
-            let output = first.cli(&["cluster", "force-remove", lost]);
-            output.status.success().then_some(output)
-        });
-        assert!(text(&removed).contains(lost));
-    }
-    cluster.commit_on(1);
-    let view = first.json("/v1/cluster");
-    assert_eq!(shares(&view), [("node1@test".to_owned(), 64)]);
-    // What it held is there; what the lost ones held is not.
-    let mut client = first.client();
-    let kept = (0..60).filter(|n| client.run(&format!("GET k{n}")) != Reply::Nil);
-    assert!((1..60).contains(&kept.count()));
-}
-
-/// It owns all replicas of each key from then on, and two that are empty would be enough for a read.
-#[test]
-fn the_last_member_fills_what_it_takes_over_from_what_it_has() {
-    let mut cluster = Cluster::of(3, DISK);
-    let mut client = cluster.node(3).client();
-    let is_here = |n: &usize| {
-        insist(&mut client, &format!("VNODE.WITH W 3 -- SET k{n} v"));
-        let replicas = client.run(&format!("VNODE.PREFLIST k{n}")).items();
-        replicas
-            .into_iter()
-            .any(|replica| replica.items()[1].text() == "node3@test")
-    };
-    let held: Vec<usize> = (0..100).filter(is_here).collect();
-    assert!(held.len() > 80, "{held:?}");
-    for number in 1..=3 {
-        cluster.kill(number);
-    }
-    let recovered = run(&["recover", "--force", "--data", arg(&cluster.node(3).data)]);
-    assert!(recovered.status.success(), "{}", text(&recovered));
-    cluster.restart(3);
-    for lost in ["node1@test", "node2@test"] {
-        cluster.node(3).must(&["cluster", "force-remove", lost]);
-    }
-    cluster.commit_on(3);
-    let mut client = cluster.node(3).client();
-    for n in held {
-        assert_eq!(client.run(&format!("GET k{n}")), "v".into(), "k{n}");
-    }
 }
 
 /// The others look for it where it was, and it cannot hear who leads now.

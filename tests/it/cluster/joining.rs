@@ -237,12 +237,10 @@ fn a_minority_lets_nobody_in() {
     assert_eq!(cluster.node(third).json("/v1/status")["verdict"], "ok");
     cluster.restart(3 - follower);
     eventually("the node to be let in", || {
-        cluster
-            .node(third)
-            .cli(&join)
-            .status
-            .success()
-            .then_some(())
+        // One that is not confirmed in time may be made all the same.
+        cluster.node(third).cli(&join);
+        let view = cluster.node(1).json("/v1/cluster");
+        (view["members"].as_array()?.len() == 3).then_some(())
     });
     cluster.commit();
 }

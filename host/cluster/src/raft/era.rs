@@ -4,36 +4,44 @@
 //! they come back they are a majority again. So each request names its *era*, the epoch to which the last recovery has led (0 before
 //! any), and is heard in no other one.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 
-/// The era of one node's consensus.
-#[derive(Debug, Default)]
-pub struct Era {
-    epoch: u64,
-    heard_of_later: AtomicBool,
+use serde::{Deserialize, Serialize};
+
+/// The era of a node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Era {
+    /// The epoch with which it began.
+    pub(crate) epoch: u64,
+    /// Where the node is reached, which those of an earlier era may not know.
+    pub(crate) address: String,
 }
 
-impl Era {
-    pub(super) fn new(epoch: u64) -> Era {
-        Era {
-            epoch,
-            heard_of_later: AtomicBool::new(false),
-        }
-    }
+/// Stands between the consensus of this node and those of other eras.
+#[derive(Debug, Default)]
+pub struct Fence {
+    pub(crate) own: Era,
+    later: Mutex<Option<Era>>,
+}
 
-    /// The epoch with which it began.
-    pub(crate) fn epoch(&self) -> u64 {
-        self.epoch
+impl Fence {
+    pub(super) fn new(own: Era) -> Fence {
+        let later = Mutex::default();
+        Fence { own, later }
     }
 
     /// Another node is in that era.
-    pub(crate) fn hear_of(&self, other: u64) {
-        self.heard_of_later
-            .fetch_or(other > self.epoch, Ordering::Relaxed);
+    pub(crate) fn hear_of(&self, other: Era) {
+        if other.epoch > self.own.epoch {
+            *self.later.lock().unwrap_or_else(PoisonError::into_inner) = Some(other);
+        }
     }
 
-    /// Whether another node has told of a later one since this was last asked.
-    pub(crate) fn take_news(&self) -> bool {
-        self.heard_of_later.swap(false, Ordering::Relaxed)
+    /// A later era, if a node has told of one since this was last asked.
+    pub(crate) fn take_later(&self) -> Option<Era> {
+        self.later
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
     }
 }

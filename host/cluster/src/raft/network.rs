@@ -1,7 +1,7 @@
 //! What the consensus says to other nodes: three requests and their answers.
 
 use super::encoding::{EncodingError, decode, encode};
-use super::era::Era;
+use super::era::Fence;
 use super::{HEARTBEAT_MS, Peer, Raft, TypeConfig};
 use crate::ask::{self, Ask};
 use crate::peers::{PeerError, Peers};
@@ -61,14 +61,14 @@ enum CallError {
 #[derive(Clone)]
 pub struct Network {
     peers: Arc<Peers>,
-    era: Arc<Era>,
+    fence: Arc<Fence>,
 }
 
 impl Network {
     /// Over `peers`, to those of them that are in the same era.
     #[must_use]
-    pub fn new(peers: Arc<Peers>, era: Arc<Era>) -> Self {
-        Self { peers, era }
+    pub fn new(peers: Arc<Peers>, fence: Arc<Fence>) -> Self {
+        Self { peers, fence }
     }
 }
 
@@ -78,7 +78,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     async fn new_client(&mut self, id: u64, peer: &Peer) -> Link {
         Link {
             peers: Arc::clone(&self.peers),
-            era: Arc::clone(&self.era),
+            fence: Arc::clone(&self.fence),
             id,
             peer: peer.clone(),
         }
@@ -88,7 +88,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 /// The way to one other node.
 pub struct Link {
     peers: Arc<Peers>,
-    era: Arc<Era>,
+    fence: Arc<Fence>,
     id: u64,
     peer: Peer,
 }
@@ -103,13 +103,13 @@ impl Link {
             reason,
         };
         let node = NodeName::new(name).map_err(|error| failed(error.to_string()))?;
-        let (to, era) = (self.id, self.era.epoch());
+        let (to, era) = (self.id, self.fence.own.clone());
         let request = Ask::Raft { to, era, request }.encode();
         let answer = self.peers.call(&node, request, deadline).await?;
         let answer = match ask::Answer::decode(&answer) {
             ask::Answer::Raft(answer) => answer,
             ask::Answer::OtherEra(other) => {
-                self.era.hear_of(other);
+                self.fence.hear_of(other);
                 return Err(failed("only one of both nodes knows of a recovery".into()));
             }
             ask::Answer::Failed(reason) => return Err(failed(reason)),

@@ -38,8 +38,8 @@ pub struct Recovered {
 
 /// Makes the node the only voter of a new cluster, with the last map it had. The node must be stopped.
 ///
-/// Given up is what the lost voters agreed on and this node had not yet received. The epoch leaps beyond all of that, and
-/// begins another [era](super::era).
+/// Given up is what the lost voters agreed on and this node had not yet received. The epoch leaps beyond all of that, to
+/// that of the new [era](super::era).
 ///
 /// # Errors
 /// There is nothing to start from, or it is damaged. After a failed write, call it again: it is done in one step.
@@ -47,6 +47,7 @@ pub(crate) fn force_new_cluster(
     directory: &Path,
     id: u64,
     me: Peer,
+    era: u64,
 ) -> Result<Recovered, RecoverError> {
     let nothing = || RecoverError::Nothing {
         path: directory.to_path_buf(),
@@ -54,7 +55,7 @@ pub(crate) fn force_new_cluster(
     let log = Log::open(directory)?.ok_or_else(nothing)?;
     let snapshot = Snapshots::open(directory, log.purged())?.newest();
     let mut content = log.content();
-    let recovered = take_over(&mut content, snapshot, id, me).ok_or_else(nothing)?;
+    let recovered = take_over(&mut content, snapshot, id, me, era).ok_or_else(nothing)?;
     log.replace(content)?;
     Ok(recovered)
 }
@@ -65,6 +66,7 @@ fn take_over(
     snapshot: Option<Snapshot>,
     id: u64,
     me: Peer,
+    era: u64,
 ) -> Option<Recovered> {
     let included = snapshot
         .as_ref()
@@ -91,7 +93,7 @@ fn take_over(
     let leap = Proposal {
         // As good as drawn, since the number of the membership was.
         id: !(id ^ last.index),
-        event: MapEvent::Recovered,
+        event: MapEvent::Recovered(era),
     };
     let epoch = state.take(&leap).ok()?;
     let payloads = [EntryPayload::Membership(only), EntryPayload::Normal(leap)];

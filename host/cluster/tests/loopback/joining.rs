@@ -178,7 +178,7 @@ fn one_whose_cluster_is_gone_gives_up_alone_also_when_it_is_stopped() {
     assert_eq!(ours.block_on(joiner.give_up_joining()), Some(false));
     drop((joiner, ours));
     let path = directory.path().join("joiner");
-    let recovered = recover(&path, &name("joiner")).unwrap();
+    let recovered = recover(&path, &name("joiner"), 0).unwrap();
     assert_eq!(recovered, Recovered::Alone);
     let again = Runtime::new().unwrap();
     let alone = again.block_on(open(directory.path(), "joiner", "127.0.0.1:1"));

@@ -34,8 +34,14 @@ fn recovered(seed: u64) -> (World, u64) {
     for node in LOST {
         world.crash(node);
     }
-    match recover(&world.directory("n1"), &name("n1")).unwrap() {
-        Recovered::Voter(voter) => (world, voter.epoch),
+    let epoch = recover_now(&world, "n1");
+    (world, epoch)
+}
+
+fn recover_now(world: &World, node: &str) -> u64 {
+    let now_ms = 1_700_000_000_000 + world.board().at as u64;
+    match recover(&world.directory(node), &name(node), now_ms).unwrap() {
+        Recovered::Voter(voter) => voter.epoch,
         Recovered::Alone => panic!("it was a member"),
     }
 }
@@ -113,5 +119,27 @@ fn a_lost_majority_that_was_removed_ends_and_undoes_nothing() {
         });
         assert_eq!(world.map("n1").unwrap(), alone);
         change_at(&mut world, "n1", "afterwards");
+    }
+}
+
+#[test]
+fn of_two_recoveries_the_later_one_counts() {
+    for has_heard_of_first in [false, true] {
+        let (mut world, first) = recovered(1);
+        start(&mut world, &["n1"]);
+        change_at(&mut world, "n1", "given up in turn");
+        if has_heard_of_first {
+            start(&mut world, &["n2"]);
+            world.until("its log is empty", Duration::from_secs(10), |world| {
+                world.map("n2").unwrap().epoch() >= first
+            });
+            world.crash("n2");
+        }
+        world.crash("n1");
+        let second = recover_now(&world, "n2");
+        start(&mut world, &["n2"]);
+        world.settle();
+        assert_eq!(world.members(), ["n1", "n2", "n3"]);
+        assert!(second > first && world.map("n1").unwrap().epoch() >= second);
     }
 }

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
-use vnode_ring::map::RECOVERY_LEAP;
 
 use super::{entries, id, network, proposal};
 use crate::raft::log::Log;
@@ -30,12 +29,12 @@ async fn a_lone_node_goes_on_with_its_last_map_as_the_only_voter() {
     for with_snapshot in [false, true] {
         let directory = tempfile::tempdir().unwrap();
         written(directory.path(), with_snapshot).await;
-        let recovered = force_new_cluster(directory.path(), 2, Peer::default()).unwrap();
-        let (epoch, uncertain) = (10 + RECOVERY_LEAP, 3);
+        let recovered = force_new_cluster(directory.path(), 2, Peer::default(), 1000).unwrap();
+        let (epoch, uncertain) = (1000, 3);
         assert_eq!(recovered, Recovered { epoch, uncertain });
         // Once more, as after a failure to report: it only leaps again.
-        let again = force_new_cluster(directory.path(), 2, Peer::default()).unwrap();
-        let (epoch, uncertain) = (epoch + RECOVERY_LEAP, 0);
+        let again = force_new_cluster(directory.path(), 2, Peer::default(), 2000).unwrap();
+        let (epoch, uncertain) = (2000, 0);
         assert_eq!(again, Recovered { epoch, uncertain });
 
         let (log, machine) = machine::open(directory.path()).unwrap();
@@ -54,10 +53,10 @@ async fn a_lone_node_goes_on_with_its_last_map_as_the_only_voter() {
 #[test]
 fn a_directory_without_a_map_is_refused_and_left_alone() {
     let directory = tempfile::tempdir().unwrap();
-    let refused = force_new_cluster(directory.path(), 1, Peer::default());
+    let refused = force_new_cluster(directory.path(), 1, Peer::default(), 2000);
     assert!(matches!(refused, Err(RecoverError::Nothing { .. })));
     assert!(Log::open(directory.path()).unwrap().is_none());
     drop(machine::open(directory.path()).unwrap());
-    let refused = force_new_cluster(directory.path(), 1, Peer::default());
+    let refused = force_new_cluster(directory.path(), 1, Peer::default(), 2000);
     assert!(matches!(refused, Err(RecoverError::Nothing { .. })));
 }

@@ -1,0 +1,24 @@
+//! Whether a node can go on by the map of a recovery, which may lack what the node has seen agreed on.
+
+use super::ClusterMap;
+
+impl ClusterMap {
+    /// What was done to rows under this map of which `recovered` knows nothing, in words for operators. Under that map they would not be
+    /// found, or not be understood. Other owners do no harm: rows go to theirs as hints.
+    #[must_use]
+    pub fn undone_by(&self, recovered: &ClusterMap) -> Option<String> {
+        let (size, theirs) = (self.ring.size(), recovered.resize());
+        let finds_rows =
+            recovered.ring.size() == size || theirs.is_some_and(|one| one.from == size);
+        let filling = self.resize().filter(|ours| ours.is_filling());
+        let knows_copies = filling.is_none_or(|ours| theirs.is_some_and(|one| one.id == ours.id));
+        if !finds_rows || !knows_copies {
+            return Some("a resize of the ring".into());
+        }
+        let (service, _) = self.versions.iter().find(|(service, ours)| {
+            let theirs = recovered.versions.get(*service);
+            theirs.is_none_or(|theirs| theirs.ceiling() < ours.ceiling())
+        })?;
+        Some(format!("a rollout of {service}"))
+    }
+}
