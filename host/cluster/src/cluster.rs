@@ -189,6 +189,10 @@ impl Cluster {
             gives_up: AtomicBool::new(false),
             heard: Mutex::new(Instant::now()),
         });
+        let logged = this.consensus().maps().borrow().clone();
+        for map in logged.into_iter().chain(now.hearsay) {
+            this.learn(map);
+        }
         this.follow();
         if now.contacts.is_empty() {
             this.found(cluster, founding.n, founding.ring).await?;

@@ -324,7 +324,7 @@ impl Cluster {
             tracing::error!(%error, "this node cannot follow the recovery of its cluster; it is tried again");
             return Place::Member;
         }
-        self.learn(about.map);
+        self.learn_by_hearsay(about.map);
         let text = format!("{} follows the recovery of its cluster", self.name);
         self.feed
             .add("member", Some(self.name.as_str()), epoch, text);

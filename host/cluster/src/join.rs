@@ -280,6 +280,7 @@ impl Cluster {
             standing.since = since;
             standing.contacts = about.addresses();
             standing.asked = None;
+            standing.hearsay = None;
             (standing.era, standing.log_era) = (about.era, about.era);
         })?;
         self.consensus().stop().await;
@@ -357,7 +358,7 @@ impl Cluster {
         while Instant::now() < until {
             for address in contacts {
                 if let Some(about) = self.about_at(address).await {
-                    self.learn(about.map);
+                    self.learn_by_hearsay(about.map);
                     if self.map().is_some() {
                         return Ok(());
                     }
@@ -383,7 +384,13 @@ impl Cluster {
         let (number, epoch) = (consensus.number(), consensus.epoch());
         let mut standing = self.standing();
         let now = standing.now();
-        if now.number == number && epoch >= now.since && !now.contacts.is_empty() {
+        if now.number != number || epoch < now.since {
+            return Ok(());
+        }
+        if now.hearsay.as_ref().is_some_and(|map| map.epoch() <= epoch) {
+            standing.change(|standing| standing.hearsay = None)?;
+        }
+        if !standing.now().contacts.is_empty() {
             standing.change(|standing| standing.contacts.clear())?;
             // While nobody can begin another membership.
             self.forget_others(standing.now());

@@ -1,6 +1,6 @@
 //! What a member that was away finds out by asking the others, since the consensus would not tell it.
 
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
 use rand::seq::SliceRandom;
 use vnode_ring::ClusterMap;
@@ -73,11 +73,31 @@ impl Cluster {
         if about.lists(&self.name, number) {
             // Whether it can follow a recovery is not decided here.
             if about.era == standing.era {
-                self.learn(about.map);
+                self.learn_by_hearsay(about.map);
             }
             return false;
         }
         !about.voters.contains(&number)
+    }
+
+    /// Takes a map that did not come with the log, and keeps it on disk: by its log alone a node that starts again might serve what it
+    /// has given away.
+    pub(crate) fn learn_by_hearsay(&self, map: Arc<ClusterMap>) {
+        let known = self.map().filter(|known| known.cluster() == map.cluster());
+        if known.is_some_and(|known| known.epoch() >= map.epoch()) {
+            return;
+        }
+        let kept = self.standing().change(|standing| {
+            let is_newest = standing.hearsay.iter().all(|old| old.epoch() < map.epoch());
+            if standing.cluster == map.cluster() && is_newest {
+                standing.hearsay = Some(Arc::clone(&map));
+            }
+        });
+        // A node whose disk is full has no other way to follow the cluster.
+        if let Err(error) = kept {
+            tracing::error!(%error, "the newest cluster map cannot be kept");
+        }
+        self.learn(map);
     }
 
     /// Compares how many replicas each service has here and on the first member that answers, if one does.

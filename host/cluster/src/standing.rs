@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use serde::{Deserialize, Serialize};
-use vnode_ring::{ClusterId, PartitionId};
+use vnode_ring::{ClusterId, ClusterMap, PartitionId};
 
 use crate::raft::encoding::{EncodingError, decode, encode};
 use crate::raft::frames::{FrameError, Frames, read_whole};
@@ -14,7 +15,7 @@ use crate::raft::frames::{FrameError, Frames, read_whole};
 /// The file in the directory of the cluster.
 const FILE: &str = "standing";
 /// So many of the last fields earlier builds may not have written. Each is a zero byte when it is empty.
-const LATER_FIELDS: usize = 5;
+const LATER_FIELDS: usize = 6;
 
 /// Why it cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -60,6 +61,8 @@ pub(crate) struct Standing {
     pub log_era: u64,
     /// The same of the log that it had before it followed a recovery, which stays until the new one is filled.
     pub log_era_before: Option<u64>,
+    /// A map that another member has told of, until its own log has come to that.
+    pub hearsay: Option<Arc<ClusterMap>>,
 }
 
 /// A cluster that a node has asked to let it in.
@@ -86,6 +89,7 @@ impl Standing {
             era: 0,
             log_era: 0,
             log_era_before: None,
+            hearsay: None,
         }
     }
 
