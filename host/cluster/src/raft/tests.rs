@@ -61,9 +61,13 @@ fn entries(from: u64, to: u64) -> impl Iterator<Item = Entry> + Clone {
 }
 
 /// A network without other nodes.
-fn network() -> Network {
+fn peers() -> Arc<Peers> {
     let me = Arc::new(Me::new(name(), None, None));
-    Network::new(Peers::new(me, SmallRng::seed_from_u64(1)).0, Arc::default())
+    Peers::new(me, SmallRng::seed_from_u64(1)).0
+}
+
+fn network() -> Network {
+    Network::new(peers(), Arc::default())
 }
 
 #[test]

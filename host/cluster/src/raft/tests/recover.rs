@@ -1,15 +1,19 @@
 //! The majority is lost; one node goes on alone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Duration;
 
-use openraft::RaftSnapshotBuilder;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
+use openraft::{EntryPayload, Membership, RaftSnapshotBuilder};
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
 
-use super::{entries, id, network, proposal};
+use super::{entries, id, network, peers, proposal};
 use crate::raft::log::Log;
 use crate::raft::recover::{RecoverError, Recovered, force_new_cluster};
-use crate::raft::{Peer, Raft, machine};
+use crate::raft::{Consensus, Peer, Raft, Vote, machine};
+use crate::standing::Standing;
 
 /// One of several voters has ten entries, and knows seven of them to be agreed on.
 async fn written(directory: &Path, with_snapshot: bool) {
@@ -59,4 +63,30 @@ fn a_directory_without_a_map_is_refused_and_left_alone() {
     drop(machine::open(directory.path()).unwrap());
     let refused = force_new_cluster(directory.path(), 1, Peer::default(), 2000);
     assert!(matches!(refused, Err(RecoverError::Nothing { .. })));
+}
+
+#[tokio::test]
+async fn who_voted_before_a_recovery_does_not_stand_while_its_log_lacks_that() {
+    // Three seconds are time for several elections.
+    for (era, leads, seconds) in [(0, true, 60), (1000, false, 3)] {
+        let directory = tempfile::tempdir().unwrap();
+        let standing = Standing {
+            era,
+            ..Standing::alone(&mut SmallRng::seed_from_u64(1))
+        };
+        let me = BTreeMap::from([(standing.number, Peer::default())]);
+        let only = Membership::new(vec![BTreeSet::from([standing.number])], me);
+        let mut history: Vec<_> = entries(0, 3).collect();
+        history[2].payload = EntryPayload::Membership(only);
+        let (mut log, _) = machine::open(&standing.log_in(directory.path())).unwrap();
+        log.save_vote(&Vote::new_committed(1, 1)).await.unwrap();
+        log.blocking_append(history).await.unwrap();
+        drop(log);
+        let consensus = Consensus::start(&standing, directory.path(), "", &peers())
+            .await
+            .unwrap();
+        let wait = consensus.raft.wait(Some(Duration::from_secs(seconds)));
+        let elected = wait.current_leader(standing.number, "it leads").await;
+        assert_eq!(elected.is_ok(), leads);
+    }
 }
