@@ -1,6 +1,5 @@
 //! `host recover`: one node goes on without the majority, and what becomes of the others and their rows.
 
-use tests::resp::Reply;
 use tests::{Cluster, arg, eventually, run, text};
 
 use super::{DISK, get_everywhere, insist, seen_unreachable, set_and_get_everywhere, shares};
@@ -39,10 +38,8 @@ fn one_node_goes_on_when_the_others_are_lost_for_good() {
     cluster.commit_on(1);
     let view = first.json("/v1/cluster");
     assert_eq!(shares(&view), [("node1@test".to_owned(), 64)]);
-    // What it held is there; what the lost ones held is not.
-    let mut client = first.client();
-    let kept = (0..60).filter(|n| client.run(&format!("GET k{n}")) != Reply::Nil);
-    assert!((1..60).contains(&kept.count()));
+    // With 22 partitions it had a replica of every key.
+    get_everywhere(&cluster, "k", 60);
 }
 
 /// It owns all replicas of each key from then on, and two that are empty would be enough for a read.
@@ -100,10 +97,10 @@ fn who_has_seen_a_resize_that_the_recovery_lacks_ends_and_keeps_its_rows() {
     cluster.kill(3);
     seen_unreachable(&cluster, 3, &[1, 2]);
     let first = cluster.node(1);
-    first.must(&["cluster", "down", "node3@test"]);
     first.must(&["cluster", "resize", "32"]);
     first.must(&["cluster", "plan"]);
     first.must(&["cluster", "commit"]);
+    first.must(&["cluster", "down", "node3@test"]);
     eventually("the ring to flip", || {
         let mut nodes = cluster.alive();
         nodes

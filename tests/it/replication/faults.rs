@@ -381,6 +381,9 @@ fn a_node_that_lost_its_last_writes_supersedes_nothing_that_it_does_not_know() {
     let mut client = cluster.node(1).client();
     let key = first_of(&mut client, "kv", "node3@test");
     let counted = first_of(&mut client, "counter", "node3@test");
+    // A node that starts with nothing at all is filled at once, and might know again before it is asked.
+    let durable = ["VNODE.WITH", "W", "3", "DW", "3", "--"];
+    call(&mut client, &durable, &["SET", &format!("{{{key}}}"), "v"]);
     call(&mut client, ALL, &["VPUT", &key, "one", ""]);
     assert_eq!(call(&mut client, ALL, &["INCR", &counted]), 1.into());
     assert_eq!(call(&mut client, ALL, &["INCR", &counted]), 2.into());
