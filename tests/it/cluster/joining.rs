@@ -263,7 +263,8 @@ fn a_node_with_another_number_of_replicas_neither_joins_nor_comes_back() {
         .take(third)
         .refuses(&["cluster", "join", &first], &[words]);
     cluster.kill(2);
-    let said = refused_start(&cluster.node(2).data, &["--n", "1"]);
+    let peer = cluster.node(2).peer.to_string();
+    let said = refused_start(&cluster.node(2).data, &["--n", "1", "--peer", &peer]);
     assert!(said.contains(words), "{said}");
     cluster.restart(2);
     cluster.agree();

@@ -399,6 +399,8 @@ fn a_node_that_lost_its_last_writes_supersedes_nothing_that_it_does_not_know() {
             "the killed node has lost it: {held:?}"
         );
     }
+    // At the node itself: another one may not have its link to it back, and would ask the next replica.
+    let mut client = cluster.node(3).client();
     call(&mut client, ALONE, &["VPUT", &key, "two", ""]);
     assert_eq!(call(&mut client, ALONE, &["INCR", &counted]), 1.into());
     let versions = call(&mut client, ALL, &["VGET", &key]).items();
