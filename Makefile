@@ -10,9 +10,13 @@ OUT    := target/guests
 TESTED := --locked --release --workspace --config .cargo/tested.toml
 # Tests of whole nodes wait more than they compute: half as many again as there are cores.
 WAITING := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) * 3 / 2)))
+# The nodes of process tests get some optimisation: several of them share each core.
+NODES  := $(TESTED) $(foreach crate,host vnode-cluster,--config profile.release.package.$(crate).opt-level=1)
+PROCESS_TESTS := RUST_TEST_THREADS=$(WAITING) $(CARGO) test $(TESTED) --features nodes --test it --test conformance
 RUN    ?= --vnode kv --vnode ping --vnode counter
 
 .PHONY: run build guests host faults test lint check-pure unit simulate conformance-guests integration docs bench pgo clean
+.PHONY: nodes tools quick release-check soak
 
 run: build
 	@echo "== starting a node with kv, ping and counter (Ctrl-C ends it)"
@@ -36,16 +40,17 @@ host: guests
 # Everything that has to hold before a change lands. Cargo compiles for one target at a time, so while it does for one of two the tests
 # of the other one run. Whole nodes have the machine to themselves.
 test: lint check-pure
-	@$(MAKE) --no-print-directory -j2 simulate unit build faults conformance-guests
+	@$(MAKE) --no-print-directory -j2 simulate unit nodes conformance-guests
 	@$(MAKE) --no-print-directory integration docs
 	@echo "== all good"
 
-lint: guests
+lint: guests tools
 	@echo "== format and lints"
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path tests/guests/Cargo.toml --all --check
 	@$(CARGO) clippy --locked --release --workspace --all-targets --features nodes -- -D warnings
 	@$(CARGO) clippy --locked --profile guest --target $(WASM) $(addprefix -p ,$(GUESTS)) -- -D warnings
+	@shellcheck $(wildcard tests/*.sh tests/upgrade/*.sh)
 
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets
@@ -70,11 +75,35 @@ faults: host
 	@echo "== host-faults"
 	@$(CARGO) build --locked --release --workspace --bin host-faults
 
+# The binaries that process tests start, in target/tested/release.
+nodes: guests
+	@echo "== host and host-faults for tests"
+	@$(CARGO) build $(NODES) --bins
+
+tools:
+	@tests/install-tools.sh
+
+# Runs the process tests whose names contain FILTER.
+quick: nodes conformance-guests
+	$(if $(FILTER),,$(error name a test, for example: make quick FILTER=kv::))
+	@TEST_PATIENCE=$${TEST_PATIENCE:-60} $(PROCESS_TESTS) -- $(FILTER)
+
+# Smoke-tests the optimised binary, which `make test` does not build.
+release-check: build tools
+	@echo "== smoke tests of target/release/host"
+	@HOST_BINARY=$(CURDIR)/target/release/host $(PROCESS_TESTS) -- kv:: counter:: durability:: tools:: tutorials::
+
+# The long runs: more seeds, longer fault schedules, and the tests marked `#[ignore = "soak"]`.
+soak: nodes conformance-guests tools
+	@SIM_SEEDS=$${SIM_SEEDS:-20} $(MAKE) --no-print-directory simulate
+	@NEMESIS_SECONDS=$${NEMESIS_SECONDS:-60} $(PROCESS_TESTS) -- nemesis::
+	@$(PROCESS_TESTS) -- --ignored
+
 # Their disk, too: what compilers have left to be written would keep nodes waiting for seconds.
-integration: build faults conformance-guests
+integration: nodes conformance-guests tools
 	@echo "== tests of whole nodes"
 	@sync
-	@RUST_TEST_THREADS=$(WAITING) $(CARGO) test $(TESTED) --features nodes --test it --test conformance
+	@$(PROCESS_TESTS)
 
 docs:
 	@echo "== documentation"

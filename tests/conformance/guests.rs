@@ -1,7 +1,6 @@
 //! The guests that only tests use, built when they are missing or older than their sources.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
@@ -44,13 +43,7 @@ pub(crate) fn foreign(language: &str, name: &str) -> Option<PathBuf> {
     if build(language) {
         return Some(tests::guest(name));
     }
-    let skipped = format!(
-        "\n*** SKIPPED: the registry for {language} cannot be reached, so its guest was not tested ***\n\n"
-    );
-    // Straight to stderr: what a passing test prints is not shown.
-    std::io::stderr()
-        .write_all(skipped.as_bytes())
-        .expect("stderr");
+    tests::skip(&format!("the registry for {language} cannot be reached"));
     None
 }
 

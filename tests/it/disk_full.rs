@@ -19,10 +19,7 @@ fn on_a_small_disk(mount: &tempfile::TempDir, args: &[&str]) -> Option<(Node, Pa
         .output()
         .unwrap();
     if !trial.status.success() {
-        eprintln!(
-            "\n*** SKIPPED: no file system can be mounted here: {} ***\n",
-            text(&trial)
-        );
+        tests::skip(&format!("cannot mount a file system: {}", text(&trial)));
         return None;
     }
     let data = mount.path().join("data");

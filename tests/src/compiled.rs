@@ -1,12 +1,13 @@
 //! Guests as a node has compiled them, so that not every node of a test does so again: those of the repository take a second of the
 //! processor, an interpreter fifteen.
 //!
-//! It is done once for each build of the program, and kept beside the test binary. What a node does on its very first start is
-//! tested with `Starter::fresh`.
+//! The result is kept beside the test binary until a guest, wasmtime or its settings change.
+//! What a node does on its very first start is tested with `Starter::fresh`.
 
 use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hasher};
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
+use std::sync::LazyLock;
 
 use crate::{Starter, arg};
 
@@ -23,7 +24,7 @@ pub(crate) fn bring(data: &Path) {
 /// Gives a data directory, be it new or that of a running node, a guest that the node will be asked to run.
 pub fn bring_guest(data: &Path, guest: &Path) {
     bring(data);
-    let name = build_of(guest);
+    let name = fingerprint([guest.to_owned()]);
     let once = |data: &Path| Starter::new(&["--vnode", arg(&guest)]).data(data).once();
     copy(&compiled(&name, once), data);
 }
@@ -50,7 +51,7 @@ fn compiled(name: &str, once: impl Fn(&Path)) -> PathBuf {
     // Tests run in several processes.
     let lock = File::create(folder.join(format!("{name}.lock"))).expect("a lock");
     lock.lock().expect("the lock is free some time");
-    let path = folder.join(format!("{name}-{}", build_of(&crate::host())));
+    let path = folder.join(format!("{name}-{}", *COMPILER));
     if !path.exists() {
         let making = tempfile::tempdir_in(&folder).expect("a folder");
         let data = making.path().join("data");
@@ -60,14 +61,18 @@ fn compiled(name: &str, once: impl Fn(&Path)) -> PathBuf {
     path
 }
 
-/// A name for this build of a program or a guest.
-fn build_of(file: &Path) -> String {
-    let built = fs::metadata(file).expect("it is built");
-    let since = built
-        .modified()
-        .ok()
-        .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-    let stamp = since.map_or(0, |since| since.as_nanos());
-    let stem = file.file_stem().expect("a name").display();
-    format!("{stem}-{stamp:x}-{:x}", built.len())
+/// Identifies the engine and the built-in guests. If it misses a change, nodes only compile again.
+static COMPILER: LazyLock<String> = LazyLock::new(|| {
+    let engine = ["Cargo.lock", "host/src/wasm/engine.rs"].map(|file| crate::root().join(file));
+    let guests = ["kv", "ping", "counter"].map(crate::guest);
+    fingerprint(engine.into_iter().chain(guests))
+});
+
+/// A hash of the contents of these files.
+fn fingerprint(files: impl IntoIterator<Item = PathBuf>) -> String {
+    let mut hasher = DefaultHasher::new();
+    for file in files {
+        hasher.write(&fs::read(file).expect("a file"));
+    }
+    format!("{:016x}", hasher.finish())
 }

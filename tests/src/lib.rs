@@ -6,7 +6,7 @@
 //! What needs no process is for simulations as well: `workload` says what clients ask for, `nemesis` what goes wrong meanwhile,
 //! both decided by a seed, and `checkers` judge what came of it.
 //!
-//! The program is `target/release/host`; the environment variable `HOST_BINARY` names another.
+//! The program is `target/tested/release/host`; the environment variable `HOST_BINARY` names another.
 
 #![allow(
     clippy::unwrap_used,
@@ -28,6 +28,7 @@ mod web;
 pub mod workload;
 
 use std::ffi::OsStr;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -49,24 +50,24 @@ pub fn root() -> PathBuf {
         .to_owned()
 }
 
-/// The program under test; `make build` makes it. One that is just being linked again is waited for.
+/// The program under test; `make nodes` makes it. One that is just being linked again is waited for.
 pub fn host() -> PathBuf {
-    let built = root().join("target/release/host");
+    let built = root().join("target/tested/release/host");
     let path = std::env::var_os("HOST_BINARY").map_or(built, PathBuf::from);
     eventually(
-        &format!("{}, which `make build` makes", path.display()),
+        &format!("{}, which `make nodes` makes", path.display()),
         || path.is_file().then_some(()),
     );
     path
 }
 
-/// The program with failpoints; `make faults` makes it.
+/// The program with failpoints; `make nodes` makes it.
 pub fn faulty_host() -> PathBuf {
-    let built = root().join("target/release/host-faults");
+    let built = root().join("target/tested/release/host-faults");
     let path = std::env::var_os("HOST_FAULTS_BINARY").map_or(built, PathBuf::from);
     assert!(
         path.is_file(),
-        "{} is missing: run `make faults`",
+        "{} is missing: run `make nodes`",
         path.display()
     );
     path
@@ -86,14 +87,28 @@ pub fn guest(name: &str) -> PathBuf {
     path
 }
 
+/// [`PATIENCE`], or the seconds in `TEST_PATIENCE`, with which a failing test gives up sooner.
+fn patience() -> Duration {
+    let seconds = std::env::var("TEST_PATIENCE").map(|text| text.parse().expect("seconds"));
+    seconds.map_or(PATIENCE, Duration::from_secs)
+}
+
+/// Reports that a test cannot run on this machine. Under `CI=true` that fails the test.
+pub fn skip(why: &str) {
+    let in_ci = std::env::var("CI").is_ok_and(|value| value == "true");
+    assert!(!in_ci, "SKIPPED, which CI=true does not allow: {why}");
+    // Bypasses the capture, which hides the output of a passing test.
+    writeln!(std::io::stderr(), "\n*** SKIPPED: {why} ***\n").expect("stderr");
+}
+
 /// Asks again and again until there is an answer.
 pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let start = Instant::now();
+    let (start, patience) = (Instant::now(), patience());
     loop {
         if let Some(answer) = ask() {
             return answer;
         }
-        assert!(start.elapsed() < PATIENCE, "waited too long for {what}");
+        assert!(start.elapsed() < patience, "waited too long for {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
@@ -180,7 +195,7 @@ pub fn tool(name: &str) -> Option<Command> {
     let found = std::env::var_os("PATH")
         .is_some_and(|path| std::env::split_paths(&path).any(|folder| folder.join(name).is_file()));
     if !found {
-        eprintln!("\n*** SKIPPED: {name} is not installed, so this test checked nothing ***\n");
+        skip(&format!("{name} is not installed"));
     }
     found.then(|| Command::new(name))
 }

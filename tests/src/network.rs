@@ -148,7 +148,7 @@ fn claim(switch: &Namespace) -> Result<u32, String> {
 }
 
 fn skipped<T>(why: &str) -> Option<T> {
-    eprintln!("\n*** SKIPPED: no network to cut, so this test checked nothing: {why} ***\n");
+    crate::skip(&format!("cannot create a network to cut: {why}"));
     None
 }
 

@@ -1,7 +1,6 @@
 //! Versions of one guest in three languages replace each other: Rust, Python, JavaScript and Rust again.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::net::SocketAddr;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -168,12 +167,7 @@ fn guests_in_three_languages_replace_each_other_under_load() {
     let is_there = |make: &str| folder.join(make).with_extension("wasm").exists();
     let missing = versions.iter().find(|(make, _)| !is_there(make));
     if let Some((make, _)) = missing {
-        let skipped =
-            format!("\n*** SKIPPED: {make} could not be built, so it was not swapped ***\n\n");
-        // Straight to stderr: what a passing test prints is not shown.
-        return std::io::stderr()
-            .write_all(skipped.as_bytes())
-            .expect("stderr");
+        return tests::skip(&format!("{make} could not be built"));
     }
     let first = guest("polyglot-rust");
     // An instance of an interpreter takes some megabytes, so there are few.

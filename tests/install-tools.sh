@@ -1,0 +1,17 @@
+#!/usr/bin/env bash
+# Installs the programs that tests and lints run, where apt can do so without a password.
+set -euo pipefail
+
+missing=()
+for pair in redis-cli:redis-tools ip:iproute2 unshare:util-linux shellcheck:shellcheck; do
+  command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
+done
+[ "${#missing[@]}" -gt 0 ] || exit 0
+
+apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq)
+[ "$(id -u)" = 0 ] || apt=(sudo -n "${apt[@]}")
+
+echo "== installing ${missing[*]}"
+if ! { "${apt[@]}" update && "${apt[@]}" install -y "${missing[@]}"; } >/dev/null; then
+  echo "cannot install ${missing[*]} with apt; install them with your package manager" >&2
+fi
