@@ -66,6 +66,7 @@ use crate::executor::{Inbox, Message};
 use crate::library::Library;
 use crate::resp::catalog::GuestCommand;
 use crate::store::{Acknowledge, Engine};
+use crate::supervisor::Supervisor;
 use crate::vnode::failure::Failure;
 use crate::vnode::request::{Consistency, ReplyTo, Request, Work};
 use crate::vnode::service::Service;
@@ -163,6 +164,7 @@ pub struct Coordinator {
     carried_one: Notify,
     transfers: Mutex<Transfers>,
     bare: Mutex<repair::Bare>,
+    supervisor: Supervisor,
     /// For tasks that outlive a call.
     me: Weak<Coordinator>,
 }
@@ -211,6 +213,7 @@ impl Coordinator {
             pauses: Pauses::default(),
             carried: Mutex::default(),
             carried_one: Notify::new(),
+            supervisor: Supervisor::default(),
         });
         coordinator.take_up_ownership();
         coordinator
@@ -303,6 +306,11 @@ impl Coordinator {
     /// For how long commands waited because their vnode got another version.
     pub fn pauses(&self) -> &Pauses {
         &self.pauses
+    }
+
+    /// Runs the background loops.
+    pub(crate) fn supervisor(&self) -> &Supervisor {
+        &self.supervisor
     }
 
     /// A new name for a command.

@@ -16,6 +16,7 @@ pub mod node;
 pub mod resp;
 pub mod stats;
 pub mod store;
+mod supervisor;
 mod vital;
 pub mod vnode;
 pub mod wasm;

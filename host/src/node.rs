@@ -5,14 +5,18 @@
 
 mod banner;
 mod guests;
+mod limits;
+mod listener;
 mod membership;
 #[cfg(feature = "sim")]
 pub mod simulated;
+mod storage;
+mod tasks;
 mod threads;
 mod turns;
 
 use std::net::{SocketAddr, TcpListener};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -20,22 +24,24 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
-use vnode_ring::rollout::gate::Thresholds;
 use vnode_ring::{HashId, IndexError, NodeName, PlanId, RingError};
 
+use self::limits::limits;
+use self::listener::accept;
 use self::membership::Membership;
-use crate::config::{Config, StorageKind, SyncMode};
+use self::storage::open_store;
+use crate::config::{Config, StorageKind};
 use crate::coordinator::resize::KeepRing;
-use crate::coordinator::{Coordinator, Limits, Stamps, now_ms, transfers};
+use crate::coordinator::{Coordinator, Stamps, now_ms};
 use crate::data_dir::{DataDir, DataDirError};
 use crate::executor::Message;
 use crate::executor::about::About;
-use crate::executor::load::first_with_time;
 use crate::library::Library;
 use crate::metrics::Metrics;
 use crate::net;
-use crate::stats::{self, Stats};
-use crate::store::{Acknowledge, DiskSettings, Durability, Engine, StoreError};
+use crate::stats::Stats;
+use crate::store::{Acknowledge, Engine, StoreError};
+use crate::supervisor::essential;
 use crate::vnode::service::Service;
 use crate::wasm::Placement;
 use vnode_cluster::join::JoinError;
@@ -251,12 +257,10 @@ impl Node {
             let resp = net::listen(resp).map_err(system("listen"))?;
             let http = tokio::net::TcpListener::from_std(http).map_err(system("listen"))?;
             let (end_http, end) = oneshot::channel();
-            control.spawn(stats::keep(
-                Arc::clone(&shared.stats),
-                Arc::clone(&shared.coordinator),
-            ));
-            let http = control.spawn(crate::http::serve(http, Arc::clone(&shared), end));
-            let acceptor = control.spawn(accept(resp, about));
+            tasks::start_statistics(&shared);
+            let http = crate::http::serve(http, Arc::clone(&shared), end);
+            let http = control.spawn(essential("HTTP listener", http));
+            let acceptor = control.spawn(essential("RESP listener", accept(resp, about)));
             (terminate, acceptor, end_http, http)
         };
         control.block_on(membership::join(&shared))?;
@@ -400,24 +404,6 @@ fn addresses(
     })
 }
 
-fn open_store(config: &Config, data_dir: &DataDir) -> Result<Engine, StoreError> {
-    match config.storage {
-        StorageKind::Memory => Ok(Engine::memory()),
-        StorageKind::Disk => Engine::disk(
-            &data_dir.store_path(),
-            DiskSettings {
-                durability: match config.sync {
-                    SyncMode::Always => Durability::Always,
-                    SyncMode::Interval => Durability::Interval(config.sync_interval),
-                    SyncMode::Never => Durability::Never,
-                },
-                object_cache_bytes: config.cache_bytes as u64,
-                ..DiskSettings::default()
-            },
-        ),
-    }
-}
-
 /// What a node is made of before anything of it runs.
 struct Parts {
     config: Config,
@@ -520,66 +506,4 @@ fn services(
         ))
     };
     guests.into_iter().enumerate().map(service).collect()
-}
-
-fn limits(config: &Config) -> Limits {
-    let limits = &config.limits;
-    Limits {
-        mailbox_commands_max: limits.mailbox_commands_max,
-        pipeline_commands_max: limits.pipeline_commands_max,
-        output_buffer_bytes_max: limits.output_buffer_bytes_max,
-        request_read_timeout: limits.request_read_timeout,
-        request_timeout: limits.request_timeout,
-        coverage_timeout: limits.coverage_timeout,
-        coverage_items_max: limits.coverage_items_max,
-        coverage_bytes_max: limits.coverage_bytes_max,
-        transfers: transfers::Limits {
-            out_max: u16::try_from(limits.transfers_out_max).unwrap_or(u16::MAX),
-            in_max: u16::try_from(limits.transfers_in_max).unwrap_or(u16::MAX),
-            bytes_per_second: limits.transfers_bytes_per_second as u64,
-        },
-        retention: limits.transfers_retention,
-        tombstone_grace: config.tombstone_grace,
-        gate: Thresholds {
-            commands_min: limits.rollout_commands_min as u64,
-            traps_per_mille: limits.rollout_traps_per_mille as u64,
-            errors_per_mille: limits.rollout_errors_per_mille as u64,
-            p99_percent: limits.rollout_p99_percent as u64,
-            memory_percent: limits.rollout_memory_percent as u64,
-        },
-        divergence_per_mille: limits.rollout_divergence_per_mille as u64,
-        time_percent: limits.rollout_time_percent as u64,
-        requests: crate::resp::codec::Limits {
-            arg_bytes_max: limits.value_bytes_max,
-            args_max: limits.args_max,
-            ..crate::resp::codec::Limits::default()
-        },
-    }
-}
-
-/// Takes clients in and gives each to an executor.
-async fn accept(listener: net::TcpListener, about: Arc<About>) {
-    let inboxes = about.coordinator.inboxes();
-    loop {
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                // Out of file descriptors, most likely: it passes when clients leave.
-                tracing::warn!(%error, "a client could not be accepted");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-                continue;
-            }
-        };
-        let total: usize = inboxes.iter().map(|inbox| inbox.connected()).sum();
-        if total >= about.clients_max {
-            about.refused.fetch_add(1, Ordering::Relaxed);
-            // The client gets the reason if it can be said at once.
-            drop(stream.try_write(b"-ERR max number of clients reached\r\n"));
-            continue;
-        }
-        drop(stream.set_nodelay(true));
-        if let (Some(inbox), Ok(stream)) = (first_with_time(inboxes), net::detach(stream)) {
-            inbox.connect(stream);
-        }
-    }
 }

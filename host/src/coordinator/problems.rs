@@ -7,6 +7,7 @@ use vnode_ring::{ClusterMap, MemberStatus, View};
 
 use super::Coordinator;
 use crate::store::Health;
+use crate::supervisor::Supervisor;
 
 /// Something that somebody should look at.
 pub struct Problem {
@@ -140,7 +141,7 @@ impl Coordinator {
 
     /// What is wrong with this node itself. The others hear of it, too.
     pub(super) fn ailments(&self, view: &View) -> Vec<Problem> {
-        let mut problems = Vec::new();
+        let mut problems: Vec<_> = failed_tasks(&self.supervisor).collect();
         if let Health::ReadOnly { path, why } = self.engine.health() {
             problems.push(Problem::new(
                 "storage_read_only",
@@ -184,6 +185,20 @@ impl Coordinator {
             "start one of these members; `host cluster leave` gives the join up and ends this node";
         (!awaits.is_empty()).then(|| Problem::new("joining", text, hint))
     }
+}
+
+fn failed_tasks(supervisor: &Supervisor) -> impl Iterator<Item = Problem> {
+    let failed = supervisor.panics().into_iter();
+    let recent = failed.filter(|(_, panics)| panics.is_recent());
+    recent.map(|(task, panics)| {
+        let (count, message) = (panics.count, panics.last_message);
+        Problem::new(
+            "task_failed",
+            format!("the {task} task panicked and was restarted ({count} so far): {message}"),
+            "this is a bug: report it with the log, and restart the node if it continues",
+        )
+        .about(task)
+    })
 }
 
 fn unreachable(view: &View) -> impl Iterator<Item = Problem> {

@@ -14,15 +14,13 @@ use vnode_ring::{
     View,
 };
 
-use super::{Addresses, NodeError, Shared, system};
+use super::{Addresses, NodeError, Shared, system, tasks};
 use crate::config::{Config, Origin};
 use crate::coordinator::resize::KeepRing;
-use crate::coordinator::{
-    carry, complaints, entropy, hints, reaping, repair, resize, rollouts, schemas, versions,
-};
 use crate::data_dir::{DataDir, DataDirError};
 use crate::executor::{Arriving, Message, load};
 use crate::net::{self, TcpListener};
+use crate::supervisor::essential;
 use crate::vnode::service::Service;
 use vnode_cluster::join::{self, JoinError};
 use vnode_cluster::liveness::Liveness;
@@ -146,29 +144,14 @@ impl Membership {
             Arc::clone(&coordinator),
             sight.clone(),
         );
-        tokio::spawn(Arc::clone(cluster.peers()).serve(listener, doors));
-        tokio::spawn(driver::publish(
-            Arc::clone(&cluster),
-            Arc::clone(&coordinator),
-            sight.clone(),
-        ));
-        tokio::spawn(driver::tend_voters(cluster, sight));
-        tokio::spawn(complaints::tell(Arc::clone(&shared.coordinator)));
-        tokio::spawn(hints::hand_back(Arc::clone(&shared.coordinator)));
-        tokio::spawn(carry::carry(Arc::clone(&shared.coordinator)));
-        tokio::spawn(entropy::exchange(Arc::clone(&shared.coordinator)));
-        tokio::spawn(repair::fill(Arc::clone(&shared.coordinator)));
-        tokio::spawn(reaping::reap(Arc::clone(&shared.coordinator)));
-        tokio::spawn(resize::tend(Arc::clone(&shared.coordinator)));
-        for service in shared.coordinator.services() {
-            let (coordinator, service) = (Arc::clone(&shared.coordinator), Arc::clone(service));
-            tokio::spawn(versions::follow(coordinator, service));
-        }
-        tokio::spawn(schemas::keep_up(Arc::clone(&shared.coordinator)));
-        tokio::spawn(rollouts::drive(Arc::clone(&shared.coordinator)));
+        let peers = Arc::clone(cluster.peers()).serve(listener, doors);
+        tokio::spawn(essential("peer listener", peers));
+        let views = driver::publish(cluster, coordinator, sight.clone());
+        tokio::spawn(essential("cluster view", views));
+        tasks::start(shared, sight);
         let shared = Arc::clone(shared);
         tokio::spawn(async move {
-            tended.await;
+            essential("membership", tended).await;
             shared.drain.notify_one();
         });
         Ok(())

@@ -1,0 +1,36 @@
+//! The RESP listener.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::executor::about::About;
+use crate::executor::load::first_with_time;
+use crate::net;
+
+/// Takes clients in and gives each to an executor.
+pub(super) async fn accept(listener: net::TcpListener, about: Arc<About>) {
+    let inboxes = about.coordinator.inboxes();
+    loop {
+        let stream = match listener.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                // Out of file descriptors, most likely: it passes when clients leave.
+                tracing::warn!(%error, "a client could not be accepted");
+                tokio::time::sleep(Duration::from_millis(50)).await;
+                continue;
+            }
+        };
+        let total: usize = inboxes.iter().map(|inbox| inbox.connected()).sum();
+        if total >= about.clients_max {
+            about.refused.fetch_add(1, Ordering::Relaxed);
+            // The client gets the reason if it can be said at once.
+            drop(stream.try_write(b"-ERR max number of clients reached\r\n"));
+            continue;
+        }
+        drop(stream.set_nodelay(true));
+        if let (Some(inbox), Ok(stream)) = (first_with_time(inboxes), net::detach(stream)) {
+            inbox.connect(stream);
+        }
+    }
+}

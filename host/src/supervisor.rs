@@ -1,0 +1,146 @@
+//! Supervision of background tasks, so that a panic never leaves a node that only looks healthy.
+//!
+//! A loop that can start over is restarted with backoff, and its failure shows in the log, in
+//! `host status` and in the metrics. Stopping the process instead would lose a memory store. A task
+//! that cannot start over is [`essential`]: its panic stops the process.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::time::Instant;
+
+/// Delay before the first restart. It doubles with each panic in a row.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// A task that has run for this long since its last panic counts as recovered.
+const RECOVERED_AFTER: Duration = Duration::from_secs(300);
+
+/// The panics of one task.
+#[derive(Clone, Debug)]
+pub(crate) struct Panics {
+    pub(crate) count: u64,
+    pub(crate) last_message: String,
+    last_at: Instant,
+}
+
+impl Panics {
+    /// Whether the task has yet to prove that it recovered.
+    pub(crate) fn is_recent(&self) -> bool {
+        self.last_at.elapsed() < RECOVERED_AFTER
+    }
+}
+
+/// Restarts the background loops of one node and records their panics.
+#[derive(Clone, Default)]
+pub(crate) struct Supervisor(Arc<Mutex<BTreeMap<&'static str, Panics>>>);
+
+impl Supervisor {
+    /// Runs `task` on `state` until it returns, restarting it after each panic.
+    pub(crate) fn spawn<T, F>(
+        &self,
+        name: &'static str,
+        state: &Arc<T>,
+        task: impl Fn(Arc<T>) -> F + Send + 'static,
+    ) where
+        T: Send + Sync + 'static,
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (supervisor, state) = (self.clone(), Arc::clone(state));
+        tokio::spawn(async move {
+            let mut backoff = BACKOFF_MIN;
+            loop {
+                let started = Instant::now();
+                let Err(message) = catch_panic(task(Arc::clone(&state))).await else {
+                    return;
+                };
+                if started.elapsed() > RECOVERED_AFTER {
+                    backoff = BACKOFF_MIN;
+                }
+                tracing::error!(
+                    task = name,
+                    panic = message,
+                    ?backoff,
+                    "restarting a failed task"
+                );
+                supervisor.record(name, message);
+                tokio::time::sleep(backoff).await;
+                backoff = (backoff * 2).min(BACKOFF_MAX);
+            }
+        });
+    }
+
+    /// The tasks that have panicked since the node started.
+    pub(crate) fn panics(&self) -> BTreeMap<&'static str, Panics> {
+        self.lock().clone()
+    }
+
+    fn record(&self, name: &'static str, last_message: String) {
+        let mut all = self.lock();
+        let panics = Panics {
+            count: all.get(name).map_or(1, |earlier| earlier.count + 1),
+            last_message,
+            last_at: Instant::now(),
+        };
+        all.insert(name, panics);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Panics>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Runs a task that the node cannot serve without, and stops the process if it panics.
+pub(crate) async fn essential(name: &'static str, task: impl Future<Output = ()>) {
+    if let Err(panic) = catch_panic(task).await {
+        tracing::error!(
+            task = name,
+            panic,
+            "an essential task failed; stopping the node"
+        );
+        std::process::abort();
+    }
+}
+
+/// Returns the message of a panic. The simulator gets the panic itself, which fails its run.
+fn catch_panic(task: impl Future<Output = ()>) -> impl Future<Output = Result<(), String>> {
+    let caught = AssertUnwindSafe(Box::pin(task)).catch_unwind();
+    caught.map(|outcome| match outcome {
+        Ok(()) => Ok(()),
+        Err(panic) if cfg!(feature = "sim") => std::panic::resume_unwind(panic),
+        Err(panic) => Err(message(&*panic).to_owned()),
+    })
+}
+
+fn message(panic: &(dyn Any + Send)) -> &str {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    let literal = panic.downcast_ref::<&str>().copied();
+    formatted.or(literal).unwrap_or("no message")
+}
+
+#[cfg(all(test, not(feature = "sim")))]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use tokio::sync::Notify;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_task_that_panics_is_restarted_and_reported() {
+        let supervisor = Supervisor::default();
+        let state = Arc::new((AtomicU64::new(0), Notify::new()));
+        supervisor.spawn("flaky", &state, async |state| {
+            let run = state.0.fetch_add(1, Ordering::Relaxed);
+            assert!(run >= 2, "run {run} fails");
+            state.1.notify_one();
+        });
+        state.1.notified().await;
+        let panics = &supervisor.panics()["flaky"];
+        assert_eq!((panics.count, &*panics.last_message), (2, "run 1 fails"));
+        assert!(panics.is_recent());
+    }
+}
