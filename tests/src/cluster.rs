@@ -14,6 +14,7 @@ pub struct Cluster {
     args: Vec<String>,
     /// Whether the nodes end where a test wants them to.
     faulty: bool,
+    program: PathBuf,
     folder: tempfile::TempDir,
     // After the nodes: it ends when they have.
     network: Option<Network>,
@@ -50,6 +51,7 @@ impl Cluster {
             nodes: Vec::new(),
             args: args.iter().map(|arg| (*arg).to_owned()).collect(),
             faulty,
+            program: crate::host(),
             folder: tempfile::tempdir().expect("a temporary folder"),
             network,
         };
@@ -89,6 +91,32 @@ impl Cluster {
     }
 
     fn start(&mut self, number: usize, more: &[&str]) {
+        self.nodes[number - 1] = Some(self.starter(number, more).start());
+    }
+
+    /// Starts a node, new or stopped, on [reserved ports](Starter::reserve_ports) or on its old ones
+    /// (`resp.port()`), and does not wait until it is ready.
+    pub fn spawn(&mut self, number: usize, port: u16, more: &[&str]) -> &mut Node {
+        self.nodes
+            .resize_with(self.nodes.len().max(number), || None);
+        drop(self.nodes[number - 1].take());
+        let port = port.to_string();
+        let starter = self.starter(number, &[&["--port", &port], more].concat());
+        self.nodes[number - 1].insert(starter.own_ports().spawn())
+    }
+
+    /// Starts and restarts nodes with this `host` binary from now on.
+    pub fn use_program(&mut self, path: &Path) {
+        self.program = path.to_owned();
+    }
+
+    /// Kills a node and deletes its data directory.
+    pub fn wipe(&mut self, number: usize) {
+        self.kill(number);
+        std::fs::remove_dir_all(&self.node(number).data).expect("a data directory");
+    }
+
+    fn starter(&self, number: usize, more: &[&str]) -> Starter {
         let name = format!("node{number}@test");
         let data = self.folder.path().join(&name);
         let args: Vec<&str> = self.args.iter().map(String::as_str).collect();
@@ -96,7 +124,7 @@ impl Cluster {
         let own_time = flags.contains(&"--request-timeout");
         let time = if own_time { &[][..] } else { PATIENT };
         let starter = Starter::three(&[time, &flags].concat());
-        let starter = starter.named(&name).data(&data);
+        let starter = starter.named(&name).data(&data).program(&self.program);
         let starter = match self.faulty {
             true => starter.faulty(&self.places(number)),
             false => starter,
@@ -105,11 +133,10 @@ impl Cluster {
             true => starter.own_ports(),
             false => starter,
         };
-        let starter = match &self.network {
+        match &self.network {
             None => starter,
             Some(network) => starter.wrapped(&network.entry(number).each_ref().map(String::as_str)),
-        };
-        self.nodes[number - 1] = Some(starter.start());
+        }
     }
 
     fn places(&self, number: usize) -> PathBuf {

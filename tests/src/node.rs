@@ -5,8 +5,9 @@ use std::io::{BufRead, BufReader, PipeReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -98,10 +99,21 @@ impl Starter {
         self.env("VNODE_FAILPOINTS", &places.display().to_string())
     }
 
+    /// With another `host` binary, such as a released one.
+    pub fn program(mut self, path: &Path) -> Starter {
+        self.program = path.to_owned();
+        self
+    }
+
     /// Without `--port`, because the test chooses the ports.
     pub fn own_ports(mut self) -> Starter {
         self.ports = false;
         self
+    }
+
+    /// The first of three free ports, for a node whose addresses must be known before it starts.
+    pub fn reserve_ports() -> u16 {
+        free_port()
     }
 
     /// Starts it and ends it again: what is left is a data directory that was in use.
@@ -111,6 +123,22 @@ impl Starter {
 
     /// Starts it and waits until it is ready.
     pub fn start(self) -> Node {
+        let mut node = self.launch();
+        node.await_banner();
+        node
+    }
+
+    /// Starts it and waits only until it listens; see [`Node::await_banner`]. Its ports must be the
+    /// harness's or be given as flags.
+    pub fn spawn(self) -> Node {
+        let mut node = self.launch();
+        eventually("the node to listen", || {
+            (node.has_ended() || TcpStream::connect(node.http).is_ok()).then_some(())
+        });
+        node
+    }
+
+    fn launch(self) -> Node {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let data = self.data.unwrap_or_else(|| folder.path().join("data"));
         if !self.fresh {
@@ -140,34 +168,43 @@ impl Starter {
             .spawn()
             .expect("the program starts");
         let child = Process(child);
+        let [resp, http, peer] = addresses_in(&command);
         // The command holds our end of the pipe, which would never close.
         drop(command);
-        let (banner, child, rest) = until_ready(output, child);
-        let address = |label: &str| -> SocketAddr {
-            let line = banner.lines().find_map(|line| line.strip_prefix(label));
-            let word = line.and_then(|line| line.split_whitespace().next());
-            let word = word.unwrap_or_else(|| panic!("no {label} in the banner\n{banner}"));
-            word.trim_start_matches("http://")
-                .parse()
-                .expect("an address")
-        };
+        let (banner_lines, rest) = read_output(output);
         Node {
             name: self.name,
-            resp: address("resp"),
-            http: address("http"),
-            peer: address("peer"),
+            resp,
+            http,
+            peer,
             data,
             killed: false,
             child,
-            banner,
+            banner: String::new(),
+            banner_lines: Mutex::new(banner_lines),
             rest: Some(rest),
             _folder: folder,
         }
     }
 }
 
+/// The RESP, HTTP and peer addresses that the flags name. The banner has the last word.
+fn addresses_in(command: &Command) -> [SocketAddr; 3] {
+    let value = |flag: &str| {
+        let mut from_flag = command.get_args().skip_while(|arg| *arg != flag);
+        from_flag.nth(1)?.to_str()
+    };
+    let port: u16 = value("--port")
+        .and_then(|port| port.parse().ok())
+        .unwrap_or(0);
+    [("--resp", 0), ("--http", 1), ("--peer", 2)].map(|(flag, offset)| {
+        let given = value(flag).and_then(|address| address.parse().ok());
+        given.unwrap_or(([127, 0, 0, 1], port + offset).into())
+    })
+}
+
 /// Reads what a node prints until it is ready, and goes on reading: a pipe that nobody reads would stop the node once it is full.
-fn until_ready(output: PipeReader, mut child: Process) -> (String, Process, JoinHandle<String>) {
+fn read_output(output: PipeReader) -> (Receiver<String>, JoinHandle<String>) {
     let (lines, heard) = mpsc::channel();
     let rest = std::thread::spawn(move || {
         let mut output = BufReader::new(output);
@@ -186,20 +223,7 @@ fn until_ready(output: PipeReader, mut child: Process) -> (String, Process, Join
         drop(output.read_to_string(&mut rest));
         rest
     });
-    let deadline = Instant::now() + PATIENCE;
-    let mut banner = String::new();
-    loop {
-        match heard.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-            Ok(line) => banner.push_str(&line),
-            Err(RecvTimeoutError::Disconnected) => break,
-            Err(RecvTimeoutError::Timeout) => panic!("the node was not ready in time\n{banner}"),
-        }
-    }
-    if !banner.lines().any(|line| line.starts_with("ready")) {
-        let status = child.0.wait().expect("the program ends");
-        panic!("the node ended before it was ready: {status}\n{banner}");
-    }
-    (banner, child, rest)
+    (heard, rest)
 }
 
 /// A process that ends with this, also when the test fails while the node starts.
@@ -227,6 +251,7 @@ pub struct Node {
     pub data: PathBuf,
     /// What it printed until it was ready.
     pub banner: String,
+    banner_lines: Mutex<Receiver<String>>,
     killed: bool,
     child: Process,
     rest: Option<JoinHandle<String>>,
@@ -237,7 +262,7 @@ pub struct Node {
 pub struct Ended {
     /// Its exit status.
     pub status: ExitStatus,
-    /// What it printed after the banner.
+    /// What it printed after the banner; everything, if nobody waited for the banner.
     pub printed: String,
 }
 
@@ -245,6 +270,42 @@ impl Node {
     /// A node in memory with the three guests.
     pub fn in_memory() -> Node {
         Starter::three(&["--storage", "memory"]).start()
+    }
+
+    /// Waits for the `ready` line of a node that was [spawned](Starter::spawn).
+    pub fn await_banner(&mut self) {
+        let deadline = Instant::now() + PATIENCE;
+        let lines = self.banner_lines.get_mut().expect("no panic");
+        let banner = &mut self.banner;
+        loop {
+            match lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+                Ok(line) => banner.push_str(&line),
+                Err(RecvTimeoutError::Disconnected) => break,
+                Err(RecvTimeoutError::Timeout) => {
+                    panic!("the node was not ready in time\n{banner}")
+                }
+            }
+        }
+        if !banner.lines().any(|line| line.starts_with("ready")) {
+            let status = self.child.0.wait().expect("the program ends");
+            panic!("the node ended before it was ready: {status}\n{banner}");
+        }
+        [self.resp, self.http, self.peer] = ["resp", "http", "peer"].map(|label| {
+            let line = banner.lines().find_map(|line| line.strip_prefix(label));
+            let word = line.and_then(|line| line.split_whitespace().next());
+            let word = word.unwrap_or_else(|| panic!("no {label} in the banner\n{banner}"));
+            word.trim_start_matches("http://")
+                .parse()
+                .expect("an address")
+        });
+    }
+
+    /// Waits for the banner, and then until `/readyz` answers 200.
+    pub fn await_ready(&mut self) {
+        self.await_banner();
+        eventually(&format!("{} to be ready", self.name), || {
+            (self.get("/readyz").0 == 200).then_some(())
+        });
     }
 
     /// A Redis client of the `redis` crate.
@@ -401,9 +462,10 @@ impl Node {
             self.child.0.try_wait().expect("a child")
         });
         let printed = self.rest.take().map(|rest| rest.join().expect("a reader"));
+        let unread = self.banner_lines.get_mut().expect("no panic").try_iter();
         Ended {
             status,
-            printed: printed.unwrap_or_default(),
+            printed: unread.chain(printed).collect(),
         }
     }
 
