@@ -15,7 +15,7 @@ use super::failure::Failure;
 use super::request::{Replies, Request};
 use super::service::{CommandStats, Ended};
 use super::touched::Meeting;
-use super::{Guest, Ran, Vnode, fail, finish, seed};
+use super::{Guest, Ran, Vnode, fail, finish, seeds};
 use crate::descriptor::CommandSpec;
 use crate::resp::wire::{self, ReplyError};
 use crate::store::RowKey;
@@ -242,7 +242,7 @@ impl Vnode {
                             range: request.range,
                             writes: spec.is_some_and(|spec| spec.writes()),
                             now_ms: request.now_ms,
-                            seed: seed(request.id),
+                            seed: request.id,
                         });
                         let replaces = part.replaces;
                         stage_effects(state, (spec, request), *effects, replaces, self.partition)?
@@ -291,7 +291,7 @@ pub(super) fn write_frame(
     frames.command(
         FrameHead {
             now_ms: request.now_ms,
-            seed: seed(request.id),
+            seed: seeds::of(request),
             request_id: request.id,
             partition: state.partition(),
             fallback: request.role == Role::Fallback,

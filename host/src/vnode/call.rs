@@ -13,7 +13,7 @@ use super::hands::{Hands, is};
 use super::request::{Replies, Request};
 use super::service::CommandStats;
 use super::touched::Touched;
-use super::{Guest, Ran, Vnode, seed};
+use super::{Guest, Ran, Vnode};
 use crate::wasm::{FrameWriter, GuestError, Scope, answers};
 
 /// Vnodes whose commands together took too long have calls of their own for so long.
@@ -141,7 +141,7 @@ pub(super) fn scope(first: &Request) -> Scope {
         range: first.range,
         writes: false,
         now_ms: first.now_ms,
-        seed: seed(first.id),
+        seed: first.id,
     }
 }
 

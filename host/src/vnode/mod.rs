@@ -25,6 +25,7 @@ mod life;
 mod outcome;
 pub mod replica;
 pub mod request;
+pub(crate) mod seeds;
 pub mod service;
 mod shadow;
 mod touched;
@@ -46,6 +47,7 @@ use self::service::{CommandStats, Ended, Service};
 use self::shadow::Shadow;
 use crate::executor::slow::Given;
 use crate::store::Commit;
+pub(crate) use crate::wasm::random::seed;
 use crate::wasm::{Done, GuestError, Instance, Scope, TypedCommand, VnodeState, answers};
 
 /// Time of an old version for its end.
@@ -449,18 +451,9 @@ fn typed_command(spec: &crate::descriptor::CommandSpec, request: &Request) -> Ty
             range: request.range,
             writes: spec.writes(),
             now_ms: request.now_ms,
-            seed: seed(request.id),
+            seed: seeds::of(request),
         },
     }
-}
-
-/// Chance of a command, from its name (the finaliser of MurmurHash3): a retry draws the same.
-pub(crate) fn seed(id: u64) -> u64 {
-    let mut z = id ^ (id >> 33);
-    z = z.wrapping_mul(0xff51_afd7_ed55_8ccd);
-    z ^= z >> 33;
-    z = z.wrapping_mul(0xc4ce_b9fe_1a85_ec53);
-    z ^ (z >> 33)
 }
 
 /// Refuses a command whose time was over before it had its turn with this version.

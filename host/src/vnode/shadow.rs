@@ -20,7 +20,7 @@ use super::edition::Edition;
 use super::failure::Failure;
 use super::outcome::Outcome;
 use super::request::Request;
-use super::{Guest, Vnode, seed, typed_command};
+use super::{Guest, Vnode, typed_command};
 use crate::store::Commit;
 use crate::wasm::{Answer, Done, FrameWriter, GuestError, Instance, Scope, VnodeState, answers};
 
@@ -362,7 +362,7 @@ impl Shadow {
             range: first.range,
             writes: false,
             now_ms: first.now_ms,
-            seed: seed(first.id),
+            seed: first.id,
         });
         let begun = Instant::now();
         let frames = (self.frames.bytes(), written.len());

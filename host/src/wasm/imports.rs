@@ -147,6 +147,10 @@ impl Stderr for VnodeState {
     fn random(&mut self) -> u64 {
         VnodeState::random(self)
     }
+
+    fn hash_map_seed(&mut self) -> (u64, u64) {
+        super::random::hash_map_seed()
+    }
 }
 
 /// What the guest wrote: its lines go to the log, its stderr is kept until the call ends, because after a trap it is the

@@ -107,6 +107,7 @@ impl Instance {
             writes: false,
             ..*state.scope()
         });
+        state.random.begin_lifecycle_call();
         let partition = state.partition();
         let placement = state.placement();
         let identity = exported::Identity {
@@ -186,6 +187,7 @@ impl Instance {
             return;
         };
         self.store.data_mut().allow(budget);
+        self.store.data_mut().random.begin_lifecycle_call();
         let door = door.vnode_host_lifecycle();
         let ended = call(&mut self.store, budget, 1, |store| {
             door.call_terminate(store, reason)
@@ -211,6 +213,7 @@ impl Instance {
             writes: false,
             ..*state.scope()
         });
+        state.random.begin_lifecycle_call();
         let door = door.vnode_host_lifecycle();
         let heard = call(&mut self.store, budget, 1, |store| match hook {
             Hook::HandoffStarting(node) => door.call_handoff_starting(store, node),
@@ -275,6 +278,7 @@ impl Instance {
         budget: Duration,
     ) -> Result<Done<CoveragePage>, GuestError> {
         let request = self.begin(command, budget);
+        self.store.data_mut().random.begin_page(cursor);
         let door = self.guest.vnode.vnode_host_vnode();
         let answer = call(&mut self.store, budget, 1, |store| {
             door.call_handle_coverage(store, &request, cursor)
@@ -314,7 +318,11 @@ impl Instance {
     fn begin(&mut self, command: &TypedCommand, budget: Duration) -> contract::Command {
         let state = self.store.data_mut();
         state.allow(budget);
-        state.begin(command.scope);
+        // The same stream as in a batch that begins with this command.
+        state.begin(Scope {
+            seed: command.request_id,
+            ..command.scope
+        });
         contract::Command {
             name: command.name.clone(),
             args: command.args.clone(),

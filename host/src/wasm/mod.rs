@@ -13,6 +13,7 @@ mod imports;
 mod instance;
 mod migration;
 mod packed;
+pub(crate) mod random;
 mod refusal;
 mod reply;
 mod scan;

@@ -26,6 +26,7 @@ pub use self::rehearsal::Written;
 pub use self::replica::{Compared, Digests};
 use super::engine::Limits;
 use super::guest::Guest;
+use super::random::Random;
 use super::refusal::Refusal;
 use super::scan::{Rows, position};
 use super::values::Values;
@@ -64,7 +65,7 @@ pub struct Scope {
     pub writes: bool,
     /// Wall clock of the coordinator, milliseconds.
     pub now_ms: u64,
-    /// Seed of its chance.
+    /// Selects its `wasi:random` stream. In a `TypedCommand`, the seed that the guest is given.
     pub seed: u64,
 }
 
@@ -90,7 +91,7 @@ pub struct VnodeState {
     scope: Scope,
     /// The running call has commands of several vnodes.
     shared: bool,
-    random: u64,
+    pub(super) random: Random,
     calls: u32,
     /// By position, so that they lie in the order of a scan.
     writes: BTreeMap<Vec<u8>, Write>,
@@ -141,7 +142,7 @@ impl VnodeState {
                 seed: 0,
             },
             shared: false,
-            random: 0,
+            random: Random::new(dot),
             calls: 0,
             writes: BTreeMap::new(),
             written_bytes: 0,
@@ -219,13 +220,9 @@ impl VnodeState {
         self.shared
     }
 
-    /// The next 64 bits of the command's chance (SplitMix64).
+    /// The next 64 bits of the running call's `wasi:random` stream.
     pub(super) fn random(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.random;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.random.next(&self.scope, self.shared)
     }
 
     /// Gives the next call so much time, which it shares with the merges and migrations that its reads and writes need.
@@ -251,7 +248,7 @@ impl VnodeState {
     /// Starts a command. Whatever an earlier one left behind is forgotten.
     pub fn begin(&mut self, scope: Scope) {
         self.scope = scope;
-        self.random = scope.seed;
+        self.random.begin_command();
         self.calls = 0;
         self.roll_back();
     }

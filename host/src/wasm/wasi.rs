@@ -1,7 +1,7 @@
 //! The part of WASI that a guest's standard library cannot do without, without any power.
 //!
 //! A Rust guest imports these interfaces for its panic message and its hash maps. The environment is empty, stdin is
-//! closed, stdout and stderr go to the node's log, time is the command's time and chance is the command's seed.
+//! closed, stdout and stderr go to the node's log, time is the command's time and randomness comes from `random`.
 
 use wasmtime::component::{Linker, LinkerInstance, Resource, ResourceType};
 use wasmtime::{Result, StoreContextMut};
@@ -36,6 +36,10 @@ pub(super) trait Stderr {
     fn now_ms(&self) -> u64;
     /// The next 64 bits of the running command's chance.
     fn random(&mut self) -> u64;
+    /// The key of the guest's hash maps.
+    fn hash_map_seed(&mut self) -> (u64, u64) {
+        (self.random(), self.random())
+    }
 }
 
 /// Host types behind the resources; they carry nothing.
@@ -214,10 +218,7 @@ fn clocks_and_random<T: Stderr + 'static>(linker: &mut Linker<T>, version: &str)
         .instance(&format!("wasi:random/insecure-seed@{version}"))?
         .func_wrap(
             "insecure-seed",
-            |mut store: StoreContextMut<'_, T>, (): ()| {
-                let data = store.data_mut();
-                Ok(((data.random(), data.random()),))
-            },
+            |mut store: StoreContextMut<'_, T>, (): ()| Ok((store.data_mut().hash_map_seed(),)),
         )
 }
 
