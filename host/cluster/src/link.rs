@@ -4,6 +4,8 @@
 //! one call of the system. Whatever waits is bounded: past the bound a caller gets `Busy` at once. A heartbeat shows a
 //! connection that is open but dead, which TCP alone does not. Neither role leaves a task behind when it is dropped.
 
+mod round_trip;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
@@ -15,6 +17,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet, yield_now};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use self::round_trip::RoundTrip;
 use super::wire::{self, BODY_BYTES_MAX, CONTROL_BYTES_MAX, Hello, Message, WireError};
 use crate::net::{OwnedReadHalf, OwnedWriteHalf, TcpStream};
 use crate::stream::PeerStream;
@@ -94,6 +97,7 @@ pub struct Link {
 struct Shared {
     outbox: Outbox,
     waiting: Mutex<Waiting>,
+    round_trip: Mutex<RoundTrip>,
     ended: watch::Sender<Option<Ended>>,
 }
 
@@ -114,6 +118,7 @@ impl Link {
         let shared = Arc::new(Shared {
             outbox: Outbox::default(),
             waiting: Mutex::default(),
+            round_trip: Mutex::default(),
             ended: watch::Sender::new(None),
         });
         let task = tokio::spawn(run(stream, Arc::clone(&shared))).abort_handle();
@@ -150,6 +155,11 @@ impl Link {
         self.shared.outbox.put(&Message::Tell { body }).is_ok()
     }
 
+    /// The measured round-trip time; zero until a heartbeat has been answered.
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.shared.round_trip().estimate()
+    }
+
     /// Waits until the link has ended.
     pub async fn ended(&self) -> Ended {
         let mut ended = self.shared.ended.subscribe();
@@ -180,6 +190,12 @@ impl Drop for Forget<'_> {
 impl Shared {
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn round_trip(&self) -> MutexGuard<'_, RoundTrip> {
+        self.round_trip
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn expect_reply(&self) -> Result<(u64, oneshot::Receiver<Reply>), CallError> {
@@ -227,7 +243,7 @@ async fn run(stream: PeerStream, shared: Arc<Shared>) {
     let ended = tokio::select! { biased;
         ended = take_replies(from, &shared) => ended,
         ended = shared.outbox.write_to(to) => ended,
-        ended = beat(&shared.outbox) => ended,
+        ended = beat(&shared) => ended,
     };
     shared.end(&ended);
 }
@@ -239,7 +255,7 @@ async fn take_replies(from: PeerStream<OwnedReadHalf>, shared: &Shared) -> Ended
             Err(ended) => return ended,
             Ok(Message::Reply { id, body }) => shared.answer(id, Ok(body.to_vec())),
             Ok(Message::Busy { id }) => shared.answer(id, Err(CallError::Busy)),
-            Ok(Message::Pong) => {}
+            Ok(Message::Pong) => shared.round_trip().pong(Instant::now()),
             Ok(Message::Request { .. } | Message::Tell { .. } | Message::Ping) => {
                 return Ended::Wire(out_of_place("message to the node that dialled"));
             }
@@ -247,11 +263,13 @@ async fn take_replies(from: PeerStream<OwnedReadHalf>, shared: &Shared) -> Ended
     }
 }
 
-async fn beat(outbox: &Outbox) -> Ended {
+async fn beat(shared: &Shared) -> Ended {
     loop {
         sleep(HEARTBEAT).await;
         // A full queue needs no heartbeat: it is written as soon as the other side reads.
-        let _ = outbox.put(&Message::Ping);
+        if shared.outbox.put(&Message::Ping).is_ok() {
+            shared.round_trip().ping(Instant::now());
+        }
     }
 }
 

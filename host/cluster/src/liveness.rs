@@ -45,6 +45,9 @@ pub const ANNOUNCE_EVERY: Duration = Duration::from_millis(250);
 /// dialled again long before.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(1);
 
+/// The longest round trip that timeouts allow for, so one slow member cannot stall detection.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
+
 /// How often news are passed on, to how many nodes.
 const GOSSIP_EVERY: Duration = Duration::from_millis(100);
 const GOSSIP_TO: NonZeroUsize = NonZeroUsize::MIN.saturating_add(2);
@@ -276,8 +279,16 @@ impl foca::Runtime<Identity> for &mut Outside {
         self.peers.tell(&to.node, data);
     }
 
+    /// The configured timeouts suit a LAN. Each is extended by the round trips that it waits for.
     fn submit_after(&mut self, timer: Timer<Identity>, after: Duration) {
-        self.later(after, Due::Foca(timer));
+        let round_trips = match timer {
+            Timer::SendIndirectProbe { .. } | Timer::ChangeSuspectToDown { .. } => 1,
+            // One for the direct probe and two for the indirect one.
+            Timer::ProbeRandomMember(_) => 3,
+            _ => 0,
+        };
+        let round_trip = self.peers.longest_round_trip().min(ROUND_TRIP_MAX);
+        self.later(after + round_trip * round_trips, Due::Foca(timer));
     }
 }
 

@@ -202,6 +202,16 @@ impl Peers {
         self.peer(node).is_some_and(|peer| peer.is_broken())
     }
 
+    /// The longest round-trip time of the open links.
+    pub(crate) fn longest_round_trip(&self) -> Duration {
+        let known = self.known();
+        let links = known.values().filter_map(|known| known.peer.open_link());
+        links
+            .map(|link| link.round_trip())
+            .max()
+            .unwrap_or_default()
+    }
+
     /// Says that a node is down, or is not: while it is, calls to it fail at once. Messages still go to it.
     pub fn set_down(&self, node: &NodeName, verdict: Verdict) {
         if let Some(peer) = self.peer(node) {

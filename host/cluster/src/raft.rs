@@ -17,6 +17,7 @@ pub mod recover;
 pub mod runtime;
 mod snapshots;
 mod state;
+mod supervisor;
 pub mod voters;
 
 use self::era::{Era, Fence};
@@ -25,6 +26,7 @@ use self::network::Network;
 use self::runtime::Runtime;
 use self::state::Outcomes;
 pub use self::state::Proposal;
+use self::supervisor::Supervisor;
 use crate::peers::Peers;
 use crate::standing::Standing;
 use openraft::error::{ClientWriteError, Fatal, RaftError};
@@ -37,16 +39,21 @@ use std::io::Cursor;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 use vnode_ring::MapError;
 use vnode_ring::{ClusterMap, NodeName};
 
 /// How often the leader shows itself, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 100;
-/// A follower waits at least this long for the leader, in milliseconds. Three heartbeats, so that one lost one is no election.
-pub const ELECTION_MIN_MS: u64 = 300;
+/// A follower waits at least this long for the leader, in milliseconds. A candidate waits as long
+/// for its votes, so this must exceed the longest supported round trip of 300 ms.
+pub const ELECTION_MIN_MS: u64 = 400;
 /// And at most this long, in milliseconds. The spread keeps two followers from standing at once.
 pub const ELECTION_MAX_MS: u64 = 600;
+/// The least time that an RPC gets. Openraft 0.9 allows `AppendEntries` one heartbeat interval and
+/// has no setting for it; a longer interval would slow down failover on every network.
+const RPC_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// A leader that a majority has not answered for so long leads nobody, milliseconds.
 const QUORUM_LOST_MS: u64 = 5_000;
 /// How long a snapshot may take to be sent and installed, in milliseconds.
@@ -115,7 +122,7 @@ impl fmt::Display for Peer {
     }
 }
 
-/// The settings, for nodes on one machine or in one network.
+/// The settings, for round trips of up to 300 ms.
 ///
 /// # Errors
 /// The named constants contradict each other.
@@ -164,6 +171,7 @@ pub struct Consensus {
     number: u64,
     fence: Arc<Fence>,
     raft: Raft,
+    supervisor: Supervisor,
     maps: watch::Receiver<Option<Arc<ClusterMap>>>,
     outcomes: watch::Receiver<Outcomes>,
     agreed_voters: watch::Receiver<BTreeSet<u64>>,
@@ -188,7 +196,9 @@ impl Consensus {
             let (maps, agreed_voters) = (machine.maps(), machine.voters());
             let outcomes = machine.outcomes();
             let config = config(&standing.cluster.to_string())?;
-            let raft = Raft::new(number, config, network, log, machine).await?;
+            let supervisor = Supervisor::default();
+            let start = Raft::new(number, config, network, log, machine);
+            let raft = supervisor.watch(start).await?;
             if standing.era > 0 {
                 stand_back_until(standing.era, raft.clone(), maps.clone());
             }
@@ -196,6 +206,7 @@ impl Consensus {
                 number,
                 fence,
                 raft,
+                supervisor,
                 maps,
                 outcomes,
                 agreed_voters,
@@ -280,6 +291,10 @@ impl Consensus {
 
     /// The number of whoever leads, if it is known.
     pub fn leader(&self) -> Option<u64> {
+        if self.supervisor.has_seen_panic() {
+            // The metrics still show the state before the panic.
+            return None;
+        }
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
         // One that was elected and has stepped down since is still named by its own vote.
@@ -325,8 +340,11 @@ impl Consensus {
         self.voters().contains(&self.number)
     }
 
-    /// Why it has ended, if it did so by itself: its disk refused a write, mostly.
+    /// Why it has ended, if it did so by itself: its disk refused a write, or a task panicked.
     pub(crate) fn failure(&self) -> Option<Fatal<u64>> {
+        if self.supervisor.has_seen_panic() {
+            return Some(Fatal::Panicked);
+        }
         let ended = self.raft.metrics().borrow().running_state.clone().err();
         ended.filter(|why| !matches!(why, Fatal::Stopped))
     }

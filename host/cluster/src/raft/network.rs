@@ -2,7 +2,7 @@
 
 use super::encoding::{EncodingError, decode, encode};
 use super::era::Fence;
-use super::{HEARTBEAT_MS, Peer, Raft, TypeConfig};
+use super::{HEARTBEAT_MS, Peer, RPC_TIMEOUT_MIN, Raft, TypeConfig};
 use crate::ask::{self, Ask};
 use crate::peers::{PeerError, Peers};
 use openraft::error::{
@@ -26,7 +26,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(HEARTBEAT_MS);
 
 /// What one node asks another. New kinds are added at the end; a node refuses kinds it does not know.
 #[derive(Serialize, Deserialize)]
-enum Request {
+pub(super) enum Request {
     AppendEntries(AppendEntriesRequest<TypeConfig>),
     Vote(VoteRequest<u64>),
     InstallSnapshot(InstallSnapshotRequest<TypeConfig>),
@@ -34,7 +34,7 @@ enum Request {
 
 /// What comes back.
 #[derive(Serialize, Deserialize)]
-enum Answer {
+pub(super) enum Answer {
     AppendEntries(AppendEntriesResponse<u64>),
     Vote(VoteResponse<u64>),
     InstallSnapshot(InstallSnapshotResponse<u64>),
@@ -96,7 +96,7 @@ pub struct Link {
 impl Link {
     async fn call(&self, request: Request, option: &RPCOption) -> Result<Answer, CallError> {
         let request = encode("request", &request)?;
-        let deadline = Instant::now() + option.hard_ttl();
+        let deadline = Instant::now() + option.hard_ttl().max(RPC_TIMEOUT_MIN);
         let name = &self.peer.name;
         let failed = |reason| CallError::Failed {
             name: name.clone(),

@@ -3,6 +3,7 @@
 //! Election timeouts are random. Under simulation a run must be a function of its seed, so the thread that simulates seeds
 //! its generator; every other thread uses real randomness. Instants and timers are tokio's, which the simulator drives.
 
+use super::{RPC_TIMEOUT_MIN, supervisor};
 use openraft::{AsyncRuntime, OptionalSend, TokioInstant, TokioRuntime};
 use rand_08::rngs::StdRng;
 use rand_08::{RngCore, SeedableRng};
@@ -51,7 +52,7 @@ impl RngCore for ThreadRandom {
     }
 }
 
-/// Tokio, with [`ThreadRandom`].
+/// Tokio, with [`ThreadRandom`], supervised tasks and a lower bound on RPC timeouts.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Runtime;
 
@@ -72,7 +73,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        supervisor::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -83,11 +84,12 @@ impl AsyncRuntime for Runtime {
         tokio::time::sleep_until(deadline)
     }
 
+    /// Openraft limits its RPCs with this. Its own timers use the other functions.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        tokio::time::timeout(duration, future)
+        tokio::time::timeout(duration.max(RPC_TIMEOUT_MIN), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
