@@ -16,8 +16,12 @@ use serde::{Deserialize, Serialize};
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use vnode_cluster::{Cluster, FeatureLevel, features};
 
-const FORMAT: u32 = 1;
+/// The newest format that this host opens. A directory's format is the highest feature level that
+/// its node has prepared.
+const FORMAT: u32 = FeatureLevel::LATEST.get() as u32;
 const IDENTITY: &str = "node.toml";
 /// Left behind by a crash while `node.toml` was written.
 const TEMPORARY: &str = "node.tmp";
@@ -199,6 +203,11 @@ impl DataDir {
         Ok(())
     }
 
+    /// Makes hosts that do not support `level` refuse the directory from now on.
+    fn require(&mut self, level: FeatureLevel) -> Result<(), DataDirError> {
+        self.update(|identity| identity.format = identity.format.max(level.get().into()))
+    }
+
     /// The directory itself.
     pub fn path(&self) -> &Path {
         &self.path
@@ -229,6 +238,21 @@ impl DataDir {
         let cache = path.join(CACHE);
         (cache.is_dir() && check_empty(path).is_ok()).then_some(cache)
     }
+}
+
+/// The task that follows the cluster's feature level and raises the directory's format ahead of it.
+pub fn track_feature_level(
+    data_dir: &Arc<Mutex<DataDir>>,
+    cluster: &Arc<Cluster>,
+) -> impl Future<Output = ()> + use<> {
+    // The task must not keep the directory locked after the node has stopped.
+    let data_dir = Arc::downgrade(data_dir);
+    features::track(Arc::clone(cluster), move |level| {
+        let data_dir = data_dir.upgrade();
+        let data_dir = data_dir.ok_or_else(|| io::Error::other("the node has stopped"))?;
+        let mut data_dir = data_dir.lock().unwrap_or_else(PoisonError::into_inner);
+        data_dir.require(level).map_err(io::Error::other)
+    })
 }
 
 fn lock(path: &Path) -> Result<File, DataDirError> {
@@ -296,7 +320,7 @@ fn new_identity(name: &str) -> Result<Identity, DataDirError> {
     let mut id = [0; 16];
     getrandom::fill(&mut id).map_err(DataDirError::Random)?;
     Ok(Identity {
-        format: FORMAT,
+        format: FeatureLevel::V1.get().into(),
         name: name.to_owned(),
         node_id: format!("{:032x}", u128::from_be_bytes(id)),
         ring_size: None,
@@ -421,10 +445,10 @@ mod tests {
         drop(DataDir::open(parent.path(), "a").unwrap());
         let file = parent.path().join(IDENTITY);
         let good = fs::read(&file).unwrap();
-        sealed::write(&file, "format = 2\nshape = \"round\"\n").unwrap();
+        sealed::write(&file, "format = 99\nshape = \"round\"\n").unwrap();
         assert!(matches!(
             DataDir::open(parent.path(), "a"),
-            Err(DataDirError::Newer { found: 2, .. })
+            Err(DataDirError::Newer { found: 99, .. })
         ));
         sealed::write(&file, "format = 1\n").unwrap();
         assert!(matches!(

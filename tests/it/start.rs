@@ -190,7 +190,7 @@ fn an_identity_that_is_damaged_or_from_the_future_is_refused_and_kept() {
     let good = std::fs::read_to_string(data.join("node.toml")).unwrap();
     let damages = [
         good.replace("a@test", "b@test"),
-        good.replace("format = 1", "format = 2"),
+        good.replace("format = ", "format = 9"),
         good[..good.len() / 2].to_owned(),
         String::new(),
         "\u{0}\u{1}".to_owned(),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use vnode_ring::{ClusterMap, MapError, NodeName};
 
+use super::features::Report;
 use super::raft::Proposal;
 use super::raft::encoding::{EncodingError, decode, encode};
 use super::raft::era::Era;
@@ -23,6 +24,8 @@ pub(crate) enum Ask {
     Vnodes(Vec<u8>),
     /// To have a change of the map agreed on that its node cannot bring to who leads. This one proposes it in its stead, once.
     PassOn(Box<Proposal>),
+    /// The node's host version and feature levels. Host 0.1.0 answers `Failed`.
+    Version,
 }
 
 /// An answer.
@@ -42,6 +45,8 @@ pub(crate) enum Answer {
     Failed(String),
     /// The consensus here is in this era, and hears nobody of another one.
     OtherEra(Era),
+    /// The node's host version and feature levels.
+    Version(Report),
 }
 
 /// A cluster, for nodes outside of it.

@@ -22,6 +22,7 @@ pub(crate) use self::proposing::PROPOSE_WITHIN;
 pub use self::proposing::ProposeError;
 use crate::ask::{Answer, Ask};
 use crate::events::Feed;
+use crate::features::FeatureStore;
 use crate::hello::{self, DialError, Me};
 use crate::join::OtherReplicas;
 use crate::peers::{PeerError, Peers};
@@ -116,6 +117,7 @@ pub struct Cluster {
     pub(crate) location: Option<String>,
     pub(crate) replicas: BTreeMap<String, u16>,
     pub(crate) feed: Feed,
+    pub(crate) features: Arc<FeatureStore>,
     /// Written while this node asks to join, read while another one is let in.
     pub(crate) joining: RwLock<()>,
     pub(crate) rng: Mutex<SmallRng>,
@@ -163,7 +165,9 @@ impl Cluster {
         let standing = StandingFile::open(&directory, || Standing::alone(&mut rng))?;
         let now = standing.now().clone();
         let (cluster, number) = (now.cluster, now.number);
-        let me = Arc::new(Me::new(founding.name.clone(), Some(cluster), founding.tls));
+        let features = Arc::new(FeatureStore::open(&directory)?);
+        let me = Me::new(founding.name.clone(), Some(cluster), founding.tls);
+        let me = Arc::new(me.with_features(Arc::clone(&features)));
         let (peers, gone) = Peers::new(Arc::clone(&me), SmallRng::from_rng(&mut rng));
         let consensus =
             Consensus::start(&now, &directory, &founding.addresses.peer, &peers).await?;
@@ -184,6 +188,7 @@ impl Cluster {
             location: founding.location,
             replicas: founding.replicas,
             feed: Feed::default(),
+            features,
             joining: RwLock::default(),
             rng: Mutex::new(rng),
             gives_up: AtomicBool::new(false),
@@ -315,6 +320,11 @@ impl Cluster {
             return false;
         };
         tracing::error!(%why, "the consensus of this node has ended; it is started again");
+        let text = format!("the consensus of {} failed and restarts: {why}", self.name);
+        self.feed
+            .add("member", Some(self.name.as_str()), old.epoch(), text);
+        // Only one of its tasks may have failed, and the others still use the log.
+        old.stop().await;
         if let Err(error) = self.start_consensus().await {
             tracing::error!(%error, "the consensus does not start; it is tried again");
         }
@@ -438,6 +448,7 @@ impl Cluster {
             }
             Ok(Ask::PassOn(proposal)) => self.pass_on(from, &proposal).await,
             Ok(Ask::About) => self.about(),
+            Ok(Ask::Version) => Answer::Version(self.version_report()),
             Err(error) => Answer::Failed(error.to_string()),
         }
     }

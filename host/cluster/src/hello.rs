@@ -1,9 +1,11 @@
 //! How a connection between nodes begins: the one that dials says who it is and what for, the other answers.
 //!
 //! Neither side believes an address: the answer names who answered, and a connection to the wrong node, another cluster,
-//! another version or oneself ends here, with a text for people on both sides. So does one between a node with certificates and one
+//! an incompatible version or oneself ends here, with a text for people on both sides. So does one between a node with certificates and one
 //! without, or one that does not trust the other; with certificates the hello goes over TLS, and each side has to be a node that its
 //! certificate names.
+
+mod negotiation;
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,11 +16,13 @@ use tokio::time::timeout;
 use vnode_ring::{ClusterId, NodeName};
 
 use super::wire::{self, Answer, HELLO_BYTES_MAX, Hello, PROTOCOL, Purpose, WireError};
+use crate::features::{FeatureLevel, FeatureStore, Levels};
 use crate::net::TcpStream;
 use crate::stream::{self, HEAD_BYTES, PeerStream, Session, ShakeError};
 use crate::tls::{self, Tls};
 
-/// Time for a connection to be made and its hello answered.
+/// Time for each step of dialling: connecting, the hello, and protocol negotiation. A step takes at
+/// most two round trips.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for whoever connects to send its hello.
@@ -35,6 +39,8 @@ pub struct Me {
     /// Another cluster, of which a member has lately asked for this node by its name.
     missed_by: Mutex<Option<ClusterId>>,
     tls: Option<Arc<Tls>>,
+    /// Without it the node stays at feature level 1.
+    features: Option<Arc<FeatureStore>>,
 }
 
 impl Me {
@@ -46,6 +52,19 @@ impl Me {
             cluster: Mutex::new(cluster),
             missed_by: Mutex::default(),
             tls,
+            features: None,
+        }
+    }
+
+    pub(crate) fn with_features(mut self, features: Arc<FeatureStore>) -> Me {
+        self.features = Some(features);
+        self
+    }
+
+    fn levels(&self) -> Levels {
+        match &self.features {
+            Some(features) => features.levels(self.cluster()),
+            None => Levels::initial(FeatureLevel::V1),
         }
     }
 
@@ -83,7 +102,7 @@ impl Me {
     #[must_use]
     pub fn hello(&self, purpose: Purpose, to: Option<NodeName>) -> Hello {
         Hello {
-            protocol: PROTOCOL,
+            protocol: self.levels().active.protocol(),
             cluster: self.cluster(),
             node: self.name.clone(),
             purpose,
@@ -190,15 +209,12 @@ pub struct Dialled {
     pub cluster: Option<ClusterId>,
 }
 
-/// Opens a connection to `host:port` and says hello, over TLS if this node has certificates. Takes at most [`DIAL_TIMEOUT`].
+/// Opens a connection to `host:port` and says hello, over TLS if this node has certificates. Each step takes at most [`DIAL_TIMEOUT`].
 ///
 /// # Errors
 /// Says where and what next. Nothing was asked of the other node.
 pub async fn dial(address: &str, hello: &Hello, tls: Option<&Tls>) -> Result<Dialled, DialError> {
-    let reached = timeout(DIAL_TIMEOUT, exchange(address, hello, tls)).await;
-    let (stream, answer) = reached.map_err(|_| DialError::Timeout {
-        address: address.to_owned(),
-    })??;
+    let (stream, answer) = handshake(address, hello, tls).await?;
     let address = || address.to_owned();
     let (node, cluster) = match answer {
         Answer::Welcome { node, cluster } => (node, cluster),
@@ -231,21 +247,49 @@ pub async fn dial(address: &str, hello: &Hello, tls: Option<&Tls>) -> Result<Dia
     })
 }
 
-async fn exchange(
+async fn handshake(
     address: &str,
     hello: &Hello,
     tls: Option<&Tls>,
 ) -> Result<(PeerStream, Answer), DialError> {
-    let connect = |error: io::Error| DialError::Connect {
+    let no_answer = || DialError::Timeout {
+        address: address.to_owned(),
+    };
+    let connected = timeout(DIAL_TIMEOUT, TcpStream::connect(address)).await;
+    let socket = connected.map_err(|_| no_answer())?;
+    let socket = socket.map_err(|error| not_connected(address, &error))?;
+    let exchanged = timeout(DIAL_TIMEOUT, exchange(address, socket, hello, tls)).await;
+    let (mut stream, mut answer) = exchanged.map_err(|_| no_answer())??;
+    if matches!(answer, Answer::Refused { .. })
+        && let Ok(Some(offer)) =
+            timeout(DIAL_TIMEOUT, negotiation::read_offer(&mut stream, hello)).await
+    {
+        let accepted = timeout(DIAL_TIMEOUT, negotiation::accept_offer(&mut stream, offer)).await;
+        answer = accepted.ok().flatten().ok_or_else(no_answer)?;
+    }
+    Ok((stream, answer))
+}
+
+fn not_connected(address: &str, error: &io::Error) -> DialError {
+    DialError::Connect {
         address: address.to_owned(),
         kind: error.kind(),
-    };
+    }
+}
+
+async fn exchange(
+    address: &str,
+    mut socket: TcpStream,
+    hello: &Hello,
+    tls: Option<&Tls>,
+) -> Result<(PeerStream, Answer), DialError> {
     let garbled = |why| DialError::Garbled {
         address: address.to_owned(),
         why,
     };
-    let mut socket = TcpStream::connect(address).await.map_err(connect)?;
-    socket.set_nodelay(true).map_err(connect)?;
+    socket
+        .set_nodelay(true)
+        .map_err(|error| not_connected(address, &error))?;
     let session = match tls {
         None => None,
         Some(tls) => Some(secure(address, &mut socket, tls).await?),
@@ -422,7 +466,11 @@ async fn greet_unhurried(
         }
         Err(error) => return Err(error.into()),
     }
-    let judged = judge(&frame, me, &stream)?;
+    let mut judged = judge(&frame, me, &stream)?;
+    if let Ok(hello) = &mut judged {
+        let negotiated = negotiation::require_level(&mut stream, me, hello).await;
+        negotiated.map_err(GreetError::Refused)?;
+    }
     frame.clear();
     let answer = match &judged {
         Ok(_) => Answer::Welcome {
@@ -478,9 +526,10 @@ async fn refuse(socket: &mut TcpStream, reason: String) -> GreetError {
 fn judge(frame: &[u8], me: &Me, stream: &PeerStream) -> Result<Result<Hello, String>, WireError> {
     let name = &me.name;
     let protocol = wire::protocol_of(frame)?;
-    if protocol != PROTOCOL {
+    let newest = me.levels().supported.protocol();
+    if !(PROTOCOL..=newest).contains(&protocol) {
         return Ok(Err(format!(
-            "{name} speaks protocol {PROTOCOL}, you speak {protocol}; run the same version on both nodes"
+            "{name} speaks protocol {newest}, you speak {protocol}; run the same version on both nodes"
         )));
     }
     let hello = wire::hello(frame)?;

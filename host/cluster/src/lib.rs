@@ -12,6 +12,7 @@
 //! - [`join`] makes this node a member of another cluster; `returning` is what a member asks that was away; `handover` moves partitions.
 //! - [`recovery`] goes on with one node when the majority of the voters is lost for good.
 //! - `standing` is what the node is to its cluster, on disk; [`events`] is the feed for those who watch.
+//! - [`features`] tracks which formats every member understands, for rolling upgrades.
 //! - [`mod@failpoint`] ends the node where a test wants it to, or has something fail there.
 //! - [`net`] is the network: the machine's or the simulator's.
 //!
@@ -24,6 +25,7 @@ pub mod damping;
 pub mod driver;
 pub mod events;
 pub mod failpoint;
+pub mod features;
 mod handover;
 pub mod hello;
 pub mod join;
@@ -42,3 +44,4 @@ pub mod wire;
 
 pub use cluster::{Cluster, ClusterError, Founding, Greeter, ProposeError, Vnodes};
 pub use failpoint::{failpoint, fails};
+pub use features::FeatureLevel;

@@ -16,7 +16,8 @@ use vnode_ring::{ClusterId, NodeName};
 
 use super::liveness::Identity;
 
-/// The version of everything in this file. Nodes talk only to nodes with the same.
+/// The oldest protocol that this host speaks, that of feature level 1. Each further level has the
+/// next number, and the handshake negotiates upwards from here.
 pub const PROTOCOL: u16 = 3;
 
 /// The longest frame of a hello or its answer, in bytes.
@@ -94,7 +95,7 @@ pub enum Purpose {
 /// The first frame of a connection, from the node that dialled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// [`PROTOCOL`]. Always the first field, so that every version can read it.
+    /// [`PROTOCOL`] or higher. Always the first field, so that every version can read it.
     pub protocol: u16,
     /// The sender's cluster; none if it belongs to none yet.
     pub cluster: Option<ClusterId>,
@@ -178,6 +179,11 @@ pub fn put_hello(hello: &Hello, out: &mut Vec<u8>) -> Result<(), WireError> {
 /// If the reason does not fit into a frame. `out` is unchanged then.
 pub fn put_answer(answer: &Answer, out: &mut Vec<u8>) -> Result<(), WireError> {
     put(answer, HELLO_BYTES_MAX, out)
+}
+
+/// Appends the offer of a higher protocol, or its echo, as one frame. [`protocol_of`] reads it.
+pub(crate) fn put_offer(protocol: u16, out: &mut Vec<u8>) -> Result<(), WireError> {
+    put(&protocol, HELLO_BYTES_MAX, out)
 }
 
 /// Appends a message as one frame.

@@ -1,5 +1,7 @@
 //! `host cluster`: which command goes where, and the member table, as the tutorials show it.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 
 use super::changes::{self, Change};
@@ -20,6 +22,8 @@ struct View {
     epoch: u64,
     ready: Option<bool>,
     claimant: Option<String>,
+    feature_level: Option<u16>,
+    feature_level_supported: u16,
     members: Vec<Member>,
     staged: Vec<Change>,
 }
@@ -34,6 +38,7 @@ struct Member {
     pending_share: Option<f64>,
     location: Option<String>,
     weight: Option<u16>,
+    host_version: Option<String>,
 }
 
 /// Any command about the cluster.
@@ -98,6 +103,7 @@ fn text(view: &View) -> String {
         of("joining"),
         of("down")
     ));
+    text.push_str(&versions(view));
     if !view.staged.is_empty() {
         let changes = count(view.staged.len(), "staged change");
         text.push_str(&format!("{changes}, not committed:\n"));
@@ -107,6 +113,34 @@ fn text(view: &View) -> String {
         text.push_str("Look at them with:  host cluster plan\n");
     }
     text
+}
+
+/// The members' host versions and the feature level; nothing if the node is too old to report them.
+fn versions(view: &View) -> String {
+    let Some(level) = view.feature_level else {
+        return String::new();
+    };
+    let mut by_version: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for member in &view.members {
+        let version = member.host_version.as_deref().unwrap_or("unknown");
+        by_version.entry(version).or_default().push(&member.name);
+    }
+    let mut text = String::new();
+    for (version, names) in &by_version {
+        let names = match by_version.len() {
+            1 => "all members".to_owned(),
+            _ => names.join(", "),
+        };
+        text.push_str(&format!("Host version {version}: {names}\n"));
+    }
+    text.push_str(&format!("Feature level {level}"));
+    let next = view.feature_level_supported;
+    if level < next {
+        text.push_str(&format!(
+            "; rises to {next} once every member is upgraded and up"
+        ));
+    }
+    text + "\n"
 }
 
 /// Whose view it is; nothing for a node that does not say.
@@ -199,6 +233,29 @@ Valid:3 / Leaving:0 / Exiting:0 / Joining:0 / Down:0
         assert!(
             text.contains("valid     100.0%     50.0%    'b' (C) unreachable\n"),
             "{text}"
+        );
+    }
+
+    #[test]
+    fn members_are_grouped_by_host_version_during_an_upgrade() {
+        let view = json!({
+            "feature_level": 1,
+            "feature_level_supported": 2,
+            "members": [
+                {"name": "a", "host_version": "0.1.1"},
+                {"name": "b", "host_version": "0.1.0"},
+                {"name": "c", "host_version": "0.1.1"},
+                {"name": "d", "host_version": null},
+            ],
+        });
+        assert_eq!(
+            versions(&serde_json::from_value(view).unwrap()),
+            "\
+Host version 0.1.0: b
+Host version 0.1.1: a, c
+Host version unknown: d
+Feature level 1; rises to 2 once every member is upgraded and up
+"
         );
     }
 

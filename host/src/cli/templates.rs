@@ -97,9 +97,10 @@ mod tests {
         assert!(text("guest-sdk/src/lib.rs").contains("macro_rules! export"));
         assert!(text("wit/world.wit").contains("world guest"));
         let manifest: toml::Table = text("guest-sdk/Cargo.toml").parse().unwrap();
+        let workspace: toml::Table = include_str!("../../../Cargo.toml").parse().unwrap();
         assert_eq!(
-            manifest["package"]["version"].as_str(),
-            Some(env!("CARGO_PKG_VERSION"))
+            manifest["package"]["version"],
+            workspace["workspace"]["package"]["version"]
         );
         assert!(manifest["dependencies"]["wit-bindgen"]["version"].is_str());
         assert!(!manifest.to_string().contains("workspace"), "{manifest}");

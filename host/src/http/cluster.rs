@@ -24,8 +24,8 @@ use super::body::Sent;
 use super::problem::Problem;
 use super::{Node, join, transfers, views};
 use crate::node::Shared;
-use vnode_cluster::ProposeError;
 use vnode_cluster::join::JoinError;
+use vnode_cluster::{FeatureLevel, ProposeError};
 
 /// What is left of a body that carries the events is at most this many.
 const EVENTS_WAITING: usize = 64;
@@ -58,6 +58,7 @@ pub(super) async fn cluster(State(node): Node) -> Json<Value> {
                 "pending_share": (!map.transfers().is_empty()).then(|| share(next, &view)),
                 "partitions": partitions,
                 "next_partitions": next,
+                "host_version": node.cluster.host_version(name),
                 "guests": guests,
                 "location": member.location,
                 "weight": member.weight,
@@ -70,6 +71,8 @@ pub(super) async fn cluster(State(node): Node) -> Json<Value> {
         "cluster": map.cluster().to_string(),
         "epoch": map.epoch(),
         "claimant": view.claimant(),
+        "feature_level": node.cluster.feature_level(),
+        "feature_level_supported": FeatureLevel::LATEST,
         "ring_size": view.ring().size(),
         "n": map.n(),
         "resize": map.resize().map(resize),

@@ -101,6 +101,12 @@ pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), N
     let resp = listen(addresses.resp).await.map_err(system("listen"))?;
     let greeter = Arc::new(membership.greeter());
     membership.take_part(peer, &shared)?;
+    // A simulated node has no node.toml to raise.
+    let prepare = |_| std::io::Result::Ok(());
+    tokio::spawn(vnode_cluster::features::track(
+        Arc::clone(&shared.cluster),
+        prepare,
+    ));
     tokio::spawn(accept(resp, Arc::clone(&about)));
     let pool = Pool::start(0).map_err(system("start the slow threads"))?;
     tokio::task::spawn_local(Executor::run(

@@ -11,6 +11,8 @@
 )]
 
 mod board;
+mod features;
+mod latency;
 mod moments;
 mod node;
 mod recoveries;

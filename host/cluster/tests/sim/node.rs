@@ -1,6 +1,7 @@
 //! One node of the simulation: the real control plane around a model of vnodes, and an operator who works at it.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tokio::task::JoinSet;
 use vnode_cluster::join::JoinError;
 use vnode_cluster::liveness::Liveness;
 use vnode_cluster::peers::Doors;
-use vnode_cluster::{Cluster, ClusterError, Founding, driver, net};
+use vnode_cluster::{Cluster, ClusterError, Founding, driver, features, net};
 use vnode_ring::{Addresses, Change, HashId, MapEvent, NodeName, PartitionId, RingSize, Staged};
 
 use crate::board::{Board, Live, Shared};
@@ -19,6 +20,8 @@ use crate::vnodes::{Disk, Model};
 
 /// Where nodes listen for each other.
 const PORT: u16 = 7100;
+/// While its directory has a file of this name, a node fails to prepare a feature level.
+pub(crate) const READ_ONLY: &str = "read-only";
 /// Partitions of the ring.
 pub(crate) const RING: u32 = 16;
 /// How often a node looks for what its operator wants.
@@ -112,6 +115,14 @@ pub(crate) async fn run(setup: Setup) -> turmoil::Result {
     let (cluster_too, vnodes_too) = (Arc::clone(&cluster), Arc::clone(&vnodes));
     tasks.spawn(driver::publish(cluster_too, vnodes_too, sight.clone()));
     tasks.spawn(driver::tend_voters(Arc::clone(&cluster), sight.clone()));
+    let read_only = setup.directory.join(READ_ONLY);
+    tasks.spawn(features::track(
+        Arc::clone(&cluster),
+        move |_| match read_only.exists() {
+            true => Err(io::Error::from(io::ErrorKind::ReadOnlyFilesystem)),
+            false => Ok(()),
+        },
+    ));
     let live = Live::new(Arc::clone(&cluster), Arc::clone(&vnodes), sight.clone());
     setup.board.lock().unwrap().lives(setup.name, live);
     tasks.spawn(obey(

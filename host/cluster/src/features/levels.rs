@@ -1,0 +1,110 @@
+//! Feature levels and the rules by which they rise.
+//!
+//! A level rises in two phases. Once every member *supports* it, each member *prepares* it: it
+//! gives up being downgraded and admits no older node. Once every member has prepared it, it is
+//! *active*. With one phase, a member downgraded just after it was polled would be locked out.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::wire::PROTOCOL;
+
+/// A set of wire and disk formats. Each level includes the lower ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FeatureLevel(u16);
+
+impl FeatureLevel {
+    /// The formats of host 0.1.0.
+    pub const V1: FeatureLevel = FeatureLevel(1);
+    /// The formats of host 0.1.1.
+    pub const V2: FeatureLevel = FeatureLevel(2);
+    /// The highest level that this host supports.
+    pub const LATEST: FeatureLevel = FeatureLevel::V2;
+
+    /// The level's number, as operators see it.
+    #[must_use]
+    pub const fn get(self) -> u16 {
+        self.0
+    }
+
+    /// The protocol number by which a hello claims support for this level.
+    pub(crate) const fn protocol(self) -> u16 {
+        PROTOCOL + self.0 - 1
+    }
+}
+
+impl fmt::Display for FeatureLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// One node's progress in one cluster: `active <= prepared <= supported`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Levels {
+    pub(crate) supported: FeatureLevel,
+    pub(crate) prepared: FeatureLevel,
+    pub(crate) active: FeatureLevel,
+}
+
+impl Levels {
+    /// The levels of a node that knows nothing about the other members yet.
+    pub(crate) fn initial(supported: FeatureLevel) -> Levels {
+        Levels {
+            supported,
+            prepared: FeatureLevel::V1,
+            active: FeatureLevel::V1,
+        }
+    }
+
+    /// Catches up with what any of these members has reached.
+    pub(super) fn adopt(mut self, some_members: &[Levels]) -> Levels {
+        for other in some_members {
+            self.prepared = self.prepared.max(other.prepared.min(self.supported));
+            self.active = self.active.max(other.active.min(self.prepared));
+        }
+        self
+    }
+
+    /// Starts the next phase if every other member is ready for it.
+    pub(super) fn raise(mut self, all_others: &[Levels]) -> Levels {
+        let supported = all_others.iter().map(|other| other.supported);
+        self.prepared = self.prepared.max(supported.fold(self.supported, Ord::min));
+        let prepared = all_others.iter().map(|other| other.prepared);
+        self.active = self.active.max(prepared.fold(self.prepared, Ord::min));
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        /// Members are upgraded and downgraded at random, and decide on outdated reports.
+        #[test]
+        fn no_member_is_ever_below_an_active_level(
+            steps in prop::collection::vec((0..3_usize, 0..4, 1..4_u16), 0..200),
+        ) {
+            let mut nodes = [Levels::initial(FeatureLevel::V1); 3];
+            let mut reports = nodes;
+            for (at, action, level) in steps {
+                let before = nodes[at];
+                let others = [reports[(at + 1) % 3], reports[(at + 2) % 3]];
+                match action {
+                    // A host below the prepared level does not start.
+                    0 => nodes[at].supported = FeatureLevel(level).max(before.prepared),
+                    1 => reports[at] = before,
+                    2 => nodes[at] = before.adopt(&others[..1]),
+                    _ => nodes[at] = before.raise(&others),
+                }
+                prop_assert!(nodes[at].active >= before.active);
+                let active = nodes.iter().map(|node| node.active).max().unwrap();
+                prop_assert!(nodes.iter().all(|node| node.supported >= active));
+            }
+        }
+    }
+}

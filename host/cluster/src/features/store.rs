@@ -1,0 +1,91 @@
+//! What a node knows about versions: its own levels, on disk, and the other members' host versions.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use vnode_ring::{ClusterId, ClusterMap, NodeName};
+
+use super::{FeatureLevel, Levels, Reports};
+use crate::raft::encoding::{decode, encode};
+use crate::raft::frames::{Frames, read_whole};
+use crate::standing::StandingError;
+
+/// The file in the cluster directory. It is absent at level 1.
+const FILE: &str = "features";
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Record {
+    /// The levels hold for this cluster only: a new node may go on to join an older cluster.
+    cluster: ClusterId,
+    prepared: FeatureLevel,
+    active: FeatureLevel,
+}
+
+#[derive(Debug)]
+pub(crate) struct FeatureStore {
+    path: PathBuf,
+    record: Mutex<Option<Record>>,
+    versions: Mutex<BTreeMap<NodeName, String>>,
+}
+
+impl FeatureStore {
+    pub(crate) fn open(directory: &Path) -> Result<FeatureStore, StandingError> {
+        let path = directory.join(FILE);
+        let record = match read_whole(&path)?.as_deref() {
+            None => None,
+            Some([(_, payload)]) => Some(decode("feature level", payload)?),
+            Some(frames) => {
+                let frames = frames.len();
+                return Err(StandingError::Shape { path, frames });
+            }
+        };
+        Ok(FeatureStore {
+            path,
+            record: Mutex::new(record),
+            versions: Mutex::default(),
+        })
+    }
+
+    /// This node's levels in `cluster`.
+    pub(crate) fn levels(&self, cluster: Option<ClusterId>) -> Levels {
+        match *lock(&self.record) {
+            Some(record) if Some(record.cluster) == cluster => Levels {
+                supported: FeatureLevel::LATEST,
+                prepared: record.prepared,
+                active: record.active,
+            },
+            _ => Levels::initial(FeatureLevel::LATEST),
+        }
+    }
+
+    /// Makes the levels durable, and only then visible.
+    pub(super) fn save(&self, cluster: ClusterId, levels: Levels) -> Result<(), StandingError> {
+        let record = Record {
+            cluster,
+            prepared: levels.prepared,
+            active: levels.active,
+        };
+        Frames::replace(&self.path, &encode("feature level", &record)?)?;
+        *lock(&self.record) = Some(record);
+        Ok(())
+    }
+
+    pub(super) fn version_of(&self, node: &NodeName) -> Option<String> {
+        lock(&self.versions).get(node).cloned()
+    }
+
+    /// Members of `map` that did not answer keep their last version.
+    pub(super) fn record_versions(&self, map: &ClusterMap, reports: &Reports) {
+        let mut versions = lock(&self.versions);
+        versions.retain(|node, _| map.members().contains_key(node));
+        for (node, report) in reports {
+            versions.insert(node.clone(), report.version.clone());
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,71 @@
+//! Agreeing on a protocol number, which keeps hosts below the cluster's feature level out.
+//!
+//! The dialler proposes the lowest protocol that its feature level allows, so an older host sees a
+//! hello that it knows. A listener that needs a higher one sends a refusal and then an offer. An
+//! older dialler shows the refusal and hangs up; one that supports the offer echoes it and is
+//! welcomed. Nobody ever negotiates downwards.
+
+use tokio::io::AsyncWriteExt;
+
+use super::Me;
+use crate::features::{FeatureLevel, VERSION};
+use crate::stream::PeerStream;
+use crate::wire::{self, Answer, HELLO_BYTES_MAX, Hello};
+
+/// The listener's side: raises the protocol of `hello` if the feature level requires it. On an
+/// error the dialler has been sent the returned reason.
+pub(super) async fn require_level(
+    stream: &mut PeerStream,
+    me: &Me,
+    hello: &mut Hello,
+) -> Result<(), String> {
+    let level = match hello.cluster {
+        Some(_) => me.levels().active,
+        // It may want to join.
+        None => me.levels().prepared,
+    };
+    if hello.protocol >= level.protocol() {
+        return Ok(());
+    }
+    let (name, node) = (me.name(), &hello.node);
+    let reason = format!(
+        "the cluster of {name} requires feature level {level}, and the host of {node} is too old \
+         for it; upgrade {node} to host {VERSION}"
+    );
+    if offer(stream, &reason, level.protocol()).await != Some(level.protocol()) {
+        return Err(reason);
+    }
+    hello.protocol = level.protocol();
+    Ok(())
+}
+
+/// Returns the protocol that the dialler echoes, if any.
+async fn offer(stream: &mut PeerStream, reason: &str, protocol: u16) -> Option<u16> {
+    let (reason, mut frames) = (reason.to_owned(), Vec::new());
+    wire::put_answer(&Answer::Refused { reason }, &mut frames).ok()?;
+    wire::put_offer(protocol, &mut frames).ok()?;
+    stream.write_all(&frames).await.ok()?;
+    wire::protocol_of(&read(stream).await?).ok()
+}
+
+/// The dialler's side, after a refusal: returns the offer that follows it, if there is one that
+/// this host supports.
+pub(super) async fn read_offer(stream: &mut PeerStream, hello: &Hello) -> Option<u16> {
+    let protocol = wire::protocol_of(&read(stream).await?).ok()?;
+    let supported = hello.protocol..=FeatureLevel::LATEST.protocol();
+    supported.contains(&protocol).then_some(protocol)
+}
+
+/// Echoes an offer and returns the listener's new answer.
+pub(super) async fn accept_offer(stream: &mut PeerStream, protocol: u16) -> Option<Answer> {
+    let mut frame = Vec::new();
+    wire::put_offer(protocol, &mut frame).ok()?;
+    stream.write_all(&frame).await.ok()?;
+    wire::answer(&read(stream).await?).ok()
+}
+
+async fn read(stream: &mut PeerStream) -> Option<Vec<u8>> {
+    let mut frame = Vec::new();
+    let whole = wire::read_frame(stream, HELLO_BYTES_MAX, &mut frame).await;
+    whole.ok()?.then_some(frame)
+}

@@ -1,0 +1,58 @@
+//! How the feature level rises. `make upgrade-test` does the same with a released host.
+
+use std::fs;
+use std::time::Duration;
+
+use vnode_cluster::FeatureLevel;
+
+use crate::node::{Action, READ_ONLY};
+use crate::world::World;
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+fn all_at(world: &World, level: FeatureLevel) -> bool {
+    let board = world.board();
+    board
+        .live
+        .values()
+        .all(|live| live.cluster.feature_level() == level)
+}
+
+#[test]
+fn a_new_cluster_has_the_latest_level_and_a_member_keeps_it_without_its_peers() {
+    let mut world = World::formed(1, 3);
+    assert!(all_at(&world, FeatureLevel::LATEST));
+    for node in world.nodes.clone() {
+        world.crash(node);
+    }
+    world.start("n3");
+    world.until("it runs", LIMIT, |world| world.map("n3").is_some());
+    assert!(all_at(&world, FeatureLevel::LATEST));
+}
+
+#[test]
+fn the_level_waits_for_a_member_that_is_down_or_cannot_prepare_it() {
+    let mut world = World::formed(2, 3);
+    for node in world.nodes.clone() {
+        world.crash(node);
+        // The directory as host 0.1.0 leaves it.
+        fs::remove_file(world.directory(node).join("features")).unwrap();
+    }
+    world.start("n1");
+    world.start("n2");
+    world.act("n1", Action::Down("n3"));
+    world.run_for(Duration::from_secs(8));
+    assert!(world.board().live["n1"].cluster.claimant().is_some());
+    assert!(all_at(&world, FeatureLevel::V1));
+
+    let read_only = world.directory("n3").join(READ_ONLY);
+    fs::write(&read_only, "").unwrap();
+    world.settle();
+    world.run_for(Duration::from_secs(3));
+    assert!(all_at(&world, FeatureLevel::V1));
+
+    fs::remove_file(read_only).unwrap();
+    world.until("the level rises", LIMIT, |world| {
+        all_at(world, FeatureLevel::LATEST)
+    });
+}
