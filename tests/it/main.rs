@@ -27,6 +27,7 @@ mod kv;
 mod ping;
 mod pipeline;
 mod protocol;
+mod released;
 mod replication;
 mod start;
 mod swap;

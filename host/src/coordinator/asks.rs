@@ -108,3 +108,6 @@ pub(super) fn from_bytes<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, 
         )),
     }
 }
+
+#[cfg(test)]
+mod golden;

@@ -104,7 +104,7 @@ const PAGE_HEAD_BYTES: usize = 128 << 10;
 
 /// The answer: a page, or first word and text of its error.
 #[derive(Serialize, Deserialize)]
-enum Answer {
+pub(super) enum Answer {
     Page {
         items: Vec<u8>,
         count: usize,

@@ -477,6 +477,9 @@ pub(super) fn put_stale(out: &mut Vec<u8>, id: u64, epoch: u64) {
 }
 
 #[cfg(test)]
+mod golden;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;

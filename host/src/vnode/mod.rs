@@ -19,6 +19,8 @@ pub mod call;
 pub mod comparison;
 pub mod edition;
 pub mod failure;
+#[cfg(test)]
+pub(crate) mod golden;
 mod hands;
 mod heirs;
 mod life;

@@ -57,7 +57,7 @@ pub enum LogError {
 
 /// What one frame of the file holds.
 #[derive(Debug, Serialize, Deserialize)]
-enum Record {
+pub(super) enum Record {
     /// The first of a file: all there was when it was written.
     Start {
         vote: Option<Vote>,

@@ -1,9 +1,11 @@
 //! Tests that need more than one module, and the entries that they write.
 
 mod crash;
+mod golden;
 mod recover;
 mod restart;
 mod suite;
+mod supervision;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

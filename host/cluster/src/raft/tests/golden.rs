@@ -1,0 +1,98 @@
+//! Golden bytes of everything that the control plane sends or stores.
+
+#[path = "../../../../../tests/golden/vectors.rs"]
+mod vectors;
+
+use foca::Codec;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use vnode_ring::{ClusterMap, MapError, MapEvent, Stage};
+
+use self::vectors::Vectors;
+use crate::raft::encoding::{decode, encode};
+use crate::raft::frames::Frames;
+use crate::raft::{log, network, snapshots};
+use crate::standing::Standing;
+use crate::wire::PacketCodec;
+use crate::{ask, wire};
+
+fn vectors() -> Vectors {
+    Vectors::load("control.txt")
+}
+
+fn check<T: Serialize + DeserializeOwned>(kind: &'static str) {
+    vectors().check(kind, |bytes| {
+        let value: T = decode(kind, bytes).unwrap();
+        (json!(value), encode(kind, &value).unwrap())
+    });
+}
+
+#[test]
+fn handshake_and_control_frames() {
+    vectors().check("hello", |frame| {
+        let (hello, mut out) = (wire::hello(&frame[4..]).unwrap(), Vec::new());
+        wire::put_hello(&hello, &mut out).unwrap();
+        (json!(hello), out)
+    });
+    vectors().check("hello-answer", |frame| {
+        let (answer, mut out) = (wire::answer(&frame[4..]).unwrap(), Vec::new());
+        wire::put_answer(&answer, &mut out).unwrap();
+        (json!(answer), out)
+    });
+    vectors().check("control-frame", |frame| {
+        let (message, mut out) = (wire::message(&frame[4..]).unwrap(), Vec::new());
+        wire::put_message(&message, &mut out).unwrap();
+        (json!(message), out)
+    });
+}
+
+#[test]
+fn liveness_packets() {
+    vectors().check("swim-header", |bytes| {
+        let (header, mut out) = (PacketCodec.decode_header(bytes).unwrap(), Vec::new());
+        PacketCodec.encode_header(&header, &mut out).unwrap();
+        (json!(header), out)
+    });
+    vectors().check("swim-member", |bytes| {
+        let (member, mut out) = (PacketCodec.decode_member(bytes).unwrap(), Vec::new());
+        PacketCodec.encode_member(&member, &mut out).unwrap();
+        (json!(member), out)
+    });
+}
+
+#[test]
+fn cluster_rpcs() {
+    check::<ask::Ask>("cluster-request");
+    check::<ask::Answer>("cluster-response");
+}
+
+#[test]
+fn raft_rpcs() {
+    check::<network::Request>("raft-request");
+    check::<network::Answer>("raft-response");
+}
+
+#[test]
+fn cluster_map() {
+    check::<ClusterMap>("map");
+    check::<Stage>("rollout-stage");
+    check::<MapEvent>("map-event");
+    check::<MapError>("map-error");
+}
+
+#[test]
+fn file_payloads() {
+    check::<log::Record>("raft-log-record");
+    check::<snapshots::Snapshot>("raft-snapshot");
+    check::<Standing>("standing");
+}
+
+#[test]
+fn file_framing() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("file");
+    let mut file = Frames::replace(&path, b"first").unwrap();
+    file.append(b"second").unwrap();
+    vectors().assert_bytes("framed-file", &std::fs::read(path).unwrap());
+}

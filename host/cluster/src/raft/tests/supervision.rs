@@ -1,0 +1,58 @@
+//! A panic inside openraft is reported, and the consensus restarts from its log.
+
+use std::time::Duration;
+
+use openraft::AsyncRuntime;
+use tokio::time::timeout;
+
+use super::*;
+use crate::raft::runtime::Runtime;
+use crate::{Cluster, Founding};
+
+/// Runs `fault` inside openraft's core task.
+async fn recovers_from(fault: fn()) {
+    let directory = tempfile::tempdir().unwrap();
+    let founding = Founding {
+        name: name(),
+        addresses: Addresses::default(),
+        guests: BTreeMap::new(),
+        location: None,
+        n: 3,
+        replicas: BTreeMap::new(),
+        ring: (RingSize::new(8).unwrap(), HashId::V1),
+        tls: None,
+    };
+    let opened = Cluster::open(
+        directory.path().into(),
+        founding,
+        SmallRng::seed_from_u64(1),
+    );
+    let (cluster, _) = opened.await.unwrap();
+    assert_eq!(cluster.propose(event(1)).await.unwrap(), 2);
+    assert!(!cluster.mend_consensus().await);
+
+    cluster.consensus().raft.external_request(move |_| fault());
+    let noticed = timeout(Duration::from_secs(60), async {
+        while cluster.consensus().failure().is_none() {
+            tokio::task::yield_now().await;
+        }
+    });
+    noticed.await.expect("the panic is noticed");
+    assert_eq!(cluster.claimant(), None);
+
+    assert!(cluster.mend_consensus().await);
+    let events = cluster.feed().since(0);
+    assert!(events.iter().any(|event| event.text.contains("panicked")));
+    assert_eq!(cluster.propose(event(2)).await.unwrap(), 3);
+    assert!(!cluster.mend_consensus().await);
+}
+
+#[tokio::test]
+async fn a_panic_of_the_core_task_is_recovered_from() {
+    recovers_from(|| panic!("injected")).await;
+}
+
+#[tokio::test]
+async fn a_panic_of_a_task_that_the_core_spawned_is_recovered_from() {
+    recovers_from(|| drop(Runtime::spawn(async { panic!("injected") }))).await;
+}
