@@ -16,7 +16,7 @@ PROCESS_TESTS := RUST_TEST_THREADS=$(WAITING) $(CARGO) test $(TESTED) --features
 RUN    ?= --vnode kv --vnode ping --vnode counter
 
 .PHONY: run build guests host faults test lint check-pure unit simulate conformance-guests integration docs bench pgo clean
-.PHONY: nodes tools quick release-check soak
+.PHONY: nodes tools quick release-check upgrade-test soak
 
 run: build
 	@echo "== starting a node with kv, ping and counter (Ctrl-C ends it)"
@@ -92,6 +92,12 @@ quick: nodes conformance-guests
 release-check: build tools
 	@echo "== smoke tests of target/release/host"
 	@HOST_BINARY=$(CURDIR)/target/release/host $(PROCESS_TESTS) -- kv:: counter:: durability:: tools:: tutorials::
+
+# Rolls a cluster of the last release to this tree. RELEASED_HOST names a binary of that release.
+upgrade-test: nodes
+	@echo "== rolling upgrade from the last release"
+	@tests/upgrade/released-host.sh
+	@$(PROCESS_TESTS) -- --include-ignored replication::upgrade:: released::
 
 # The long runs: more seeds, longer fault schedules, and the tests marked `#[ignore = "soak"]`.
 soak: nodes conformance-guests tools
