@@ -8,8 +8,10 @@ mod guests;
 mod limits;
 mod listener;
 mod membership;
+mod open_files;
 #[cfg(feature = "sim")]
 pub mod simulated;
+mod socket;
 mod storage;
 mod tasks;
 mod threads;
@@ -49,6 +51,7 @@ use vnode_cluster::tls::{Tls, TlsError};
 use vnode_cluster::{Cluster, ClusterError};
 
 pub use guests::{BUILT_IN, GuestError, component, inspect};
+pub(crate) use open_files::http_connections_max;
 
 /// Time for the last HTTP answers of a node that ends.
 const HTTP_END_WITHIN: Duration = Duration::from_secs(1);
@@ -186,8 +189,9 @@ pub struct Node {
 impl Node {
     /// Starts a node and returns when all its vnodes are there.
     #[allow(clippy::disallowed_methods, reason = "not simulated")]
-    pub fn start(config: Config) -> Result<Node, NodeError> {
+    pub fn start(mut config: Config) -> Result<Node, NodeError> {
         let started = Instant::now();
+        open_files::fit(&mut config.limits).map_err(system("open enough files"))?;
         let (resp, http, peer) = (
             listen(config.resp, "resp")?,
             listen(config.http, "http")?,
@@ -380,11 +384,7 @@ fn use_small_pages() {
 }
 
 fn listen(address: SocketAddr, purpose: &'static str) -> Result<TcpListener, NodeError> {
-    let listener = TcpListener::bind(address).and_then(|listener| {
-        listener.set_nonblocking(true)?;
-        Ok(listener)
-    });
-    listener.map_err(|source| NodeError::Listen {
+    socket::bind(address).map_err(|source| NodeError::Listen {
         address,
         purpose,
         source,

@@ -1,5 +1,6 @@
 //! Connections of the HTTP door: how many there may be, and how long one may take to say what it wants.
 
+use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +10,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
-use axum::middleware::Next;
+use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -17,11 +18,13 @@ use hyper_util::server::graceful::GracefulShutdown;
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, oneshot};
+use tokio::task::JoinHandle;
 use tokio_stream::StreamExt;
 
 use super::Node;
 use super::problem::Problem;
 use crate::config::Limits;
+use crate::node::http_connections_max;
 
 /// How long the door waits before it accepts again when the system refuses: mostly no file descriptor is left.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
@@ -30,10 +33,15 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// may hold a connection for ever by a byte now and then.
 const WHOLE_BODY: u32 = 20;
 
+/// Connections beyond the limit that are open at once.
+const OVERFLOW_MAX: usize = 32;
+/// Time that one of them has at least, before a newer one takes its place.
+const OVERFLOW_GRACE: Duration = Duration::from_millis(50);
+
 /// Serves the routes on the listener until `end` says so, and what has begun to its end.
 ///
-/// Past `connections_max` nobody is accepted until somebody has left. A connection that does not send the head of a request
-/// within `request_read_timeout` is closed.
+/// A connection beyond the limit gets one read-only request, so idle clients cannot lock out health
+/// checks. One that does not send the head of a request within `request_read_timeout` is closed.
 pub(super) async fn serve(
     listener: TcpListener,
     router: Router,
@@ -56,11 +64,10 @@ async fn accept(
     limits: &Limits,
     open: &GracefulShutdown,
 ) -> std::convert::Infallible {
-    let service = TowerToHyperService::new(router);
-    let places = Arc::new(Semaphore::new(limits.connections_max));
+    let read_only = router.clone().layer(from_fn(refuse_changes));
+    let places = Arc::new(Semaphore::new(http_connections_max(limits)));
+    let mut overflow = Overflow::default();
     loop {
-        // The semaphore is never closed.
-        let place = Arc::clone(&places).acquire_owned().await.ok();
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
@@ -69,18 +76,59 @@ async fn accept(
                 continue;
             }
         };
+        let place = Arc::clone(&places).try_acquire_owned().ok();
+        let within_limit = place.is_some();
+        let routes = if within_limit { &router } else { &read_only };
+        let service = TowerToHyperService::new(routes.clone());
         let connection = http1::Builder::new()
+            .keep_alive(within_limit)
             .timer(TokioTimer::new())
             .header_read_timeout(limits.request_read_timeout)
-            .serve_connection(TokioIo::new(stream), service.clone());
+            .serve_connection(TokioIo::new(stream), service);
         let connection = open.watch(connection);
-        tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "an HTTP connection broke");
             }
             drop(place);
         });
+        if !within_limit {
+            overflow.add(task).await;
+        }
     }
+}
+
+/// The connections beyond the limit, oldest first, with the times at which they were accepted.
+#[derive(Default)]
+struct Overflow(VecDeque<(Instant, JoinHandle<()>)>);
+
+impl Overflow {
+    /// Adds a connection. If that makes too many, returns once the oldest is closed.
+    async fn add(&mut self, task: JoinHandle<()>) {
+        self.0.retain(|(_, task)| !task.is_finished());
+        self.0.push_back((Instant::now(), task));
+        if self.0.len() > OVERFLOW_MAX
+            && let Some((accepted, mut oldest)) = self.0.pop_front()
+        {
+            let grace = OVERFLOW_GRACE.saturating_sub(accepted.elapsed());
+            if tokio::time::timeout(grace, &mut oldest).await.is_err() {
+                oldest.abort();
+                drop(oldest.await);
+            }
+        }
+    }
+}
+
+/// Refuses what must not be cut off halfway, as a connection beyond the limit may be.
+async fn refuse_changes(request: Request, next: Next) -> Response {
+    if request.method().is_safe() {
+        return next.run(request).await;
+    }
+    let detail = "too many HTTP connections (connections_max)";
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
+        .code("BUSY")
+        .hint("close idle connections and retry, or raise connections_max and the open-file limit")
+        .into_response()
 }
 
 /// Answers in the stead of a route for which the rest of a request does not come.

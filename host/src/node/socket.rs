@@ -1,0 +1,25 @@
+//! Options of the listening sockets, which accepted connections inherit.
+
+use std::io::Result;
+use std::net::{SocketAddr, TcpListener};
+use std::time::Duration;
+
+use socket2::{SockRef, TcpKeepalive};
+
+/// Connections that may wait to be accepted. A pool opens many at once.
+const BACKLOG: i32 = 1024;
+
+/// Frees the connection of a machine that has vanished after two minutes.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(60))
+    .with_interval(Duration::from_secs(15))
+    .with_retries(4);
+
+pub(super) fn bind(address: SocketAddr) -> Result<TcpListener> {
+    let listener = TcpListener::bind(address)?;
+    listener.set_nonblocking(true)?;
+    let socket = SockRef::from(&listener);
+    socket.set_tcp_keepalive(&KEEPALIVE)?;
+    socket.listen(BACKLOG)?;
+    Ok(listener)
+}
