@@ -6,6 +6,7 @@
 
 mod apart;
 mod asks;
+mod call;
 pub mod carry;
 pub mod complaints;
 pub mod coverage;
@@ -23,7 +24,9 @@ pub mod problems;
 pub mod reaping;
 pub mod repair;
 mod replicas;
+pub(crate) mod reply;
 pub mod resize;
+pub(crate) mod retry;
 pub mod rollouts;
 mod routing;
 pub mod schemas;
@@ -35,6 +38,7 @@ pub mod transfer_status;
 pub mod transfers;
 pub mod versions;
 mod vnodes;
+pub(crate) mod wait;
 pub mod wishes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,10 +47,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::{Duration, SystemTime};
 
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use vnode_ring::rollout::gate::Thresholds;
-use vnode_ring::{PartitionId, RingSize, Role, View};
+use vnode_ring::{PartitionId, RingSize, View};
 
 use self::carry::Carried;
 use self::front::Front;
@@ -57,24 +61,18 @@ use self::rollouts::Gate;
 pub use self::routing::Route;
 use self::shadows::Shadows;
 use self::swap::Pauses;
-use self::trace::{Recorder, Step};
+use self::trace::Recorder;
 use self::transfers::Transfers;
 use self::wishes::Wishes;
-use crate::descriptor::CommandSpec;
+use crate::executor::Inbox;
 use crate::executor::seats::Seats;
-use crate::executor::{Inbox, Message};
 use crate::library::Library;
 use crate::resp::catalog::GuestCommand;
 use crate::store::{Acknowledge, Engine};
 use crate::supervisor::Supervisor;
-use crate::vnode::failure::Failure;
-use crate::vnode::request::{Consistency, ReplyTo, Request, Work};
+use crate::vnode::request::Consistency;
 use crate::vnode::service::Service;
-use crate::vnode::words::Words;
 use vnode_cluster::Cluster;
-
-/// Keys of one command that are asked for at once, so that no more replies than that wait here.
-const KEYS_AT_ONCE: usize = 64;
 
 /// What a task waits longer for an answer than the vnode that gives it.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(200);
@@ -338,155 +336,6 @@ impl Coordinator {
     /// Whether no call is under way.
     pub fn is_idle(&self) -> bool {
         self.calls.load(Ordering::Acquire) == 0
-    }
-
-    /// Runs a command to its end: one RESP3 value, errors included.
-    pub async fn call(&self, target: GuestCommand, words: Words, wishes: Wishes) -> Vec<u8> {
-        let call = Call {
-            wishes,
-            recorder: None,
-        };
-        self.run(target, words, &call).await
-    }
-
-    /// The same, with what each vnode did.
-    pub async fn call_traced(
-        &self,
-        target: GuestCommand,
-        words: Words,
-        wishes: Wishes,
-    ) -> (Vec<u8>, Vec<Step>) {
-        let call = Call {
-            wishes,
-            recorder: Some(Recorder::default()),
-        };
-        let reply = self.run(target, words, &call).await;
-        let steps = call.recorder.map(Recorder::into_steps);
-        (reply, steps.unwrap_or_default())
-    }
-
-    async fn run(&self, target: GuestCommand, words: Words, call: &Call) -> Vec<u8> {
-        let _under_way = UnderWay::new(&self.calls);
-        let front = self.front();
-        let answer = match front.spec(target) {
-            None => Err(Failure::Usage("no such command".into())),
-            Some(spec) if !spec.takes(words.len()) => Err(Failure::Usage(format!(
-                "wrong number of arguments for '{}' command",
-                spec.name.to_ascii_lowercase()
-            ))),
-            Some(_) if self.is_draining() => Err(Failure::Draining),
-            Some(spec) => match self.route(&front, target, &words) {
-                Err(failure) => Err(failure),
-                Ok(Route::One { partition, hash }) => {
-                    self.ask(&front, target, (partition, hash), words, call)
-                        .await
-                }
-                Ok(Route::EachKey) => self.each_key(&front, target, spec, &words, call).await,
-                Ok(Route::Coverage) => {
-                    let begun = Instant::now();
-                    let answer = self.cover(target, spec, &words, call).await;
-                    self.count_coverage(target, answer.as_ref().err(), begun);
-                    answer
-                }
-            },
-        };
-        answer.unwrap_or_else(|failure| {
-            let mut out = Vec::new();
-            failure.write(&mut out);
-            out
-        })
-    }
-
-    /// Sends one request and waits for its reply.
-    async fn ask(
-        &self,
-        front: &Front,
-        target: GuestCommand,
-        (partition, hash): (PartitionId, u64),
-        words: Words,
-        call: &Call,
-    ) -> Result<Vec<u8>, Failure> {
-        let begun = Instant::now();
-        let consistency = call.wishes.over(self.consistency(front, target))?;
-        let answer = self
-            .ask_vnode(target, (partition, hash), words, consistency, call)
-            .await;
-        match &call.recorder {
-            Some(recorder) => self.record_answer(recorder, partition, begun, answer),
-            None => answer,
-        }
-    }
-
-    async fn ask_vnode(
-        &self,
-        target: GuestCommand,
-        (partition, hash): (PartitionId, u64),
-        words: Words,
-        consistency: Consistency,
-        call: &Call,
-    ) -> Result<Vec<u8>, Failure> {
-        let (reply_to, reply) = oneshot::channel();
-        let request = Request {
-            service: u16::try_from(target.service).unwrap_or(u16::MAX),
-            command: u16::try_from(target.command).unwrap_or(u16::MAX),
-            partition,
-            range: partition,
-            hash,
-            words,
-            now_ms: self.now_ms(),
-            id: self.next_id(),
-            alone: false,
-            role: Role::Primary,
-            work: Work::Command,
-            consistency,
-            trace: call.recorder.as_ref().map(|_| Box::default()),
-            tries: 0,
-            arrived: Instant::now(),
-            reply_to: ReplyTo::Task(reply_to),
-        };
-        let executor = self.executor_of(self.seat(target.service, partition));
-        let Some(inbox) = self.inboxes.get(executor) else {
-            return Err(Failure::Draining);
-        };
-        inbox.send(Message::Request(Box::new(request)));
-        // The vnode's own node gives up first, and knows more of why.
-        let within = consistency.within();
-        match tokio::time::timeout(within + PATIENCE, reply).await {
-            Ok(Ok(reply)) => Ok(reply),
-            Ok(Err(_)) => Err(Failure::Draining),
-            Err(_) => Err(Failure::Timeout {
-                within,
-                limit: "request_timeout",
-            }),
-        }
-    }
-
-    /// Runs a command once for each of its keys, many at once, and joins the replies in the order of the keys.
-    async fn each_key(
-        &self,
-        front: &Front,
-        target: GuestCommand,
-        spec: &CommandSpec,
-        words: &Words,
-        call: &Call,
-    ) -> Result<Vec<u8>, Failure> {
-        let mut joined = Joined::new(spec.aggregate, &self.limits);
-        let mut calls = spec.calls(words.len()).peekable();
-        while calls.peek().is_some() {
-            let mut asked = Vec::new();
-            for positions in calls.by_ref().take(KEYS_AT_ONCE) {
-                let one = Words::copy(positions.map(|at| words.get(at)));
-                let Route::One { partition, hash } = self.route(front, target, &one)? else {
-                    return Err(Failure::Usage("the command needs its keys".into()));
-                };
-                asked.push(self.ask(front, target, (partition, hash), one, call));
-            }
-            // Sending happens when a future is first polled: `join_all` polls every one before it waits for any.
-            for reply in join_all(asked).await {
-                joined.add(&reply?)?;
-            }
-        }
-        Ok(joined.finish())
     }
 }
 

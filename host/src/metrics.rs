@@ -22,7 +22,7 @@ use crate::coordinator::transfers::{Kind, Totals};
 use crate::coordinator::{Coordinator, now_ms};
 use crate::store::{Engine, Health};
 use crate::vnode::edition::{Counters, Edition};
-use crate::vnode::service::{DURATION_BUCKETS_US, Service};
+use crate::vnode::service::{DURATION_BUCKETS_US, Ended, Service};
 
 /// What one command did on all executors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,6 +51,19 @@ impl CommandTotals {
             totals.count(&counters, command);
         }
         totals
+    }
+
+    /// The outcomes that this node's clients saw, with the durations that its vnodes measured.
+    pub(crate) fn answered(service: &Service, command: u16) -> CommandTotals {
+        let total = |ended| service.traffic.total(command.into(), ended);
+        CommandTotals {
+            ok: total(Ended::Ok),
+            error: total(Ended::Error),
+            trap: total(Ended::Trap),
+            timeout: total(Ended::Timeout),
+            busy: total(Ended::Busy),
+            ..CommandTotals::of(service, command)
+        }
     }
 
     /// Adds what one version did.
@@ -160,7 +173,7 @@ impl NodeCollector {
     ) -> fmt::Result {
         for service in self.coordinator.services() {
             for (command, spec) in (0..).zip(service.commands()) {
-                let totals = CommandTotals::of(service, command);
+                let totals = CommandTotals::answered(service, command);
                 let labels = [("service", service.name()), ("command", &spec.name)];
                 each(&labels, &totals)?;
             }
@@ -193,7 +206,7 @@ impl NodeCollector {
     }
 
     fn commands(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Commands of guests, by how they ended";
+        let help = "Commands of guests, by the reply that a client of this node got";
         let mut family = encoder.encode_descriptor("commands", help, None, MetricType::Counter)?;
         self.each_command(|labels, totals| outcomes(&mut family, labels, totals))?;
         let help = "Commands of guests, by the version that ran them and how they ended";

@@ -12,6 +12,10 @@ pub use self::system::*;
 #[cfg(not(feature = "sim"))]
 mod system {
     use std::io::Result;
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    use tokio::io::Interest;
 
     use super::{TcpListener, TcpStream};
 
@@ -44,6 +48,16 @@ mod system {
     /// They are of different ones.
     pub fn unite(reader: OwnedReadHalf, writer: OwnedWriteHalf) -> Result<TcpStream> {
         reader.reunite(writer).map_err(std::io::Error::other)
+    }
+
+    /// Whether the other side has closed the connection, even if input is still unread.
+    pub(crate) fn has_hung_up(half: &OwnedWriteHalf) -> bool {
+        let ready = pin!(half.ready(Interest::READABLE));
+        match ready.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Ok(ready)) => ready.is_read_closed(),
+            Poll::Ready(Err(_)) => true,
+            Poll::Pending => false,
+        }
     }
 
     /// Has the system forget with the connection what the other side has not got. It would go on sending that for minutes.
@@ -111,6 +125,11 @@ mod simulated {
     )]
     pub fn forget_with(_half: &OwnedWriteHalf) -> Result<()> {
         Ok(())
+    }
+
+    /// The simulator reports a closed connection only to a reader.
+    pub(crate) fn has_hung_up(_half: &OwnedWriteHalf) -> bool {
+        false
     }
 
     /// What can be read.

@@ -10,7 +10,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::coordinator::{Coordinator, now_ms};
 use crate::metrics::CommandTotals;
-use crate::vnode::service::DURATION_BUCKETS_US;
+use crate::vnode::service::{DURATION_BUCKETS_US, Service};
 
 /// Between two samples.
 pub const EVERY: Duration = Duration::from_secs(1);
@@ -108,14 +108,18 @@ impl Stats {
 pub async fn keep(stats: Arc<Stats>, coordinator: Arc<Coordinator>) {
     let mut ticks = tokio::time::interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut before = totals(&coordinator);
+    let mut before = totals(&coordinator, CommandTotals::answered);
+    let mut ran_before = totals(&coordinator, CommandTotals::of);
     loop {
         ticks.tick().await;
-        let after = totals(&coordinator);
+        let after = totals(&coordinator, CommandTotals::answered);
+        let ran = totals(&coordinator, CommandTotals::of);
         // So that it is known since when there are problems, though nobody asks.
         drop(coordinator.problems());
-        for (service, (before, after)) in
-            coordinator.services().iter().zip(before.iter().zip(&after))
+        for (service, (before, after)) in coordinator
+            .services()
+            .iter()
+            .zip(ran_before.iter().zip(&ran))
         {
             coordinator.tell_of_traps(service.name(), after.trap.saturating_sub(before.trap));
         }
@@ -131,16 +135,16 @@ pub async fn keep(stats: Arc<Stats>, coordinator: Arc<Coordinator>) {
                 .map(|(before, after)| ServiceSample::between(before, after))
                 .collect(),
         });
-        before = after;
+        (before, ran_before) = (after, ran);
     }
 }
 
 /// What each service has done since the node began.
-fn totals(coordinator: &Coordinator) -> Vec<CommandTotals> {
+fn totals(coordinator: &Coordinator, of: fn(&Service, u16) -> CommandTotals) -> Vec<CommandTotals> {
     let all = coordinator.services().iter().map(|service| {
         let mut sum = CommandTotals::default();
         for (command, _) in (0..).zip(service.commands()) {
-            sum.add(&CommandTotals::of(service, command));
+            sum.add(&of(service, command));
         }
         sum
     });

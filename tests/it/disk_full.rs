@@ -67,7 +67,7 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
     assert!(acknowledged > 5, "{acknowledged}");
     // Written and not on disk: too few replicas have it for good, and it may yet be there. Where the journal failed between
     // two commands, with what it writes on its own, nothing was tried.
-    let tried = refusal.is_error("NOREPLICAS");
+    let tried = refusal.is_error("TIMEOUT");
     assert!(
         tried || refusal.is_error("ERR") && refusal.text().contains("No space left"),
         "{refusal:?}"

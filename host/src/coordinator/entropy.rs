@@ -159,7 +159,7 @@ impl Pair<'_> {
 
     /// Mends the leaves that differ now and still do when writes have had that time to settle. Returns how many rows the first one
     /// got.
-    async fn exchange(&self, settle: Duration) -> Result<u64, Failure> {
+    pub(super) async fn exchange(&self, settle: Duration) -> Result<u64, Failure> {
         let mut differing = self.differing().await?;
         if differing.is_empty() {
             return Ok(0);

@@ -1,12 +1,16 @@
 //! Several replies of one command on their way to being one, as its descriptor says.
 
 use super::Limits;
+use super::reply::{Items, Reply};
 use crate::descriptor::Aggregate;
 use crate::resp::value::Value;
-use crate::resp::wire::ReplyLimits;
+use crate::resp::wire::{self, ReplyLimits};
 use crate::resp::{Protocol, write};
 use crate::vnode::failure::Failure;
 use crate::wasm::CoveragePage;
+
+/// Items are added to a piece of an array as long as it stays below this size.
+const PIECE_BYTES: usize = 256 * 1024;
 
 /// Several replies on their way to being one.
 pub(super) struct Joined<'a> {
@@ -14,7 +18,9 @@ pub(super) struct Joined<'a> {
     limits: &'a Limits,
     sum: i64,
     items: usize,
-    bytes: Vec<u8>,
+    bytes: usize,
+    /// `None` if the items are only measured.
+    pieces: Option<Vec<Items>>,
     first: Option<Value>,
 }
 
@@ -25,9 +31,24 @@ impl<'a> Joined<'a> {
             limits,
             sum: 0,
             items: 0,
-            bytes: Vec::new(),
+            bytes: 0,
+            pieces: Some(Vec::new()),
             first: None,
         }
+    }
+
+    /// Continues from the present size and checks the limits, but keeps no items.
+    pub(super) fn measuring(&self) -> Joined<'a> {
+        Joined {
+            pieces: None,
+            first: None,
+            ..*self
+        }
+    }
+
+    /// Size of the items so far.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Values that are there so far.
@@ -37,7 +58,10 @@ impl<'a> Joined<'a> {
 
     /// Adds one whole reply.
     pub(super) fn add(&mut self, reply: &[u8]) -> Result<(), Failure> {
-        self.add_value(parse(reply)?)
+        match (self.aggregate, wire::array_members(reply)) {
+            (Aggregate::Concat, Some((items, count))) => self.append(items, count),
+            _ => self.add_value(parse(reply)?),
+        }
     }
 
     /// Adds each member of an array.
@@ -56,13 +80,6 @@ impl<'a> Joined<'a> {
             (Aggregate::Sum, Value::Int(number)) => {
                 self.sum = self.sum.saturating_add(number);
                 Ok(())
-            }
-            (Aggregate::Concat, Value::Array(values)) => {
-                let mut items = Vec::new();
-                for value in &values {
-                    value.encode(Protocol::Resp3, &mut items);
-                }
-                self.append(&items, values.len())
             }
             (Aggregate::AllOk | Aggregate::Single | Aggregate::Cursor, value) => {
                 self.first.get_or_insert(value);
@@ -91,32 +108,51 @@ impl<'a> Joined<'a> {
     /// Adds so many values that lie back to back.
     pub(super) fn append(&mut self, items: &[u8], count: usize) -> Result<(), Failure> {
         self.items += count;
-        self.bytes.extend_from_slice(items);
+        self.bytes += items.len();
         if self.items > self.limits.coverage_items_max
-            || self.bytes.len() > self.limits.coverage_bytes_max
+            || self.bytes > self.limits.coverage_bytes_max
         {
             return Err(Failure::TooBig(format!(
-                "the reply passes {} items or {} bytes (coverage_items_max, coverage_bytes_max); use SCAN, or HTTP with \"stream\": true",
+                "the reply passes {} items or {} bytes (coverage_items_max, coverage_bytes_max); ask for fewer keys, or use SCAN, or HTTP with \"stream\": true",
                 self.limits.coverage_items_max, self.limits.coverage_bytes_max
             )));
+        }
+        if let Some(pieces) = self.pieces.as_mut().filter(|_| count > 0) {
+            match pieces.last_mut() {
+                Some(last) if last.bytes.len() + items.len() <= PIECE_BYTES => {
+                    last.bytes.extend_from_slice(items);
+                    last.count += count;
+                }
+                _ => pieces.push(Items {
+                    bytes: items.to_vec(),
+                    count,
+                }),
+            }
         }
         Ok(())
     }
 
     pub(super) fn finish(self) -> Vec<u8> {
+        self.into_reply().into_bytes()
+    }
+
+    pub(super) fn into_reply(self) -> Reply {
         let mut out = Vec::new();
         match self.aggregate {
             Aggregate::Sum => write::int(&mut out, self.sum),
             Aggregate::Concat => {
-                write::array(&mut out, self.items);
-                out.extend_from_slice(&self.bytes);
+                let array = Reply::Array(self.pieces.unwrap_or_default());
+                if self.bytes > PIECE_BYTES {
+                    return array;
+                }
+                out = array.into_bytes();
             }
             Aggregate::AllOk | Aggregate::Single | Aggregate::Cursor => match self.first {
                 Some(first) => first.encode(Protocol::Resp3, &mut out),
                 None => write::ok(&mut out),
             },
         }
-        out
+        Reply::Whole(out)
     }
 }
 

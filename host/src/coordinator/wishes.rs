@@ -24,7 +24,7 @@ pub struct Wishes {
     pub dw: Option<u8>,
     /// Different nodes.
     pub node_confirms: Option<u8>,
-    /// Time for the reply, milliseconds; at most what the node allows.
+    /// Time for the reply, milliseconds, in place of the service's.
     pub timeout_ms: Option<u32>,
     /// What is there of a coverage command's reply is enough.
     pub partial: bool,
@@ -51,7 +51,7 @@ impl Wishes {
             pw: self.pw.unwrap_or(of.pw.min(n)),
             dw: self.dw.unwrap_or(of.dw.min(n)),
             node_confirms: self.node_confirms.unwrap_or(of.node_confirms.min(n)),
-            timeout_ms: self.timeout_ms.unwrap_or(of.timeout_ms).min(of.timeout_ms),
+            timeout_ms: self.timeout_ms.unwrap_or(of.timeout_ms),
         };
         let numbers = [
             ("r", wished.r, 1),

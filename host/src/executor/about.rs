@@ -111,8 +111,9 @@ impl About {
             for (command, spec) in (0..).zip(&descriptor.commands) {
                 let totals = CommandTotals::of(service, command);
                 guest.traps_total += totals.trap + totals.timeout;
-                all.commands_total += totals.calls();
-                all.errors_total += totals.calls() - totals.ok;
+                let answered = CommandTotals::answered(service, command);
+                all.commands_total += answered.calls();
+                all.errors_total += answered.calls() - answered.ok;
                 if totals.calls() > 0 {
                     all.commands.push(CommandCounters {
                         name: format!("{}.{}", descriptor.name, spec.name).to_ascii_lowercase(),

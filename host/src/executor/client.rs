@@ -4,6 +4,7 @@
 //! stay in order. A command that needs several vnodes waits for all before it, and all after it wait for it.
 
 mod dispatch;
+mod wait;
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -25,6 +26,7 @@ use super::about::About;
 use super::connection::Connection;
 use super::inbox::Inbox;
 use crate::coordinator::Coordinator;
+use crate::coordinator::wait::WriteSet;
 use crate::net::{self, Detached, OwnedReadHalf};
 use crate::resp::codec::{self, Args, Progress, ProtocolError};
 use crate::resp::session::Session;
@@ -41,6 +43,7 @@ const LINGER: Duration = Duration::from_secs(1);
 pub struct Moving {
     stream: Detached,
     session: Session,
+    writes: WriteSet,
     /// What was read of its next request.
     unread: BytesMut,
 }
@@ -57,6 +60,7 @@ pub(super) fn accept(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, strea
     let moving = Moving {
         stream,
         session: Session::new(id, peer, own, now_ms),
+        writes: WriteSet::default(),
         unread: BytesMut::new(),
     };
     start(executor, inbox, moving);
@@ -82,6 +86,7 @@ pub(super) fn start(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, moving
         connection: now.connections.open(writer, moving.session),
     };
     drop(now);
+    task.connection.state.borrow_mut().writes = moving.writes;
     if !moving.unread.is_empty() {
         task.connection.state.borrow_mut().partial_since = Some(Instant::now());
     }
@@ -217,10 +222,11 @@ impl Task {
                 && let Ok(stream) = net::unite(reader, connection.writer)
                 && let Ok(stream) = net::detach(stream)
             {
-                let session = connection.state.into_inner().session;
+                let state = connection.state.into_inner();
                 inbox.take_over(Box::new(Moving {
                     stream,
-                    session,
+                    session: state.session,
+                    writes: state.writes,
                     unread: buffer,
                 }));
             }
@@ -261,11 +267,11 @@ impl Task {
                     Ok(0) => connection.state.borrow_mut().closing = true,
                     Err(_) => return None,
                     Ok(count) if count < needed => {
-                        self.inbox.count_input(count);
+                        connection.received(count);
                         needed -= count;
                     }
                     Ok(count) => {
-                        self.inbox.count_input(count);
+                        connection.received(count);
                         connection.dispatching.set(true);
                         needed = self.take(buffer, &mut args, &mut found, &mut skip).await;
                         connection.dispatching.set(false);

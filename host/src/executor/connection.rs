@@ -4,9 +4,11 @@
 //! is bounded: no more is read while too many commands are under way or too many replies wait for the client.
 //! The task that reads requests is in `client`.
 
+mod pipeline;
+mod state;
+mod tally;
+
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
-use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,48 +16,19 @@ use std::time::Duration;
 use slab::Slab;
 use tokio::time::Instant;
 
+pub(super) use self::state::Pending;
+use self::state::State;
+use self::tally::Tally;
 use super::inbox::Inbox;
-use super::looking::Looking;
-use super::outbox::Outbox;
 use super::signal::Signal;
 use crate::coordinator::Coordinator;
 use crate::net::OwnedWriteHalf;
-use crate::resp::Protocol;
 use crate::resp::session::Session;
-use crate::resp::wire;
+use crate::vnode::service::traffic::OVERSHOOT_MAX;
 
 /// So long a reply waits for those that its client asked for together with it: one write is cheaper than two, for both sides. An
 /// executor that has nothing else to do looks as often, so it may be twice as long.
 pub(super) const HOLD: Duration = Duration::from_millis(2);
-/// More replies are not held back.
-const HELD_BYTES_MAX: usize = 16 * 1024;
-
-/// Bytes of requests under way on one connection; beyond, no more is read.
-const IN_FLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
-
-/// Memory for replies that a quiet connection keeps.
-const KEPT_BYTES_MAX: usize = 64 * 1024;
-/// Replies may weigh more than was expected; beyond so many times the limit the client is dropped.
-const OVERSHOOT_MAX: usize = 4;
-/// What the replies of a new connection are expected to weigh, until they come.
-const FIRST_REPLY_BYTES: usize = 512 * 1024;
-
-/// One place in the order of replies.
-pub(super) enum Slot {
-    /// The reply is not there yet.
-    Waiting {
-        /// Bytes of the request.
-        bytes: usize,
-        /// The client does not want to hear of it.
-        silent: bool,
-        /// What the client spoke when it asked.
-        proto: Protocol,
-        /// The commands read after it are another batch.
-        is_last: bool,
-    },
-    /// The reply lies there in `early`.
-    Ready { reply: Range<usize>, is_last: bool },
-}
 
 /// What the connection's task and the executor share.
 pub(super) struct Connection {
@@ -75,147 +48,19 @@ pub(super) struct Connection {
     inbox: Arc<Inbox>,
 }
 
-pub(super) struct State {
-    pub(super) session: Session,
-    out: Outbox,
-    pub(super) slots: VecDeque<Slot>,
-    /// Number of the first slot.
-    pub(super) first: u32,
-    /// Replies that came before their turn.
-    early: Vec<u8>,
-    /// Bytes of a recent large reply.
-    usual_reply: usize,
-    pub(super) in_flight_bytes: usize,
-    pub(super) looking: Looking,
-    pub(super) blocked_since: Option<Instant>,
-    pub(super) partial_since: Option<Instant>,
-    /// Since then replies are held back whose batch lacks others.
-    held_since: Option<Instant>,
-    /// All replies of a batch are there.
-    has_whole_batch: bool,
-    /// Nothing more is read; the connection ends when everything is written.
-    pub(super) closing: bool,
-    /// The connection ends now.
-    pub(super) dead: bool,
-}
-
-impl State {
-    fn new(session: Session, closing: bool) -> State {
-        State {
-            session,
-            out: Outbox::default(),
-            slots: VecDeque::new(),
-            first: 0,
-            early: Vec::new(),
-            usual_reply: FIRST_REPLY_BYTES,
-            in_flight_bytes: 0,
-            looking: Looking::default(),
-            blocked_since: None,
-            partial_since: None,
-            held_since: None,
-            has_whole_batch: false,
-            closing,
-            dead: false,
-        }
-    }
-
-    /// Bytes of replies that are to be expected of what is under way.
-    fn expected(&self) -> usize {
-        self.slots.len().saturating_mul(self.usual_reply)
-    }
-
-    /// Room for one reply in its turn: right away, or in a slot when others come first.
-    pub(super) fn reply(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
-        if self.slots.is_empty() {
-            write(self.out.tail());
-        } else {
-            let start = self.early.len();
-            write(&mut self.early);
-            self.slots.push_back(Slot::Ready {
-                reply: start..self.early.len(),
-                is_last: false,
-            });
-        }
-    }
-
-    /// What was read so far is a batch: its replies go out together if they come about the same time.
-    pub(super) fn end_batch(&mut self) {
-        if let Some(Slot::Waiting { is_last, .. } | Slot::Ready { is_last, .. }) =
-            self.slots.back_mut()
-        {
-            *is_last = true;
-        }
-    }
-
-    /// Whether the client had better get its replies a little later, with others that it asked for at the same time.
-    fn holds(&mut self, now: Instant) -> bool {
-        !self.has_whole_batch
-            && !self.slots.is_empty()
-            && (1..HELD_BYTES_MAX).contains(&self.out.len())
-            && now.saturating_duration_since(*self.held_since.get_or_insert(now)) < HOLD
-    }
-
-    /// The connection ends, and what waited for it goes.
-    fn drop_replies(&mut self) {
-        self.dead = true;
-        self.out = Outbox::default();
-        self.early = Vec::new();
-        // A broken socket can always be written to, and who waits for that would never stop.
-        self.blocked_since = None;
-    }
-
-    /// Puts the reply of the command with that number where it belongs.
-    fn fulfil(&mut self, seq: u32, reply: &[u8]) {
-        let nth = seq.wrapping_sub(self.first) as usize;
-        let Some(slot) = self.slots.get_mut(nth) else {
-            return;
-        };
-        let Slot::Waiting {
-            bytes,
-            silent,
-            proto,
-            is_last,
-        } = *slot
-        else {
-            return;
-        };
-        self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes);
-        let reply = if silent { b"" } else { reply };
-        // Falls slowly and rises at once: what is expected had better be too much than too little.
-        self.usual_reply = reply.len().max(self.usual_reply - self.usual_reply / 64);
-        if nth > 0 {
-            let start = self.early.len();
-            wire::transcode(reply, proto, &mut self.early);
-            *slot = Slot::Ready {
-                reply: start..self.early.len(),
-                is_last,
-            };
-            return;
-        }
-        wire::transcode(reply, proto, self.out.tail());
-        self.has_whole_batch |= is_last;
-        self.slots.pop_front();
-        self.first = self.first.wrapping_add(1);
-        while let Some(Slot::Ready { reply, is_last }) = self.slots.front() {
-            let early = self.early.get(reply.clone()).unwrap_or_default();
-            self.out.tail().extend_from_slice(early);
-            self.has_whole_batch |= is_last;
-            self.slots.pop_front();
-            self.first = self.first.wrapping_add(1);
-        }
-        if self.slots.is_empty() {
-            self.early.clear();
-            self.early.shrink_to(KEPT_BYTES_MAX);
-        }
-    }
-}
-
 impl Connection {
+    /// Notes input from the client.
+    pub(super) fn received(&self, bytes: usize) {
+        self.inbox.count_input(bytes);
+        self.state.borrow_mut().received(bytes);
+    }
+
     /// Writes what is there. What the client does not take now is written when it does.
     pub(super) fn flush(&self) {
         let mut state = self.state.borrow_mut();
-        state.held_since = None;
-        state.has_whole_batch = false;
+        if !state.release(self.dispatching.get()) {
+            return;
+        }
         let write = |bytes: &[u8]| {
             let count = self.writer.try_write(bytes)?;
             self.inbox.count_output(count);
@@ -233,13 +78,7 @@ impl Connection {
 
     /// Whether the next command has to wait.
     pub(super) fn is_full(&self, coordinator: &Coordinator) -> bool {
-        let limits = coordinator.limits();
-        let state = self.state.borrow();
-        !state.dead
-            && (state.slots.len() >= limits.pipeline_commands_max
-                || state.in_flight_bytes > IN_FLIGHT_BYTES_MAX
-                || state.out.len() + state.early.len() + state.expected()
-                    > limits.output_buffer_bytes_max)
+        self.state.borrow().is_full(coordinator.limits())
     }
 
     /// Whether the task has to look after a flush. Most of the time it waits for requests and is left alone.
@@ -289,6 +128,7 @@ pub struct Connections {
     pub(super) index: usize,
     live: Slab<Rc<Connection>>,
     dirty: Vec<Rc<Connection>>,
+    tally: Tally,
     opened: u32,
     stopped: bool,
     /// Clients that are still sending, though their connections are over.
@@ -302,6 +142,7 @@ impl Connections {
         index: usize,
     ) -> Connections {
         Connections {
+            tally: Tally::new(index, coordinator.services().len()),
             coordinator,
             inbox,
             index,
@@ -354,10 +195,19 @@ impl Connections {
         if state.dead {
             return;
         }
-        state.fulfil(seq, reply);
-        let held = state.out.len() + state.early.len();
+        let Some((target, ended)) = state.fulfil(seq, reply) else {
+            return;
+        };
+        let Some(service) = self.coordinator.services().get(target.service) else {
+            return;
+        };
+        self.tally.count(service, target.command, ended);
+        service.traffic.saw_value(reply.len());
+        // Only many replies that are each larger than any value get here; a single one always fits.
+        let held = state.buffered();
         let held_max = self.coordinator.limits().output_buffer_bytes_max;
-        if held > held_max.saturating_mul(OVERSHOOT_MAX) {
+        let excess = held.saturating_sub(held_max.saturating_mul(OVERSHOOT_MAX));
+        if excess > 0 && excess > service.first().guest.limits().reply_bytes_max {
             tracing::warn!(
                 client = state.session.client.id,
                 held,
@@ -392,12 +242,15 @@ impl Connections {
             if !connection.wants_to_know() && connection.state.borrow_mut().holds(now) {
                 return true;
             }
-            connection.dirty.set(false);
             connection.flush();
             if connection.wants_to_know() {
                 connection.progress.give();
             }
-            false
+            let state = connection.state.borrow();
+            connection
+                .dirty
+                .set(state.pipeline.is_held() && !state.dead);
+            connection.dirty.get()
         });
     }
 
@@ -469,50 +322,5 @@ impl Connections {
                 each(&state.session);
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A connection on which batches of so many commands were read.
-    fn asked(batches: &[u32]) -> State {
-        let session = Session::new(1, String::new(), String::new(), 0);
-        let mut state = State::new(session, false);
-        for commands in batches {
-            for _ in 0..*commands {
-                state.slots.push_back(Slot::Waiting {
-                    bytes: 0,
-                    silent: false,
-                    proto: Protocol::default(),
-                    is_last: false,
-                });
-            }
-            state.end_batch();
-        }
-        state
-    }
-
-    #[test]
-    fn replies_of_one_batch_wait_for_each_other_but_not_for_long() {
-        let now = Instant::now();
-        let mut state = asked(&[3, 2]);
-        assert!(!state.holds(now), "there is nothing to hold back");
-        state.fulfil(1, b"+OK\r\n");
-        state.fulfil(0, b"+OK\r\n");
-        assert!(state.holds(now));
-        assert!(!state.holds(now + HOLD));
-        state.fulfil(2, b"+OK\r\n");
-        assert!(!state.holds(now), "the next batch is another matter");
-        assert_eq!(state.out.len(), 15);
-    }
-
-    #[test]
-    fn many_bytes_are_not_held_back() {
-        let now = Instant::now();
-        let mut state = asked(&[2]);
-        state.fulfil(0, &[b'+'; HELD_BYTES_MAX]);
-        assert!(!state.holds(now));
     }
 }

@@ -33,6 +33,32 @@ impl Outbox {
         &mut self.last
     }
 
+    /// Appends a chunk without copying it.
+    pub(super) fn push(&mut self, chunk: Vec<u8>) {
+        for chunk in [std::mem::take(&mut self.last), chunk] {
+            if !chunk.is_empty() {
+                self.full_bytes += chunk.len();
+                self.full.push_back(chunk);
+            }
+        }
+    }
+
+    /// The next bytes to be written.
+    pub(super) fn front(&self) -> &[u8] {
+        let chunk = self.full.front().unwrap_or(&self.last);
+        chunk.get(self.written..).unwrap_or_default()
+    }
+
+    /// Inserts `bytes` at an offset into [`Self::front`].
+    pub(super) fn insert(&mut self, offset: usize, bytes: &[u8]) {
+        if !self.full.is_empty() {
+            self.full_bytes += bytes.len();
+        }
+        let chunk = self.full.front_mut().unwrap_or(&mut self.last);
+        let at = (self.written + offset).min(chunk.len());
+        chunk.splice(at..at, bytes.iter().copied());
+    }
+
     /// Puts a chunk before everything else. Nothing may have been written yet.
     pub(super) fn put_first(&mut self, chunk: Vec<u8>) {
         self.full_bytes += chunk.len();
@@ -53,8 +79,7 @@ impl Outbox {
     pub(super) fn write(&mut self, mut write: impl FnMut(&[u8]) -> Result<usize>) -> Result<bool> {
         let mut took = false;
         loop {
-            let chunk = self.full.front().unwrap_or(&self.last);
-            let rest = chunk.get(self.written..).unwrap_or_default();
+            let rest = self.front();
             if rest.is_empty() {
                 self.written = 0;
                 match self.full.pop_front() {
@@ -110,7 +135,7 @@ mod tests {
                     Step::Reply(bytes) => {
                         fill = fill.wrapping_add(1);
                         let reply = vec![fill; bytes];
-                        outbox.tail().extend(&reply);
+                        match bytes % 3 { 0 => outbox.push(reply.clone()), _ => outbox.tail().extend(&reply), }
                         sent.extend(reply);
                     }
                     Step::Write(mut room) => {

@@ -18,7 +18,7 @@ use crate::coordinator::front::Front;
 use crate::descriptor::CommandSpec;
 use crate::resp::catalog::GuestCommand;
 use crate::vnode::failure::Failure;
-use crate::vnode::request::{Consistency, ReplyTo, Request, Work};
+use crate::vnode::request::{ReplyTo, Request, Work};
 
 /// How often a command may go to a node that is not the right one any more.
 const TRIES_MAX: u8 = 3;
@@ -60,23 +60,15 @@ impl Executor {
         }
     }
 
-    /// On how many other nodes a write to any of these ranges is when it is acknowledged.
-    pub(super) fn replicas_of(
-        &self,
-        consistency: &Consistency,
-        ranges: impl Iterator<Item = PartitionId>,
-    ) -> u8 {
-        let nodes = |range| {
-            let holders = self.view.holders(range, consistency.n.into());
-            let first = |(nth, holder): &(usize, &Holder)| {
-                let mut before = holders.iter().take(*nth);
-                before.all(|other| other.node != holder.node)
-            };
-            holders.iter().enumerate().filter(first).count()
+    /// The vnode that runs the commands of a range: the first whose node is up and can be reached.
+    pub(super) fn runner_of(&self, range: PartitionId, n: u16) -> Option<Holder> {
+        let reached = |holder: &&Holder| {
+            self.view.is_here(holder) || !self.outbound.is_broken(holder.node.into())
         };
-        let fewest = ranges.map(nodes).min().unwrap_or_default();
-        let fewest = u8::try_from(fewest).unwrap_or(u8::MAX);
-        consistency.w.min(fewest).saturating_sub(1)
+        let holders = self.view.holders(range, n).iter();
+        let mut primaries = holders.filter(|holder| holder.is_primary());
+        let first = primaries.find(reached).copied();
+        first.or_else(|| self.view.coordinator(range, n))
     }
 
     /// Whether a range's partitions change their owners or their numbers, so that a command may be sent on after a later one has run.
@@ -91,16 +83,7 @@ impl Executor {
     fn holder_of(&self, request: &Request) -> Option<Holder> {
         let n = request.consistency.n.into();
         match request.work {
-            // Any of the range's vnodes may run a command; the first does as long as its node is up and can be reached.
-            Work::Command | Work::Look => {
-                let reached = |holder: &&Holder| {
-                    self.view.is_here(holder) || !self.outbound.is_broken(holder.node.into())
-                };
-                let holders = self.view.holders(request.range, n).iter();
-                let mut primaries = holders.filter(|holder| holder.is_primary());
-                let first = primaries.find(reached).copied();
-                first.or_else(|| self.view.coordinator(request.range, n))
-            }
+            Work::Command | Work::Look => self.runner_of(request.range, n),
             _ => {
                 let mut holders = self.view.holders(request.range, n).iter();
                 let own = holders.find(|holder| holder.partition == request.partition);

@@ -1,4 +1,4 @@
-//! VNODE.TRACE, VNODE.WITH, VNODE.REPLICAS, VNODE.PREFLIST, VNODE.RING and VNODE.STATUS: the cluster as a Redis client sees it.
+//! VNODE.REPLICAS, VNODE.PREFLIST, VNODE.RING and VNODE.STATUS: the cluster as a Redis client sees it.
 
 use std::sync::Arc;
 
@@ -6,8 +6,6 @@ use vnode_ring::{NodeName, ReplicaKind, preflist};
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::problems::verdict;
-use crate::coordinator::trace::traced;
-use crate::coordinator::wishes::Wished;
 use crate::resp::Protocol;
 use crate::resp::builtin::NodeCommand;
 use crate::resp::value::Value;
@@ -15,37 +13,8 @@ use crate::vnode::failure::Failure;
 use crate::vnode::service::Service;
 use crate::vnode::words::Words;
 
-/// Runs a command that asks vnodes: a RESP3 value, errors included.
-pub(super) async fn ask(coordinator: &Coordinator, command: NodeCommand, words: &Words) -> Vec<u8> {
-    let answer = match command {
-        NodeCommand::Replicas => held(coordinator, words).await,
-        _ => wished(coordinator, words).await,
-    };
-    answer.unwrap_or_else(|failure| {
-        let mut out = Vec::new();
-        failure.write(&mut out);
-        out
-    })
-}
-
-/// VNODE.TRACE and VNODE.WITH. A traced reply is `[reply, [[node, partition, kind, outcome, microseconds, version] ...]]`, and for a
-/// command of the whole ring `[reply, [[node, partition, partial reply, version] ...]]`.
-async fn wished(coordinator: &Coordinator, words: &Words) -> Result<Vec<u8>, Failure> {
-    let Wished {
-        target,
-        words,
-        wishes,
-        traced: wants_trace,
-    } = coordinator.wished(words)?;
-    if !wants_trace {
-        return Ok(coordinator.call(target, words, wishes).await);
-    }
-    let (reply, steps) = coordinator.call_traced(target, words, wishes).await;
-    Ok(traced(&reply, &steps))
-}
-
 /// VNODE.REPLICAS: `[[node, partition, kind, [value ...], version] ...]`.
-async fn held(coordinator: &Coordinator, words: &Words) -> Result<Vec<u8>, Failure> {
+pub(super) async fn held(coordinator: &Coordinator, words: &Words) -> Result<Vec<u8>, Failure> {
     let service = service_of(coordinator, words)?;
     let replicas = coordinator.replicas(service, words.get(1)).await?;
     let replicas = replicas.into_iter().map(|replica| {

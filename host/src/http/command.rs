@@ -1,5 +1,8 @@
 //! Commands of guests by HTTP.
 
+mod arguments;
+
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,26 +11,27 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use serde::Deserialize;
 use serde_json::{Value as Json_, json};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
+use self::arguments::Arguments;
 use super::body::Sent;
 use super::problem::Problem;
 use super::{Node, views};
-use crate::coordinator::coverage::Part;
+use crate::coordinator::reply::{Items, Reply};
 use crate::coordinator::trace::Step;
-use crate::coordinator::wishes::Wishes;
+use crate::coordinator::wishes::{Wished, Wishes};
 use crate::descriptor::CommandKind;
 use crate::node::Shared;
 use crate::resp::catalog::{GuestCommand, Target};
+use crate::resp::codec::REQUEST_BYTES_MAX;
 use crate::resp::value::Value;
 use crate::resp::wire::ReplyLimits;
 use crate::vnode::failure::Failure;
+use crate::vnode::service::Ended;
 use crate::vnode::words::Words;
 
 /// What helps against a limit on sizes.
@@ -40,13 +44,13 @@ const STREAM_PARTS: usize = 4;
 #[serde(deny_unknown_fields)]
 pub(super) struct Call {
     #[serde(default)]
-    args: Vec<Argument>,
+    args: Arguments,
     #[serde(default)]
     stream: bool,
     /// Whether the reply tells which replicas answered.
     #[serde(default)]
     trace: bool,
-    /// Longest wait, milliseconds; never longer than the node's own.
+    /// Longest wait, milliseconds, in place of the node's own.
     timeout_ms: Option<u32>,
     n: Option<u8>,
     r: Option<u8>,
@@ -76,60 +80,16 @@ impl Call {
     }
 }
 
-/// Bytes in JSON: text where it is text.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Argument {
-    Text(String),
-    Number(serde_json::Number),
-    Binary { base64: String },
-}
-
-impl Argument {
-    fn bytes(&self) -> Result<Vec<u8>, Problem> {
-        match self {
-            Argument::Text(text) => Ok(text.clone().into_bytes()),
-            Argument::Number(number) if number.is_f64() => Err(Problem::new(
-                StatusCode::BAD_REQUEST,
-                format!("the number {number} may not be what was sent"),
-            )
-            .hint(
-                "send numbers with a point or an exponent, and those beyond 64 bits, as strings",
-            )),
-            Argument::Number(number) => Ok(number.to_string().into_bytes()),
-            Argument::Binary { base64 } => BASE64_STANDARD.decode(base64).map_err(|error| {
-                Problem::new(
-                    StatusCode::BAD_REQUEST,
-                    format!("an argument is not base64: {error}"),
-                )
-                .hint("send text as a string, other bytes in the standard alphabet with padding")
-            }),
-        }
-    }
-}
-
 pub(super) async fn run(
     State(node): Node,
     Path((service, command)): Path<(String, String)>,
-    body: Result<Sent<Call>, Problem>,
+    body: Result<Sent<Call, REQUEST_BYTES_MAX>, Problem>,
 ) -> Result<Response, Problem> {
-    let Sent(call) = body.map_err(|problem| problem.hint(r#"send {"args": ["key", "value"]}"#))?;
+    let Sent(mut call) =
+        body.map_err(|problem| problem.hint(r#"send {"args": ["key", "value"]}"#))?;
     let target = target(&node, &service, &command)?;
-    let mut words = vec![command.into_bytes()];
-    for arg in &call.args {
-        words.push(arg.bytes()?);
-    }
     let limits = &node.coordinator.limits().requests;
-    if words.len() > limits.args_max || words.iter().any(|word| word.len() > limits.arg_bytes_max) {
-        let detail = format!(
-            "more than {} arguments, or one of more than {} bytes (args_max, value_bytes_max)",
-            limits.args_max, limits.arg_bytes_max
-        );
-        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail)
-            .code("TOOBIG")
-            .hint(SMALLER));
-    }
-    let words = Words::copy(words.iter().map(Vec::as_slice));
+    let words = std::mem::take(&mut call.args).into_words(&command, limits)?;
     if call.stream {
         if call.trace || call.wishes() != Wishes::default() {
             let detail = "a stream has no quorum, time limit or trace of its own";
@@ -139,6 +99,10 @@ pub(super) async fn run(
         return stream(node, target, words);
     }
     let (reply, replicas) = answer(&node, target, words, &call).await?;
+    let reply = match reply {
+        Reply::Whole(reply) => reply,
+        Reply::Array(pieces) => return Ok(long_array(pieces, call.trace.then_some(replicas))),
+    };
     let value = Value::parse(&reply, &ReplyLimits::default()).map_err(|error| {
         Problem::new(
             StatusCode::INTERNAL_SERVER_ERROR,
@@ -154,25 +118,43 @@ pub(super) async fn run(
     }
 }
 
+/// The response for a long array. A piece becomes JSON only when the client is ready for it.
+fn long_array(pieces: Vec<Items>, replicas: Option<Vec<Json_>>) -> Response {
+    let members = pieces.into_iter().enumerate().map(|(nth, piece)| {
+        let mut text = items(&piece.bytes, piece.count).to_string();
+        // The brackets of each piece give way to what joins it to the others.
+        text.pop();
+        text.replace_range(..1, if nth == 0 { r#"{"value":["# } else { "," });
+        text
+    });
+    let end = match replicas {
+        Some(replicas) => format!(r#"],"replicas":{}}}"#, Json_::Array(replicas)),
+        None => "]}".to_owned(),
+    };
+    let parts = tokio_stream::iter(members.chain([end]).map(Ok::<_, Infallible>));
+    let kind = [(header::CONTENT_TYPE, "application/json")];
+    (kind, Body::from_stream(parts)).into_response()
+}
+
 /// Runs the command: its reply, and which replicas answered.
 async fn answer(
     node: &Shared,
     target: GuestCommand,
     words: Words,
     call: &Call,
-) -> Result<(Vec<u8>, Vec<Json_>), Problem> {
-    let running = async {
-        let (coordinator, wishes) = (&node.coordinator, call.wishes());
-        match call.trace {
-            true => coordinator.call_traced(target, words, wishes).await,
-            false => (coordinator.call(target, words, wishes).await, Vec::new()),
-        }
-    };
+) -> Result<(Reply, Vec<Json_>), Problem> {
+    let running = node.coordinator.execute(Wished {
+        target,
+        words,
+        wishes: call.wishes(),
+        traced: call.trace,
+    });
     let (reply, steps) = match call.timeout_ms {
         None => running.await,
         Some(ms) => tokio::time::timeout(Duration::from_millis(ms.into()), running)
             .await
             .map_err(|_| {
+                node.coordinator.count_answer(target, Ended::Timeout);
                 refused(
                     "TIMEOUT".into(),
                     format!("no answer within {ms}ms (timeout_ms); the command may still run"),
@@ -214,13 +196,17 @@ fn refused(code: String, message: String) -> Problem {
         "BUSY" | "TRYAGAIN" | "LOADING" => (StatusCode::SERVICE_UNAVAILABLE, "retry with backoff"),
         "NOREPLICAS" | "CLUSTERDOWN" => (
             StatusCode::SERVICE_UNAVAILABLE,
-            "too few replicas answer: GET /v1/status says why; some may keep what was written",
+            "too few replicas answer: GET /v1/status says why; nothing was written",
         ),
         "TIMEOUT" => (
             StatusCode::GATEWAY_TIMEOUT,
             "it may have run; ask what became of it before it is sent again",
         ),
         "TOOBIG" => (StatusCode::PAYLOAD_TOO_LARGE, SMALLER),
+        "OOM" => (
+            StatusCode::INSUFFICIENT_STORAGE,
+            "delete keys, add nodes, or raise --memory-max",
+        ),
         "GUESTTRAP" => (
             StatusCode::INTERNAL_SERVER_ERROR,
             "the guest's fault; its panic is in the node's log",
@@ -259,21 +245,22 @@ fn stream(node: Arc<Shared>, target: GuestCommand, words: Words) -> Result<Respo
             Ok(part) => json!({
                 "node": part.node,
                 "partition": part.range.number(),
-                "items": items(&part),
+                "items": items(&part.items, part.count),
                 "version": part.version,
             }),
             Err(failure) => json!({ "error": error(&failure) }),
         };
-        Ok::<_, std::convert::Infallible>(format!("{line}\n"))
+        Ok::<_, Infallible>(format!("{line}\n"))
     });
     let kind = [(header::CONTENT_TYPE, "application/jsonl")];
     Ok((kind, Body::from_stream(lines)).into_response())
 }
 
-fn items(part: &Part) -> Json_ {
+/// So many RESP3 values as a JSON array.
+fn items(values: &[u8], count: usize) -> Json_ {
     let mut array = Vec::new();
-    crate::resp::write::array(&mut array, part.count);
-    array.extend_from_slice(&part.items);
+    crate::resp::write::array(&mut array, count);
+    array.extend_from_slice(values);
     Value::parse(&array, &ReplyLimits::default()).map_or(Json_::Null, |value| value.to_json())
 }
 

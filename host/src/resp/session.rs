@@ -12,7 +12,7 @@ pub struct Session {
     pub client: ClientInfo,
     /// Whether it may run commands; starts true where no password is set.
     pub authenticated: bool,
-    /// On how many other nodes its last write is when it is acknowledged.
+    /// What its last `WAIT` counted.
     pub replicas: u8,
     /// What comes until EXEC or DISCARD belongs to a transaction, and is refused.
     pub follows_multi: bool,

@@ -207,6 +207,21 @@ pub fn transcode(resp3: &[u8], proto: Protocol, out: &mut Vec<u8>) {
         out.extend_from_slice(resp3);
         return;
     }
+    downgrade(resp3, out);
+}
+
+/// The members of a well-formed array, back to back, and their number.
+pub(crate) fn array_members(resp3: &[u8]) -> Option<(&[u8], usize)> {
+    let (Token::Array(count), members) = token(resp3).ok()? else {
+        return None;
+    };
+    check(resp3, &ReplyLimits::default()).ok()?;
+    Some((members, count))
+}
+
+/// Appends any number of checked values as RESP2.
+pub(crate) fn downgrade(resp3: &[u8], out: &mut Vec<u8>) {
+    out.reserve(resp3.len());
     let mut rest = resp3;
     while let Ok((token, after)) = token(rest) {
         token.downgrade(out);

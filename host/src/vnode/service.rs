@@ -3,11 +3,14 @@
 //! A service outlives the versions of its guest. Its commands have numbers that never change: those of a later version that an
 //! earlier one did not have get the next ones. So a command that waits somewhere means the same whatever version runs it.
 
+pub(crate) mod traffic;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
+use self::traffic::Traffic;
 use super::edition::{Counters, Edition};
 use crate::config::Replication;
 use crate::descriptor::CommandSpec;
@@ -23,6 +26,8 @@ pub struct Service {
     pub replication: Replication,
     /// In which schema values may be stored now; set by who follows the versions in the cluster map.
     pub schemas: Arc<Schemas>,
+    /// What the clients of this node got from it.
+    pub(crate) traffic: Traffic,
     /// Time of a command that wishes no other.
     within: Duration,
     /// Executors that count what commands do.
@@ -59,6 +64,7 @@ impl Service {
             placement,
             replication,
             schemas: Arc::default(),
+            traffic: Traffic::new(first.guest.limits().value_bytes_max),
             within,
             executors,
             first,

@@ -323,7 +323,7 @@ fn a_write_that_is_said_not_to_have_reached_its_node_is_nowhere() {
         match client.run(&format!("SET early{n} v")) {
             Reply::Error(text) if text.contains("cannot be reached; retry") => refused.push(n),
             Reply::Error(text) => assert!(
-                text.starts_with("NOREPLICAS wanted w=2") || text.contains("may have happened"),
+                text.starts_with("TIMEOUT") && text.contains("may have happened"),
                 "{text}"
             ),
             reply => assert_eq!(reply, Reply::ok()),
@@ -390,7 +390,7 @@ fn who_stands_in_for_a_frozen_replica_is_no_primary() {
     let frozen = cluster.node(3).pid().to_string();
     signal("STOP", &frozen);
     let reply = client.run(&format!("VNODE.WITH PW 3 TIMEOUT 5000 -- SET {key} v"));
-    assert!(reply.is_error("NOREPLICAS"), "{reply:?}");
+    assert!(reply.text().contains("wanted w=2 pw=3"), "{reply:?}");
     signal("CONT", &frozen);
     cluster.agree();
 }
@@ -402,16 +402,20 @@ fn a_client_may_ask_how_many_others_have_its_write() {
     assert_eq!(client.run("WAIT 1 0"), Reply::Int(0));
     for write in ["SET k v", "DEL k l"] {
         assert!(!matches!(client.run(write), Reply::Error(_)));
-        assert_eq!(client.run("WAIT 1 0"), Reply::Int(1), "{write}");
+        assert!(client.run("WAIT 1 0").int() >= 1, "{write}");
     }
     assert_eq!(client.run("VNODE.WITH W 1 -- SET k v"), Reply::ok());
-    assert_eq!(client.run("WAIT 1 0"), Reply::Int(0), "one was enough");
+    assert!(client.run("WAIT 1 0").int() >= 1, "it waits for another");
     cluster.kill(2);
     cluster.kill(3);
     seen_down(&cluster, &[2, 3]);
     for write in ["SET k v", "DEL k l"] {
         assert!(!matches!(client.run(write), Reply::Error(_)));
-        assert_eq!(client.run("WAIT 1 0"), Reply::Int(0), "{write}: all alone");
+        assert_eq!(
+            client.run("WAIT 1 100"),
+            Reply::Int(0),
+            "{write}: all alone"
+        );
     }
 }
 

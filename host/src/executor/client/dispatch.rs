@@ -10,16 +10,17 @@ use vnode_ring::Role;
 use super::{Found, Parsed, Place, Task, Time, shows_clients};
 use crate::coordinator::Route;
 use crate::coordinator::front::Front;
-use crate::coordinator::wishes::Wishes;
+use crate::coordinator::reply::Reply;
+use crate::coordinator::trace::traced;
+use crate::coordinator::wishes::{Wished, Wishes};
 use crate::descriptor::CommandSpec;
-use crate::executor::connection::Slot;
+use crate::executor::connection::Pending;
 use crate::executor::inbox::Message;
 use crate::executor::views;
 use crate::resp::builtin::{self, After, Next, NodeCommand};
 use crate::resp::catalog::GuestCommand;
 use crate::resp::codec;
 use crate::resp::session::ClientInfo;
-use crate::resp::wire;
 use crate::vnode::failure::Failure;
 use crate::vnode::request::{ReplyTo, Request, Work};
 use crate::vnode::words::Words;
@@ -42,6 +43,13 @@ enum Waits {
     Vnodes(NodeCommand),
     /// That several vnodes run it.
     Replies(GuestCommand),
+    /// That replicas have the writes of the connection: `WAIT`.
+    Replicas,
+}
+
+fn is_wait(words: codec::Words<'_>) -> bool {
+    let name = words.get(0);
+    name.is_some_and(|name| name.eq_ignore_ascii_case(b"wait"))
 }
 
 impl Task {
@@ -102,6 +110,9 @@ impl Task {
         };
         let words = || Words::new(buffer.clone(), ranges);
         match next {
+            Next::Replied(_) if is_wait(view) && !reply.starts_with(b"-") => {
+                Dispatched::Waits(Waits::Replicas, words(), silent)
+            }
             Next::Replied(after) => {
                 let mut state = self.connection.state.borrow_mut();
                 if !silent {
@@ -118,7 +129,7 @@ impl Task {
             }
             Next::Node(command) => {
                 let reply = views::run(&self.coordinator, command, &words());
-                self.answer(&reply, silent);
+                self.answer(Reply::Whole(reply), silent);
                 Dispatched::Sent
             }
             Next::Guest(target) => {
@@ -133,14 +144,14 @@ impl Task {
                         if self.overtakes(&front, target, &place, &words) {
                             return Dispatched::Waits(Waits::Others(target, place), words, silent);
                         }
-                        self.submit(target, place, words, time, silent);
+                        self.submit(&front, target, place, words, time, silent);
                     }
                     Ok(Route::EachKey | Route::Coverage) => {
                         return Dispatched::Waits(Waits::Replies(target), words, silent);
                     }
                     Err(failure) => {
-                        failure.write(&mut reply);
-                        self.answer(&reply, silent);
+                        self.coordinator.count_answer(target, failure.ended());
+                        self.answer(failure.into(), silent);
                     }
                 }
                 Dispatched::Sent
@@ -160,38 +171,58 @@ impl Task {
                 // Nothing is under way that it could overtake; those after it may overtake it.
                 self.overtakes(&front, target, &place, &words);
                 let time = Time::now(&self.coordinator);
-                return self.submit(target, place, words, time, silent);
+                return self.submit(&front, target, place, words, time, silent);
             }
-            Waits::Vnodes(command) => {
-                // `WAIT` says what is certain: the words may have asked for fewer replicas.
-                self.connection.state.borrow_mut().session.replicas = 0;
-                let shown = views::ask(&self.coordinator, command, &words);
-                self.meanwhile(shown).await
+            Waits::Vnodes(NodeCommand::Replicas) => {
+                let held = self.meanwhile(views::held(&self.coordinator, &words)).await;
+                held.map_or_else(Reply::from, Reply::Whole)
             }
+            Waits::Vnodes(_) => match self.coordinator.wished(&words) {
+                Ok(command) => self.call(command).await,
+                Err(failure) => failure.into(),
+            },
             Waits::Replies(target) => {
-                let front = self.executor.borrow().front();
-                if front.spec(target).is_some_and(CommandSpec::writes) {
-                    let consistency = self.coordinator.consistency(&front, target);
-                    let executor = self.executor.borrow();
-                    let ranges = front.ring_size().partitions();
-                    let replicas = executor.replicas_of(&consistency, ranges);
-                    self.connection.state.borrow_mut().session.replicas = replicas;
-                }
-                let call = self.coordinator.call(target, words, Wishes::default());
-                self.meanwhile(call).await
+                let command = Wished {
+                    target,
+                    words,
+                    wishes: Wishes::default(),
+                    traced: false,
+                };
+                self.call(command).await
+            }
+            Waits::Replicas => {
+                // Boxed, or the task of every connection would have to be as large.
+                let counted = Box::pin(self.wait_for_replicas(&words));
+                Reply::Whole(self.meanwhile(counted).await)
             }
         };
-        self.answer(&reply, silent);
+        self.answer(reply, silent);
+    }
+
+    /// Runs a command through the coordinator and waits for its reply.
+    async fn call(&self, command: Wished) -> Reply {
+        let front = self.executor.borrow().front();
+        let writes = front.spec(command.target).is_some_and(CommandSpec::writes);
+        if writes {
+            self.note_writes(&command);
+        }
+        let wants_trace = command.traced;
+        let (reply, steps) = self.meanwhile(self.coordinator.execute(command)).await;
+        if writes {
+            let pipeline = &mut self.connection.state.borrow_mut().pipeline;
+            pipeline.write_answered(reply.error().unwrap_or_default());
+        }
+        match wants_trace {
+            true => Reply::Whole(traced(&reply.into_bytes(), &steps)),
+            false => reply,
+        }
     }
 
     /// Puts a reply that is at hand into its turn.
-    fn answer(&self, reply: &[u8], silent: bool) {
-        if silent {
-            return;
+    fn answer(&self, reply: Reply, silent: bool) {
+        if !silent {
+            self.connection.state.borrow_mut().answer(reply);
         }
-        let mut state = self.connection.state.borrow_mut();
-        let proto = state.session.protocol();
-        state.reply(|out| wire::transcode(reply, proto, out));
     }
 
     fn route(&self, front: &Front, target: GuestCommand, words: &Words) -> Result<Route, Failure> {
@@ -255,11 +286,6 @@ impl Task {
         if state.slots.is_empty() {
             state.looking.clear();
         }
-        if spec.writes() {
-            let executor = self.executor.borrow();
-            let range = std::iter::once(place.partition);
-            state.session.replicas = executor.replicas_of(&place.consistency, range);
-        }
         let several = spec.key_positions(words.len()).nth(1).is_some();
         if state.looking.blocks(place.hash, spec.writes(), several) {
             return true;
@@ -278,23 +304,37 @@ impl Task {
         false
     }
 
-    fn submit(&self, target: GuestCommand, place: Place, words: Words, time: Time, silent: bool) {
+    fn submit(
+        &self,
+        front: &Front,
+        target: GuestCommand,
+        place: Place,
+        words: Words,
+        time: Time,
+        silent: bool,
+    ) {
+        let service = self.coordinator.services().get(target.service);
+        let (Some(service), Some(spec)) = (service, front.spec(target)) else {
+            return self.answer(Failure::Usage("no such command".into()).into(), silent);
+        };
+        let bytes = words.bytes();
+        if spec.writes() {
+            service.traffic.saw_value(bytes);
+            self.note_write(target, place.partition, &place.consistency);
+        }
+        let seq = self.connection.state.borrow_mut().expect_reply(Pending {
+            target,
+            kind: spec.kind,
+            writes: spec.writes(),
+            request_bytes: bytes,
+            reserved_bytes: match spec.blind {
+                true => 0,
+                false => service.traffic.reply_reservation(),
+            },
+            silent,
+        });
         let mut executor = self.executor.borrow_mut();
         let index = u16::try_from(executor.connections.index).unwrap_or(u16::MAX);
-        let seq = {
-            let mut state = self.connection.state.borrow_mut();
-            let bytes = words.bytes();
-            let nth = u32::try_from(state.slots.len()).unwrap_or(u32::MAX);
-            state.in_flight_bytes += bytes;
-            let proto = state.session.protocol();
-            state.slots.push_back(Slot::Waiting {
-                bytes,
-                silent,
-                proto,
-                is_last: false,
-            });
-            state.first.wrapping_add(nth)
-        };
         let id = executor.next_id();
         executor.submit(Box::new(Request {
             service: u16::try_from(target.service).unwrap_or(u16::MAX),

@@ -88,7 +88,7 @@ pub(super) fn time(call: &mut Call<'_>) -> After {
     call.reply(&Value::array(parts))
 }
 
-/// How many replicas besides the first have the last write. There is nothing to wait for: they had it when it was acknowledged.
+/// Checks the arguments and answers with the last count. A node then waits and counts again.
 pub(super) fn wait(call: &mut Call<'_>) -> After {
     if integer(call.word(1)).is_none() {
         return call.err("value is not an integer or out of range");

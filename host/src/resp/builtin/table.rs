@@ -44,7 +44,7 @@ pub static TABLE: &[Builtin] = &[
     Builtin { name: "info", arity: -1, syntax: "[section [section ...]]", summary: "Get information and statistics about the node", run: Run::Here(info::info), ..SERVER },
     Builtin { name: "time", arity: 1, summary: "Return the node's time", run: Run::Here(connection::time), ..SERVER },
     Builtin { name: "config", arity: -2, summary: "Look at the node's settings", subcommands: CONFIG, ..SERVER },
-    Builtin { name: "wait", arity: 3, group: "generic", syntax: "numreplicas timeout", summary: "Number of replicas that acknowledged this connection's last write", run: Run::Here(connection::wait), ..BASE },
+    Builtin { name: "wait", arity: 3, group: "generic", syntax: "numreplicas timeout", summary: "Wait until replicas have this connection's writes, and count them", run: Run::Here(connection::wait), ..BASE },
     Builtin { name: "multi", arity: 1, group: "transactions", summary: "Refused, and all that belongs to it: there are no transactions", run: Run::Here(connection::multi), ..BASE },
     Builtin { name: "cluster", arity: -2, group: "cluster", summary: "Tells clients that this is no Redis Cluster", subcommands: CLUSTER, ..BASE },
     Builtin { name: "vnode.preflist", arity: -2, key: Some(1), syntax: "key [SERVICE service]", summary: "The vnodes that are responsible for a key", run: Run::Node(NodeCommand::Preflist), ..VNODE },
