@@ -416,10 +416,10 @@ impl Disk {
             return Ok(());
         };
         self.shared.flush.stop();
+        self.shared.tables.cancel_compactions();
         let flushed = threads.flush.join();
         self.shared.journal.close();
         let synced = threads.sync.join();
-        // The last, since a merge that has begun goes on to its end: everything is safe by now.
         let ended = threads.merge.join().and(flushed).and(synced);
         let (path, why) = if let Health::ReadOnly { path, why } = self.shared.journal.health() {
             (path, why)

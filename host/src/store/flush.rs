@@ -8,6 +8,7 @@ use super::StoreError;
 use super::catalog::Place;
 use super::disk::{Shared, Slot};
 use super::journal::patience;
+use super::reclaim::Reclaimer;
 use super::recovery;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -206,16 +207,21 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Merges tables until it is told to stop.
+/// Merges tables and reclaims disk space until it is told to stop.
 pub(super) fn merge(shared: &Shared) {
     let flush = &shared.flush;
+    let mut reclaimer = Reclaimer::new();
     loop {
         let runs = flush.lock().runs;
         let merged = shared.tables.merge();
         let idle = match merged {
             Ok(true) => Duration::ZERO,
-            Ok(false) => Duration::MAX,
-            Err(_) => MERGE_RETRY,
+            Ok(false) => reclaimer.poll(shared, runs),
+            // A full compaction may fit on a disk that has no room for a merge.
+            Err(_) => {
+                reclaimer.poll(shared, runs);
+                MERGE_RETRY
+            }
         };
         let failure = merged.err().map(describe);
         let mut state = flush.lock();

@@ -24,6 +24,7 @@ mod manifest;
 mod memory;
 mod overlay;
 mod prefetch;
+mod reclaim;
 mod recovery;
 mod rows;
 pub(crate) mod sealed;

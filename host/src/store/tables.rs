@@ -1,10 +1,15 @@
-//! Sorted tables on disk, the lowest layer of the `disk` backend. The only file that knows fjall.
+//! Sorted tables on disk, the lowest layer of the `disk` backend. The only module that knows fjall.
 //!
 //! fjall is used for what it does well: sorted runs with checksummed blocks, Bloom filters and compaction. Its journal and
 //! its memtables stay empty: rows come in as whole sorted runs, which are durable when [`Tables::ingest`] returns.
 //! A row's key is service u16, partition u16, hash u64 (all big-endian), key; the first four bytes alone are the partition's
 //! own row with its [`Totals`].
 
+mod cancel;
+mod sample;
+
+use self::cancel::Cancellation;
+pub(super) use self::sample::Sample;
 use super::RowKey;
 use super::StoreError;
 use super::catalog::Place;
@@ -13,7 +18,7 @@ use super::manifest;
 use super::rows::Rows;
 use fjall::compaction::Leveled;
 use fjall::config::PartitioningPolicy;
-use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions};
+use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
 use std::io;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -24,6 +29,13 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 const PREFIX: usize = 12;
 /// Tables that wait to be merged; past it flushing waits for the merging.
 const RUNS_MAX: usize = 16;
+/// The same during a full compaction, when nothing else is merged: slower reads are better than
+/// refused writes.
+const RUNS_MAX_WHILE_COMPACTING: usize = 128;
+/// Lets a compaction drop every replaced row and delete its input files at once. No read uses a
+/// snapshot: each sees the newest tables and keeps their files alive while it runs. fjall's own
+/// watermark advances only with later writes, so an idle node would keep the old files.
+const GC_WATERMARK: SeqNo = SeqNo::MAX;
 
 /// In the stored bytes of a partition: they are guessed.
 const GUESSED: u64 = 1 << 63;
@@ -51,23 +63,34 @@ pub(super) struct Tables {
     littered: AtomicBool,
     /// With less room on the disk than this, merging has failed.
     tight: AtomicU64,
+    /// A full compaction is running.
+    compacting: AtomicBool,
+    cancellation: Cancellation,
 }
 
 struct Open {
-    database: Database,
+    /// Holds the lock on the directory.
+    _database: Database,
     rows: Keyspace,
 }
 
 impl Open {
-    fn new(path: &Path, settings: &DiskSettings) -> Result<Self, StoreError> {
+    fn new(
+        path: &Path,
+        settings: &DiskSettings,
+        cancellation: &Cancellation,
+    ) -> Result<Self, StoreError> {
         manifest::check(path)?;
+        let filter = Arc::new(cancellation.clone());
         let levels = Leveled::default().with_table_target_size(settings.table_bytes);
         contain("open", path, || {
             let database = Database::builder(path)
                 .cache_size(settings.block_cache_bytes)
+                .max_cached_files(Some(open_files_max()))
                 .manual_journal_persist(true)
                 // fjall's own threads would merge on a full disk again and again; `merge` knows when to stop.
                 .worker_threads_unchecked(0)
+                .with_compaction_filter_factories(Arc::new(move |_| Some(filter.clone())))
                 .open()?;
             // Indexes and filters in parts: what is not in the cache is then read for one place, and not for a whole table.
             let rows = database.keyspace("rows", || {
@@ -77,21 +100,36 @@ impl Open {
                     .index_block_partitioning_policy(PartitioningPolicy::all(true))
                     .filter_block_partitioning_policy(PartitioningPolicy::all(true))
             })?;
-            Ok(Self { database, rows })
+            Ok(Self {
+                _database: database,
+                rows,
+            })
         })
+    }
+
+    /// Changes whenever the set of tables does.
+    fn version(&self) -> u64 {
+        self.rows.tree.current_version().id()
     }
 }
 
 impl Tables {
     /// Opens or creates the tables in `path`.
     pub(super) fn open(path: &Path, settings: &DiskSettings) -> Result<Self, StoreError> {
-        let open = Open::new(path, settings)?;
+        let cancellation = Cancellation::default();
+        if !Self::exist(path) {
+            // fjall preallocates 64 MiB for a journal that is never used; reopening truncates it.
+            drop(Open::new(path, settings, &cancellation)?);
+        }
+        let open = Open::new(path, settings, &cancellation)?;
         Ok(Self {
             path: path.to_path_buf(),
             settings: *settings,
             open: RwLock::new(Some(open)),
             littered: AtomicBool::new(false),
             tight: AtomicU64::new(0),
+            compacting: AtomicBool::new(false),
+            cancellation,
         })
     }
 
@@ -123,7 +161,7 @@ impl Tables {
     }
 
     /// Bytes that the disk has left; the most there are if it does not say.
-    fn room(&self) -> u64 {
+    pub(super) fn room(&self) -> u64 {
         let disk = rustix::fs::statvfs(&self.path);
         disk.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
     }
@@ -227,9 +265,13 @@ impl Tables {
 
     /// Whether merging is so far behind that another run would slow reads down.
     pub(super) fn is_behind(&self) -> bool {
+        let runs_max = match self.compacting.load(Ordering::Relaxed) {
+            true => RUNS_MAX_WHILE_COMPACTING,
+            false => RUNS_MAX,
+        };
         self.read()
             .as_ref()
-            .is_some_and(|open| open.rows.l0_table_count() >= RUNS_MAX)
+            .is_some_and(|open| open.rows.l0_table_count() >= runs_max)
     }
 
     /// Merges tables one step further, after clearing up what was written in vain. False when nothing is to be merged. For one
@@ -237,29 +279,62 @@ impl Tables {
     pub(super) fn merge(&self) -> Result<bool, StoreError> {
         self.clear_up()?;
         self.check_room(self.tight.load(Ordering::Relaxed))?;
-        let merged = self.call("merge", |open| {
-            let tree = &open.rows.tree;
-            let before = tree.current_version().id();
-            let strategy = Arc::clone(&open.rows.config.compaction_strategy);
-            let unread = open
-                .database
-                .supervisor
-                .snapshot_tracker
-                .get_seqno_safe_to_gc();
-            tree.compact(strategy, unread)?;
-            Ok(tree.current_version().id() != before)
+        let merged = self.compact(|rows| {
+            let strategy = Arc::clone(&rows.config.compaction_strategy);
+            rows.tree.compact(strategy, GC_WATERMARK)
         });
-        let mut tight = 0;
-        if let Err(error) = &merged {
+        let tight = match &merged {
+            Err(error) if is_full(error) => self.room().saturating_add(self.settings.table_bytes),
+            _ => 0,
+        };
+        self.tight.store(tight, Ordering::Relaxed);
+        merged
+    }
+
+    /// Rewrites all tables without their garbage. The new tables replace the old ones atomically.
+    /// Only for the thread that calls [`Tables::merge`].
+    pub(super) fn compact_fully(&self) -> Result<(), StoreError> {
+        self.compacting.store(true, Ordering::Relaxed);
+        let table_bytes = self.settings.table_bytes;
+        let compacted = self.compact(|rows| rows.tree.major_compact(table_bytes, GC_WATERMARK));
+        self.compacting.store(false, Ordering::Relaxed);
+        compacted.map(drop)
+    }
+
+    /// Runs a compaction and cleans up if it fails. Returns whether the tables changed.
+    fn compact(
+        &self,
+        run: impl FnOnce(&Keyspace) -> lsm_tree::Result<()>,
+    ) -> Result<bool, StoreError> {
+        let changed = self.call("merge", |open| {
+            let before = open.version();
+            run(&open.rows)?;
+            Ok(open.version() != before)
+        });
+        if self.cancellation.is_cancelled() {
+            return Ok(false);
+        }
+        if changed.is_err() {
             self.littered.store(true, Ordering::Relaxed);
             // At once: the journal needs the room, too.
             self.clear_up()?;
-            if is_full(error) {
-                tight = self.room().saturating_add(self.settings.table_bytes);
-            }
         }
-        self.tight.store(tight, Ordering::Relaxed);
-        merged
+        changed
+    }
+
+    /// Stops the running compaction and all later ones.
+    pub(super) fn cancel_compactions(&self) {
+        self.cancellation.cancel();
+    }
+
+    /// Replaces a sample if the tables have changed since it was taken.
+    pub(super) fn refresh(&self, sample: &mut Sample) -> Result<(), StoreError> {
+        self.call("sample", |open| {
+            if sample.version != open.version() {
+                *sample = Sample::take(&open.rows.tree)?;
+            }
+            Ok(())
+        })
     }
 
     /// Opens the tables again if writing some has failed: only that removes what there is of them. Reads wait meanwhile.
@@ -271,7 +346,7 @@ impl Tables {
         let mut open = self.open.write().unwrap_or_else(PoisonError::into_inner);
         // fjall holds a lock on the directory, so the old ones have to go first.
         *open = None;
-        *open = Some(Open::new(&self.path, &self.settings)?);
+        *open = Some(Open::new(&self.path, &self.settings, &self.cancellation)?);
         self.littered.store(false, Ordering::Relaxed);
         Ok(())
     }
@@ -282,6 +357,12 @@ impl Tables {
             .as_ref()
             .map_or(0, |open| open.rows.disk_space())
     }
+}
+
+/// Table files to keep open: a quarter of the process's limit, up to fjall's default.
+fn open_files_max() -> usize {
+    let limit = rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
+    (limit / 4).clamp(16, 900) as usize
 }
 
 /// Rows of one partition in the tables.
@@ -315,6 +396,14 @@ pub(super) fn decode_key(key: &[u8]) -> Option<RowKey<'_>> {
     Some(RowKey {
         hash: u64::from_be_bytes(*hash),
         key,
+    })
+}
+
+fn decode_place(key: &[u8]) -> Option<Place> {
+    let (service, rest) = key.split_first_chunk()?;
+    Some(Place {
+        service: u16::from_be_bytes(*service),
+        partition: u16::from_be_bytes(*rest.first_chunk()?),
     })
 }
 
@@ -415,6 +504,66 @@ fn explain(action: &'static str, path: &Path, error: fjall::Error) -> StoreError
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const PLACE: Place = Place {
+        service: 0,
+        partition: 1,
+    };
+    const ROWS: u64 = 4000;
+
+    /// Tables of `ROWS` rows, of which the first half has been removed.
+    fn half_removed(path: &Path) -> Tables {
+        let tables = Tables::open(path, &DiskSettings::default()).unwrap();
+        for (count, object) in [(ROWS, Some([7; 1000].as_slice())), (ROWS / 2, None)] {
+            let mut rows = Rows::default();
+            for hash in 0..count {
+                rows.put(RowKey { hash, key: b"k" }, object);
+            }
+            tables
+                .ingest([(PLACE, Totals::default(), &rows)].into_iter())
+                .unwrap();
+        }
+        tables
+    }
+
+    fn garbage_percent(tables: &Tables) -> u64 {
+        let mut sample = Sample::default();
+        tables.refresh(&mut sample).unwrap();
+        sample.garbage_bytes * 100 / sample.table_bytes
+    }
+
+    fn count(mut cursor: Cursor<'_>) -> u64 {
+        std::iter::from_fn(|| cursor.next().unwrap()).count() as u64
+    }
+
+    #[test]
+    fn a_full_compaction_removes_the_sampled_garbage_under_a_running_scan() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = half_removed(directory.path());
+        assert!((48..=52).contains(&garbage_percent(&tables)));
+        let scan = tables.range(PLACE, Bound::Unbounded, u64::MAX);
+        tables.compact_fully().unwrap();
+        assert_eq!(garbage_percent(&tables), 0);
+        assert_eq!(count(scan), ROWS / 2);
+        let files = std::fs::read_dir(directory.path().join("keyspaces/1/tables"));
+        assert_eq!(files.unwrap().count(), 1);
+    }
+
+    #[test]
+    fn an_interrupted_compaction_changes_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = half_removed(directory.path());
+        let before = garbage_percent(&tables);
+        tables.cancel_compactions();
+        tables.compact_fully().unwrap();
+        drop(tables);
+        let tables = Tables::open(directory.path(), &DiskSettings::default()).unwrap();
+        assert_eq!(garbage_percent(&tables), before);
+        assert_eq!(
+            count(tables.range(PLACE, Bound::Unbounded, u64::MAX)),
+            ROWS / 2
+        );
+    }
 
     #[test]
     fn tables_that_were_not_finished_go_before_others_are_merged() {
