@@ -1,12 +1,17 @@
 //! The effective settings of a node, and where each of them came from.
 //!
 //! Owns the precedence (flag, then environment, then file, then default), the names and ranges of all settings, and
-//! every limit of the host. It never opens a socket, never creates a directory, and reads no file but the one that
-//! `--config` names. The table of names is in `config/settings.rs`, how a text becomes a value in `config/codec.rs`.
+//! every limit of the host. It reads the file that `--config` names and resolves host names to listen on; it
+//! writes nothing. The table of names is in `config/settings.rs`, how a text becomes a value in `config/codec.rs`.
 
 mod check;
 mod codec;
+pub(crate) mod duration;
+mod environment;
 mod file;
+mod listen;
+mod log_filter;
+pub(crate) mod paths;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -69,6 +74,9 @@ pub struct Config {
     pub tombstone_grace: Duration,
     /// Live objects kept in memory in front of the disk, bytes per node. Default 256 MiB. Beyond it the coldest leave.
     pub cache_bytes: usize,
+    /// Memory for rows, bytes per node; 0 is no limit, and `None` half of the cgroup's limit. A
+    /// memory store refuses writes beyond it with `OOM`; a disk store fits its caches into it.
+    pub memory_max: Option<usize>,
     /// Threads that run vnodes; 0 is one per core. Default 0. See [`Config::executor_count`].
     pub executors: usize,
     /// Memory of one guest instance, bytes. Default 64 MiB. Beyond it the guest traps: `GUESTTRAP`.
@@ -85,6 +93,10 @@ pub struct Config {
     pub limits: Limits,
     /// Where each setting came from, by key; a key that is missing has its default.
     origins: BTreeMap<&'static str, Origin>,
+    /// `http` as it was given, if that was by host name.
+    http_name: Option<String>,
+    /// See [`Config::warnings`].
+    warnings: Vec<String>,
 }
 
 /// Every bound of a node: its unit, its default and the error seen when it is hit.
@@ -357,20 +369,9 @@ impl Config {
     pub fn resolve(layers: &Layers) -> Result<Self, ConfigError> {
         let mut config = Self::default();
         for setting in SETTINGS {
-            let Some((values, origin)) = layers.pick(setting)? else {
-                continue;
-            };
-            (setting.set)(&mut config, &values).map_err(|why| ConfigError::Value {
-                key: setting.key.into(),
-                why,
-                origin: origin.clone(),
-            })?;
-            if setting.key == "port" {
-                for key in ["resp", "http", "peer"] {
-                    config.origins.insert(key, origin.clone());
-                }
+            if let Some((values, origin)) = layers.pick(setting)? {
+                config.set(setting, values, origin)?;
             }
-            config.origins.insert(setting.key, origin);
         }
         config.services = layers.file.services();
         // `--n 1` alone is a wish for one replica, not a quarrel with the defaults of r and w.
@@ -381,8 +382,65 @@ impl Config {
         if config.origin("w") == Origin::Default {
             config.replication.w = config.replication.w.min(n);
         }
+        if config.origin("limits.value_bytes_max") == Origin::Default {
+            let readable = check::readable_value_bytes(&config);
+            config.limits.value_bytes_max = config.limits.value_bytes_max.min(readable);
+        }
         check::check(&config, &layers.file)?;
         Ok(config)
+    }
+
+    fn set(
+        &mut self,
+        setting: &Setting,
+        mut values: Vec<String>,
+        origin: Origin,
+    ) -> Result<(), ConfigError> {
+        let key = setting.key;
+        // Environment files leave spaces and carriage returns behind. In a path they are legal.
+        if setting.kind != Kind::Path {
+            values = values.iter().map(|text| text.trim().to_owned()).collect();
+        }
+        if let Err(why) = (setting.set)(self, &values) {
+            return Err(ConfigError::Value {
+                key: key.into(),
+                why,
+                origin,
+            });
+        }
+        let text = values.pop().unwrap_or_default();
+        let warning = match setting.kind {
+            Kind::Time => duration::months_warning(&text),
+            Kind::Path => paths::literal_warning(&text),
+            _ => None,
+        };
+        self.warnings
+            .extend(warning.map(|why| format!("{key}: {why} (in {origin})")));
+        match key {
+            "port" => self
+                .origins
+                .extend(["resp", "http", "peer"].map(|key| (key, origin.clone()))),
+            "http" if text.parse::<SocketAddr>().is_err() => self.http_name = Some(text),
+            _ => {}
+        }
+        self.origins.insert(key, origin);
+        Ok(())
+    }
+
+    /// Adds a warning if this environment variable looks like a setting and is none.
+    pub(crate) fn check_variable(&mut self, name: &str, value: &str) {
+        self.warnings
+            .extend(environment::unknown_warning(name, value));
+    }
+
+    /// What was accepted or ignored but is probably a mistake, one line each.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// `NAME:PORT`, if the HTTP listener was given by host name.
+    pub(crate) fn http_name(&self) -> Option<&str> {
+        self.http_name.as_deref()
     }
 
     /// Where the value of `key` came from.
@@ -488,9 +546,16 @@ impl Layers {
         if let Some(values) = self.flags.get(setting.key) {
             return Ok(Some((values.clone(), Origin::Flag(setting.flag))));
         }
-        if let Some(text) = self.env.get(setting.key).filter(|text| !text.is_empty()) {
+        if let Some(text) = self.env.get(setting.key)
+            && !text.trim().is_empty()
+            && !environment::is_service_link(setting.env, text)
+        {
             let values = match setting.kind {
-                Kind::List => text.split(',').map(|part| part.trim().to_owned()).collect(),
+                Kind::List => text
+                    .trim()
+                    .split_terminator(',')
+                    .map(str::to_owned)
+                    .collect(),
                 _ => vec![text.clone()],
             };
             return Ok(Some((values, Origin::Env(setting.env))));
@@ -528,6 +593,7 @@ impl Default for Config {
             sync_interval: Duration::from_millis(100),
             tombstone_grace: Duration::from_secs(24 * 60 * 60),
             cache_bytes: 256 << 20,
+            memory_max: None,
             executors: 0,
             memory_per_vnode: 64 << 20,
             command_budget: Duration::from_millis(200),
@@ -536,6 +602,8 @@ impl Default for Config {
             log_format: LogFormat::Auto,
             limits: Limits::default(),
             origins: BTreeMap::new(),
+            http_name: None,
+            warnings: Vec::new(),
         }
     }
 }

@@ -17,6 +17,7 @@ pub mod resp;
 pub mod stats;
 pub mod store;
 mod supervisor;
+mod text_file;
 mod vital;
 pub mod vnode;
 pub mod wasm;

@@ -42,6 +42,9 @@ fn run(invocation: &Invocation, output: &mut Output) -> anyhow::Result<Exit> {
         return Ok(exit);
     };
     start_logging(&config, invocation)?;
+    for warning in config.warnings() {
+        tracing::warn!("{warning}");
+    }
     vnode_host::node::run(*config)?;
     Ok(Exit::Ok)
 }
@@ -50,7 +53,11 @@ fn run(invocation: &Invocation, output: &mut Output) -> anyhow::Result<Exit> {
 fn start_logging(config: &Config, invocation: &Invocation) -> anyhow::Result<()> {
     // The consensus tells a lot of itself, and warns of what is usual when nodes come and go; whom it cannot reach, others tell. What
     // is in the setting stands after it and wins.
-    let filter = format!("openraft=error,openraft::replication=off,{}", config.log);
+    // A setting that only names modules must not hide the warnings of all others.
+    let filter = format!(
+        "warn,openraft=error,openraft::replication=off,{}",
+        config.log
+    );
     let filter = EnvFilter::try_new(filter).context("log: not a filter of log lines")?;
     // Standard output carries the banner; lines of the log go beside it.
     let lines = tracing_subscriber::fmt()

@@ -220,3 +220,39 @@ fn show_refuses_what_a_start_would_refuse() {
         "{said}"
     );
 }
+
+#[test]
+fn a_node_starts_with_settings_as_people_type_them() {
+    let node = Starter::three(&["--log", "warning", "--storage", "MEMORY"])
+        .env("VNODE_SYNCH", "always")
+        .env("VNODE_CONFIG", "")
+        // Not an IP address to Rust, but the system resolves it without asking a name server.
+        .env("VNODE_HTTP", "127.1:0")
+        .start();
+    let port = node.http.port();
+    for host in ["127.1", ""] {
+        let status = run(&["-e", &format!("{host}:{port}"), "--format", "JSON", "ring"]);
+        assert!(status.status.success(), "{}", text(&status));
+    }
+    let log = &node.banner;
+    assert!(log.contains("did you mean VNODE_SYNC?"), "{log}");
+}
+
+#[test]
+fn a_tilde_means_home_unless_data_already_exists_under_that_literal_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = file(folder.path(), "\u{feff}data = \"~/data\"\r\n");
+    let show = || {
+        let mut command = command();
+        command.current_dir(folder.path()).env("HOME", "/home/ada");
+        text(&finish(command.args(["config", "show", "--config", &path])))
+    };
+    assert!(show().contains("/home/ada/data"));
+    std::fs::create_dir_all(folder.path().join("~/data")).unwrap();
+    let shown = show();
+    assert!(!shown.contains("/home/ada"), "{shown}");
+    assert!(
+        shown.contains("warning: data: \"~/data\" is used literally"),
+        "{shown}"
+    );
+}

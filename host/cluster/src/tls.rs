@@ -227,8 +227,8 @@ impl Files<'_> {
         } else {
             CERTIFICATE_NEXT
         };
-        let read = CertificateDer::pem_file_iter(self.directory.join(name))
-            .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+        let read = read_pem(&self.directory.join(name))
+            .and_then(|pem| CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>())
             .map_err(|error| self.unusable(name, of_pem(&error), next))?;
         match read.is_empty() {
             true => Err(self.unusable(name, "there is no certificate in it", next)),
@@ -238,7 +238,8 @@ impl Files<'_> {
 
     fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
         let path = self.directory.join(KEY_FILE);
-        PrivateKeyDer::from_pem_file(path).map_err(|error| {
+        let key = read_pem(&path).and_then(|pem| PrivateKeyDer::from_pem_slice(&pem));
+        key.map_err(|error| {
             let why = match error {
                 pem::Error::NoItemsFound => "there is no key in it".to_owned(),
                 error => of_pem(&error),
@@ -279,6 +280,15 @@ impl Files<'_> {
             self.unusable(CERTIFICATE_FILE, why, next)
         })
     }
+}
+
+/// Reads a PEM file without byte order marks. The parser would silently skip the section after
+/// one, and a bundle of concatenated files may have several.
+fn read_pem(path: &Path) -> Result<Vec<u8>, pem::Error> {
+    let bytes = std::fs::read(path).map_err(pem::Error::Io)?;
+    Ok(String::from_utf8_lossy(&bytes)
+        .replace('\u{feff}', "")
+        .into())
 }
 
 fn of_pem(error: &pem::Error) -> String {

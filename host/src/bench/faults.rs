@@ -67,7 +67,7 @@ impl FromStr for Fault {
         let (time, action) = text
             .split_once(':')
             .ok_or_else(|| wrong("there is no time"))?;
-        let at = humantime::parse_duration(time.trim())
+        let at = crate::config::duration::parse(time.trim())
             .map_err(|error| wrong(&format!("{time:?} is no time: {error}")))?;
         let (word, rest) = action
             .trim()

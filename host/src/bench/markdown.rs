@@ -14,7 +14,7 @@ pub(crate) fn markdown(report: &Report) -> String {
 }
 
 fn write(out: &mut String, report: &Report) -> std::fmt::Result {
-    writeln!(out, "# {}\n", report.title())?;
+    writeln!(out, "# {}\n", text(&report.title()))?;
     let early = if report.interrupted {
         ", ended early"
     } else {
@@ -44,12 +44,13 @@ fn write(out: &mut String, report: &Report) -> std::fmt::Result {
             let failed = mark
                 .error
                 .as_ref()
-                .map(|error| format!(", which failed: {error}"))
+                .map(|error| format!(", which failed: {}", text(error)))
                 .unwrap_or_default();
             writeln!(
                 out,
                 "- after {:.1} s: {}{failed}",
-                mark.at_seconds, mark.label
+                mark.at_seconds,
+                text(&mark.label)
             )?;
         }
         writeln!(out)?;
@@ -87,7 +88,7 @@ fn operations(out: &mut String, report: &Report) -> std::fmt::Result {
         writeln!(
             out,
             "| {} | {per_second} | {failed} | {min} | {mean} | {p50} | {p95} | {p99} | {p99_9} | {max} |",
-            operation.name
+            text(&operation.name)
         )?;
     }
     let from = match report.settings.rate_per_second {
@@ -109,12 +110,12 @@ fn failures(out: &mut String, report: &Report) -> std::fmt::Result {
         "## Failures\n\n| operation | kind | count | the first |\n|---|---|--:|---|"
     )?;
     for failure in &report.failures {
-        let first = failure.first.replace('|', "\\|");
+        let first = text(&failure.first);
         writeln!(
             out,
             "| {} | {} | {} | {first} |",
-            failure.operation,
-            failure.kind,
+            text(&failure.operation),
+            text(&failure.kind),
             grouped(failure.count)
         )?;
     }
@@ -131,20 +132,22 @@ fn circumstances(out: &mut String, report: &Report) -> std::fmt::Result {
     writeln!(
         out,
         "- machine: {}, {} cores, {:.1} GiB, {}",
-        machine.cpu,
+        text(&machine.cpu),
         machine.cores,
         machine.memory_bytes as f64 / f64::from(1 << 30),
-        machine.kernel
+        text(&machine.kernel)
     )?;
     writeln!(
         out,
         "- host {}, started {}, seed {}",
-        report.host_version, report.started, settings.seed
+        text(&report.host_version),
+        text(&report.started),
+        settings.seed
     )?;
     let mix: Vec<String> = report
         .operations
         .iter()
-        .map(|operation| format!("{} x `{}`", operation.weight, operation.command))
+        .map(|operation| format!("{} x {}", operation.weight, code(&operation.command)))
         .collect();
     writeln!(out, "- operations: {}", mix.join(", "))?;
     writeln!(
@@ -165,12 +168,12 @@ fn circumstances(out: &mut String, report: &Report) -> std::fmt::Result {
         )?;
     }
     for node in &report.nodes {
-        let name = node.name.as_deref().unwrap_or("a server");
+        let name = text(node.name.as_deref().unwrap_or("a server"));
         writeln!(
             out,
             "- {name} at {}, version {}",
             node.address,
-            node.version.as_deref().unwrap_or("unknown")
+            text(node.version.as_deref().unwrap_or("unknown"))
         )?;
     }
     if let Some(cluster) = &report.cluster {
@@ -180,10 +183,14 @@ fn circumstances(out: &mut String, report: &Report) -> std::fmt::Result {
             "- ring of {} partitions, {} members, {up} up; storage {}",
             cluster.ring_size,
             cluster.members.len(),
-            cluster.storage
+            code(&cluster.storage.to_string())
         )?;
         for service in &cluster.services {
-            let (name, version, digest) = (&service.name, &service.version, &service.digest);
+            let (name, version, digest) = (
+                text(&service.name),
+                text(&service.version),
+                text(&service.digest),
+            );
             writeln!(
                 out,
                 "- guest {name} {version}, sha256 {digest}, n={} r={} w={}",
@@ -199,4 +206,29 @@ fn circumstances(out: &mut String, report: &Report) -> std::fmt::Result {
         )?;
     }
     Ok(())
+}
+
+/// Escapes text from users and servers so that it renders literally, on one line.
+fn text(raw: &str) -> String {
+    let mut escaped = String::with_capacity(raw.len());
+    for c in raw.chars() {
+        match c {
+            '&' => escaped.push_str("&amp;"),
+            '<' => escaped.push_str("&lt;"),
+            '>' => escaped.push_str("&gt;"),
+            '\\' | '`' | '*' | '_' | '[' | ']' | '|' | '~' | '$' => escaped.extend(['\\', c]),
+            c if c.is_control() => escaped.push(' '),
+            c => escaped.push(c),
+        }
+    }
+    escaped
+}
+
+/// A code span whose delimiter is longer than any run of backticks inside it.
+fn code(raw: &str) -> String {
+    let longest = raw.split(|c| c != '`').map(str::len).max().unwrap_or(0);
+    let fence = "`".repeat(longest + 1);
+    let padding = if longest > 0 { " " } else { "" };
+    let line = raw.replace(char::is_control, " ");
+    format!("{fence}{padding}{line}{padding}{fence}")
 }

@@ -214,3 +214,19 @@ fn a_run_without_an_answer_can_be_drawn_too() {
         assert!(!svg.contains("NaN") && svg.ends_with("</svg>\n"), "{name}");
     }
 }
+
+#[test]
+fn markup_from_users_and_servers_stays_text() {
+    let mut report = sample(2);
+    report.marks[0].label = "echo `date` <b>\n# *now*".into();
+    report.failures[0].first = "ERR <b> a\\|b".into();
+    report.operations[0].command = "SET `k`".into();
+    let page = markdown(&report);
+    for expected in [
+        r"echo \`date\` &lt;b&gt; # \*now\*",
+        r"| ERR &lt;b&gt; a\\\|b |",
+        "`` SET `k` ``",
+    ] {
+        assert!(page.contains(expected), "{expected} is not in {page}");
+    }
+}

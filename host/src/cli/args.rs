@@ -56,6 +56,7 @@ pub struct Global {
         long,
         global = true,
         value_enum,
+        ignore_case = true,
         default_value = "text",
         hide_possible_values = true,
         value_name = "text|json"
@@ -66,14 +67,23 @@ pub struct Global {
         long,
         global = true,
         value_enum,
+        ignore_case = true,
         default_value = "auto",
         hide_possible_values = true,
         value_name = "auto|always|never"
     )]
     pub color: Color,
     /// Longest wait for the node's answer, 10s by default; with `cluster wait` for what is awaited, 60s
-    #[arg(long, global = true, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, global = true, value_name = "TIME", value_parser = duration)]
     pub timeout: Option<Duration>,
+}
+
+/// Parses the value of an option that takes a duration.
+pub(super) fn duration(text: &str) -> Result<Duration, humantime::DurationError> {
+    if let Some(warning) = crate::config::duration::months_warning(text) {
+        super::output::warn(&warning);
+    }
+    crate::config::duration::parse(text)
 }
 
 /// Form of the output.
@@ -247,6 +257,7 @@ pub enum Cluster {
         #[arg(
             long = "for",
             value_enum,
+            ignore_case = true,
             default_value = "settled",
             value_name = "GOAL"
         )]
@@ -270,7 +281,7 @@ pub struct Commit {
     #[arg(value_parser = plan_name)]
     pub plan: Option<String>,
     /// Then wait until the cluster is settled: nothing moves, all vote who are to; exit 4 when the time runs out, 10m unless said
-    #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "10m", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "10m", value_parser = duration)]
     pub wait: Option<Duration>,
 }
 
@@ -386,7 +397,7 @@ pub struct Shadow {
     #[arg(long, value_name = "P%", value_parser = percent, conflicts_with = "partitions", requires = "file")]
     pub share: Option<u8>,
     /// How long [default: 30s]
-    #[arg(long = "for", value_name = "DUR", value_parser = humantime::parse_duration, requires = "file")]
+    #[arg(long = "for", value_name = "DUR", value_parser = duration, requires = "file")]
     pub within: Option<Duration>,
     /// End what is tried now
     #[arg(long, conflicts_with = "file")]
@@ -406,7 +417,7 @@ pub struct Terms {
     #[arg(long, conflicts_with = "canary")]
     pub all_at_once: bool,
     /// Time that each stage is watched
-    #[arg(long, value_name = "DUR", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "DUR", value_parser = duration)]
     pub soak: Option<Duration>,
     /// The removed commands and unreadable values that `plan` names are known
     #[arg(long)]
@@ -474,7 +485,7 @@ pub struct New {
     /// Name of the project, its directory and its service
     pub name: String,
     /// What to start from
-    #[arg(long, value_enum, default_value = "kv")]
+    #[arg(long, value_enum, ignore_case = true, default_value = "kv")]
     pub template: Template,
     /// guest-sdk to depend on: its directory, or a version
     #[arg(long, value_name = "PATH|VERSION")]

@@ -87,7 +87,7 @@ pub struct BenchRun {
 
 /// Long enough to measure, and not for ever.
 fn duration(text: &str) -> Result<Duration, String> {
-    let duration = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let duration = super::args::duration(text).map_err(|error| error.to_string())?;
     let sensible = Duration::from_millis(100)..=Duration::from_secs(7 * 86_400);
     match sensible.contains(&duration) {
         true => Ok(duration),
@@ -97,7 +97,7 @@ fn duration(text: &str) -> Result<Duration, String> {
 
 /// Short enough to see a pause, and long enough to count something.
 fn window(text: &str) -> Result<Duration, String> {
-    let window = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let window = super::args::duration(text).map_err(|error| error.to_string())?;
     let sensible = Duration::from_millis(10)..=Duration::from_secs(3600);
     match sensible.contains(&window) {
         true => Ok(window),

@@ -104,8 +104,11 @@ struct Problem {
 impl Client {
     /// A client of the node at `endpoint`.
     pub(super) fn new(endpoint: &str, timeout: Duration) -> Result<Self, ClientError> {
+        let endpoint = endpoint.trim();
         let base = if endpoint.contains("://") {
             endpoint.to_owned()
+        } else if endpoint.starts_with(':') {
+            format!("http://127.0.0.1{endpoint}")
         } else {
             format!("http://{endpoint}")
         };

@@ -113,3 +113,9 @@ pub(super) fn colours(wish: Color) -> bool {
 fn dumb() -> bool {
     std::env::var_os("TERM").is_some_and(|term| term == "dumb")
 }
+
+/// Prints a warning to standard error, where it does not disturb JSON output.
+pub(super) fn warn(warning: &str) {
+    // Nothing can be done if standard error is closed.
+    let _ = writeln!(std::io::stderr(), "warning: {warning}");
+}

@@ -3,11 +3,13 @@
 //! Values stay text here; `config` parses them, so that a flag, a variable and a line of the file are refused alike.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, value_parser};
 
+use crate::config::paths::expand_home;
 use crate::config::{Config, ConfigError, FileContents, Kind, Layers, SETTINGS, Setting};
 
 const FILE: &str = "config";
@@ -29,14 +31,18 @@ impl RunArgs {
     /// When the file cannot be used or a setting is wrong.
     pub(super) fn resolve(&self) -> Result<Config, ConfigError> {
         let file = match &self.file {
-            Some(path) => FileContents::read(path)?,
+            Some(path) => FileContents::read(expand_home(path).as_ref().unwrap_or(path))?,
             None => FileContents::default(),
         };
-        Config::resolve(&Layers {
+        let mut config = Config::resolve(&Layers {
             flags: self.flags.clone(),
             env: self.env.clone(),
             file,
-        })
+        })?;
+        for (name, value) in std::env::vars_os() {
+            config.check_variable(&name.to_string_lossy(), &value.to_string_lossy());
+        }
+        Ok(config)
     }
 
     /// A flag that was given on the command line, if any was.
@@ -54,7 +60,9 @@ impl Args for RunArgs {
             .env("VNODE_CONFIG")
             .hide_env_values(true)
             .value_name("FILE")
-            .value_parser(value_parser!(PathBuf))
+            // The parser of paths would refuse an empty variable, which counts as unset.
+            .value_parser(value_parser!(OsString))
+            .value_hint(clap::ValueHint::FilePath)
             .help("TOML file with any of these settings; flags and VNODE_… variables win over it")
             .help_heading("Node");
         SETTINGS
@@ -131,7 +139,7 @@ impl FromArgMatches for RunArgs {
             }
         }
         self.file_flag |= matches.value_source(FILE) == Some(ValueSource::CommandLine);
-        let file = matches.get_one::<PathBuf>(FILE).cloned();
+        let file = matches.get_one::<OsString>(FILE).map(PathBuf::from);
         self.file = file
             .filter(|path| !path.as_os_str().is_empty())
             .or(self.file.take());

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::json;
 
-use super::output::Session;
+use super::output::{Session, warn};
 use super::report::Exit;
 use super::run_args::RunArgs;
 use super::table::Table;
@@ -63,6 +63,7 @@ pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Ex
         file: contents,
         ..Layers::default()
     })?;
+    config.warnings().iter().for_each(|warning| warn(warning));
     let set = SETTINGS
         .iter()
         .filter(|setting| config.origin(setting.key) != Origin::Default)
@@ -83,6 +84,7 @@ pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Ex
 /// Effective values and where each came from.
 pub(super) fn show(session: &mut Session<'_>, run: &RunArgs) -> anyhow::Result<Exit> {
     let config = run.resolve()?;
+    config.warnings().iter().for_each(|warning| warn(warning));
     if session.wants_json() {
         return values(session, &config);
     }

@@ -3,17 +3,32 @@
 use super::file::Contents;
 use super::{Config, ConfigError};
 
+/// Room in a reply for the framing around a value and for its causal context.
+const REPLY_OVERHEAD_BYTES: usize = 256;
+
+/// The largest value that a guest can still read: it holds the value and copies of it in a reply.
+pub(super) fn readable_value_bytes(config: &Config) -> usize {
+    config.memory_per_vnode / 4
+}
+
 /// Refuses the first pair of settings that cannot go together, naming the one that somebody set.
 pub(super) fn check(config: &Config, file: &Contents) -> Result<(), ConfigError> {
     quorums(config)?;
     services(config, file)?;
     addresses(config)?;
     let limits = &config.limits;
-    if limits.reply_bytes_max <= limits.value_bytes_max {
+    if limits.reply_bytes_max < limits.value_bytes_max + REPLY_OVERHEAD_BYTES {
         return Err(clash(
             config,
             &["limits.reply_bytes_max", "limits.value_bytes_max"],
             "a reply must have room for one value and a little more; raise limits.reply_bytes_max",
+        ));
+    }
+    if limits.value_bytes_max > readable_value_bytes(config) {
+        return Err(clash(
+            config,
+            &["limits.value_bytes_max", "memory_per_vnode"],
+            "a guest needs four times the size of a value to read it; raise memory_per_vnode",
         ));
     }
     if limits.key_bytes_max > limits.value_bytes_max {

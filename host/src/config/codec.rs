@@ -5,12 +5,13 @@
 
 use std::marker::PhantomData;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytesize::ByteSize;
 
-use super::{GuestSource, HashId, LogFormat, N_MAX, StorageKind, SyncMode};
+use super::paths::expand_home;
+use super::{GuestSource, HashId, LogFormat, N_MAX, StorageKind, SyncMode, duration};
 
 /// What a setting looks like in the file and in help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,17 +54,17 @@ pub(super) struct Count<const MIN: usize, const MAX: usize>;
 pub(super) struct Bytes<const MIN: u64, const MAX: u64>;
 /// A length of time, within MIN and MAX milliseconds.
 pub(super) struct Time<const MIN: u64, const MAX: u64>;
+/// A size of at least 1 MiB, 0 for no limit, or `auto`.
+pub(super) struct MemoryLimit;
 /// Replicas, 1 to 8.
 pub(super) struct Replicas;
 /// The first of three ports.
 pub(super) struct Port;
 /// A power of two from 8 to 4096.
 pub(super) struct RingSize;
-/// ADDRESS:PORT to listen on.
-pub(super) struct Address;
 /// HOST:PORT to connect to, where the host may be a name.
 pub(super) struct Endpoint;
-/// The same of another node, as people copy it: `http://` before it does not matter.
+/// A comma-separated list of endpoints; `http://` before one does not matter.
 pub(super) struct Contact;
 /// True or false; a flag without a value says true.
 pub(super) struct Switch;
@@ -73,8 +74,6 @@ pub(super) struct NodeName;
 pub(super) struct Directory;
 /// A word for people.
 pub(super) struct Label;
-/// A filter of log lines.
-pub(super) struct LogFilter;
 /// One of the words of an enum.
 pub(super) struct Word<T>(PhantomData<T>);
 
@@ -114,7 +113,8 @@ impl<T: Words> Codec for Word<T> {
     const KIND: Kind = Kind::Word;
 
     fn parse(text: &str) -> Result<T, String> {
-        let found = T::WORDS.iter().find(|(word, _)| *word == text);
+        let wanted = text.to_ascii_lowercase().replace('_', "-");
+        let found = T::WORDS.iter().find(|(word, _)| *word == wanted);
         found.map(|(_, value)| *value).ok_or_else(|| {
             let words: Vec<_> = T::WORDS.iter().map(|(word, _)| *word).collect();
             format!("{text:?} is not one of {}", words.join(", "))
@@ -134,7 +134,8 @@ impl<const MIN: usize, const MAX: usize> Codec for Count<MIN, MAX> {
     const KIND: Kind = Kind::Number;
 
     fn parse(text: &str) -> Result<usize, String> {
-        text.parse()
+        text.replace('_', "")
+            .parse()
             .ok()
             .filter(|count| (MIN..=MAX).contains(count))
             .ok_or_else(|| format!("{text:?} is not a whole number from {MIN} to {MAX}"))
@@ -165,6 +166,27 @@ impl<const MIN: u64, const MAX: u64> Codec for Bytes<MIN, MAX> {
     }
 }
 
+impl Codec for MemoryLimit {
+    type Value = Option<usize>;
+    const KIND: Kind = Kind::Size;
+
+    fn parse(text: &str) -> Result<Option<usize>, String> {
+        if text.eq_ignore_ascii_case("auto") {
+            return Ok(None);
+        }
+        Bytes::<0, 0>::parse(text)
+            .or_else(|_| Bytes::<{ 1 << 20 }, { 1 << 50 }>::parse(text))
+            .map(Some)
+            .map_err(|_| {
+                format!("{text:?} is not a size of at least 1MiB, 0 for no limit, or auto")
+            })
+    }
+
+    fn show(value: &Option<usize>) -> String {
+        value.map_or_else(|| "auto".into(), |bytes| show_bytes(bytes as u64))
+    }
+}
+
 /// `64MiB`: the largest unit that loses nothing.
 fn show_bytes(bytes: u64) -> String {
     [("GiB", 30), ("MiB", 20), ("KiB", 10)]
@@ -182,12 +204,14 @@ impl<const MIN: u64, const MAX: u64> Codec for Time<MIN, MAX> {
 
     fn parse(text: &str) -> Result<Duration, String> {
         let (min, max) = (Duration::from_millis(MIN), Duration::from_millis(MAX));
-        humantime::parse_duration(text)
+        duration::parse(text)
             .ok()
             .filter(|time| (min..=max).contains(time))
             .ok_or_else(|| {
                 let (min, max) = (Self::show(&min), Self::show(&max));
-                format!("{text:?} is not a time from {min} to {max}, such as 200ms or 5s")
+                let hint = duration::months_warning(text)
+                    .map_or_else(|| ", such as 200ms or 5s".into(), |why| format!(": {why}"));
+                format!("{text:?} is not a time from {min} to {max}{hint}")
             })
     }
 
@@ -217,12 +241,6 @@ impl Codec for Port {
     const KIND: Kind = Kind::Number;
 
     fn parse(text: &str) -> Result<u16, String> {
-        if text.starts_with("tcp://") {
-            // A service named `vnode` makes Kubernetes put this into the environment of every pod.
-            return Err(format!(
-                "{text:?} comes from a Kubernetes service link; set enableServiceLinks: false"
-            ));
-        }
         text.parse().ok().filter(|port| *port <= u16::MAX - 2).ok_or_else(|| {
             format!("{text:?} is not a port from 0 to 65533 (HTTP takes the next one, peers the one after)")
         })
@@ -249,23 +267,10 @@ impl Codec for RingSize {
     }
 }
 
-impl Codec for Address {
-    type Value = SocketAddr;
-    const KIND: Kind = Kind::Address;
-
-    fn parse(text: &str) -> Result<SocketAddr, String> {
-        let numeric = text
-            .strip_prefix("localhost:")
-            .map_or_else(|| text.to_owned(), |port| format!("127.0.0.1:{port}"));
-        numeric.parse().map_err(|_| {
-            format!(
-                "{text:?} is not an IP address and a port, such as 127.0.0.1:7379 or [::1]:7379"
-            )
-        })
-    }
-
-    fn show(value: &SocketAddr) -> String {
-        value.to_string()
+impl Endpoint {
+    pub(super) fn is_host_name(host: &str) -> bool {
+        let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+        !host.is_empty() && host.chars().all(legal)
     }
 }
 
@@ -275,9 +280,7 @@ impl Codec for Endpoint {
 
     fn parse(text: &str) -> Result<Option<String>, String> {
         let legal = text.rsplit_once(':').is_some_and(|(host, port)| {
-            let name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-            let plain = !host.is_empty() && host.chars().all(name);
-            (plain || text.parse::<SocketAddr>().is_ok())
+            (Self::is_host_name(host) || text.parse::<SocketAddr>().is_ok())
                 && port.parse::<u16>().is_ok_and(|port| port > 0)
         });
         if legal {
@@ -299,7 +302,12 @@ impl Codec for Contact {
     const KIND: Kind = Kind::Text;
 
     fn parse(text: &str) -> Result<Option<String>, String> {
-        Endpoint::parse(text.trim_start_matches("http://").trim_end_matches('/'))
+        let mut endpoints = Vec::new();
+        for item in text.trim_end_matches(',').split(',').map(str::trim) {
+            let item = item.trim_start_matches("http://").trim_end_matches('/');
+            endpoints.extend(Endpoint::parse(item)?);
+        }
+        Ok(Some(endpoints.join(",")))
     }
 
     fn show(value: &Option<String>) -> String {
@@ -312,8 +320,11 @@ impl Codec for Switch {
     const KIND: Kind = Kind::Switch;
 
     fn parse(text: &str) -> Result<bool, String> {
-        text.parse()
-            .map_err(|_| format!("{text:?} is neither true nor false"))
+        match text.to_ascii_lowercase().as_str() {
+            "true" | "yes" | "on" | "1" => Ok(true),
+            "false" | "no" | "off" | "0" => Ok(false),
+            _ => Err(format!("{text:?} is neither true nor false")),
+        }
     }
 
     fn show(value: &bool) -> String {
@@ -352,7 +363,7 @@ impl Codec for Directory {
         if text.is_empty() || text.contains('\0') {
             return Err(format!("{text:?} is not a directory"));
         }
-        Ok(Some(text.into()))
+        expand_home(Path::new(text)).map(Some)
     }
 
     fn show(value: &Option<PathBuf>) -> String {
@@ -381,24 +392,6 @@ impl Codec for Label {
     }
 }
 
-impl Codec for LogFilter {
-    type Value = String;
-    const KIND: Kind = Kind::Text;
-
-    fn parse(text: &str) -> Result<String, String> {
-        match tracing_subscriber::EnvFilter::try_new(text) {
-            Ok(_) if !text.is_empty() => Ok(text.to_owned()),
-            _ => Err(format!(
-                "{text:?} is not a filter such as info or warn,vnode_host::node=debug"
-            )),
-        }
-    }
-
-    fn show(value: &String) -> String {
-        value.clone()
-    }
-}
-
 /// The guests of a node.
 pub(super) fn guests(values: &[String]) -> Result<Vec<GuestSource>, String> {
     let mut guests = Vec::new();
@@ -409,7 +402,10 @@ pub(super) fn guests(values: &[String]) -> Result<Vec<GuestSource>, String> {
                     .into(),
             );
         }
-        let guest = GuestSource::parse(text);
+        let guest = match GuestSource::parse(text) {
+            GuestSource::File(path) => GuestSource::File(expand_home(&path)?),
+            GuestSource::BuiltIn(name) => GuestSource::BuiltIn(name.to_ascii_lowercase()),
+        };
         if guests.contains(&guest) {
             return Err(format!(
                 "{text:?} is given twice; each guest is one service"

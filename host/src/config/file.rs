@@ -9,7 +9,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::codec::{Codec, Count, Kind, Replicas, Switch, Time};
-use super::settings::{SETTINGS, Setting};
+use super::settings::{self, Setting};
 use super::{ConfigError, N_MAX, Origin, ServiceSettings};
 
 /// What `[service.NAME]` may have.
@@ -59,7 +59,7 @@ impl Contents {
     /// # Errors
     /// When it cannot be read, is not TOML, or has a key that no setting has.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Read {
+        let text = crate::text_file::read(path).map_err(|source| ConfigError::Read {
             path: path.into(),
             source,
         })?;
@@ -249,10 +249,10 @@ impl Value {
         match (self, kind) {
             (Self::List(texts), Kind::List) => Ok(texts.clone()),
             (Self::Boolean(value), Kind::Switch) => Ok(vec![value.to_string()]),
-            (Self::Text(text), kind) if !matches!(kind, Kind::Number | Kind::Switch) => {
-                Ok(vec![text.clone()])
+            (Self::Text(text), kind) if kind != Kind::Number => Ok(vec![text.clone()]),
+            (Self::Number(number), Kind::Number | Kind::Size | Kind::Switch) => {
+                Ok(vec![number.clone()])
             }
-            (Self::Number(number), Kind::Number | Kind::Size) => Ok(vec![number.clone()]),
             _ => Err(format!(
                 "expected {}, found {}",
                 expected(kind),
@@ -274,7 +274,7 @@ impl Value {
 
 fn expected(kind: Kind) -> &'static str {
     match kind {
-        Kind::Switch => "true or false without quotes",
+        Kind::Switch => "true or false",
         Kind::Number => "a whole number without quotes",
         Kind::Size => "a size such as \"64MiB\"",
         Kind::Time => "a time such as \"200ms\"",
@@ -294,31 +294,6 @@ fn nearest(key: &str) -> Option<String> {
     if let Some(rest) = key.strip_prefix("services.") {
         return Some(format!("service.{rest}"));
     }
-    let word = |key: &str| key.rsplit('.').next().unwrap_or(key).replace('-', "_");
-    let wanted = word(key);
-    let mut candidates: Vec<(usize, &str)> = SETTINGS
-        .iter()
-        .map(|setting| (distance(&wanted, &word(setting.key)), setting.key))
-        .collect();
-    candidates.sort_unstable();
-    let (away, near) = candidates.first()?;
-    (*away <= (wanted.len() / 2).min(2)).then(|| (*near).to_owned())
-}
-
-/// Levenshtein's distance, for short words.
-fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.chars().count()).collect();
-    for (i, x) in a.chars().enumerate() {
-        let mut diagonal = i;
-        let mut left = i + 1;
-        let mut next = vec![left];
-        for (y, above) in b.chars().zip(row.iter().skip(1)) {
-            let cost = diagonal + usize::from(x != y);
-            diagonal = *above;
-            left = cost.min(above + 1).min(left + 1);
-            next.push(left);
-        }
-        row = next;
-    }
-    row.last().copied().unwrap_or_default()
+    let name = key.rsplit('.').next()?;
+    settings::nearest(name).map(|setting| setting.key.to_owned())
 }

@@ -7,9 +7,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use super::Config;
 use super::codec::{
-    Address, Bytes, Codec, Contact, Count, Directory, Endpoint, Kind, Label, LogFilter, NodeName,
-    Port, Replicas, RingSize, Switch, Time, Word, guests,
+    Bytes, Codec, Contact, Count, Directory, Endpoint, Kind, Label, MemoryLimit, NodeName, Port,
+    Replicas, RingSize, Switch, Time, Word, guests,
 };
+use super::listen::Address;
+use super::log_filter::LogFilter;
 use crate::resp::codec::REQUEST_BYTES_MAX;
 use crate::store::KEY_BYTES_MAX;
 
@@ -125,8 +127,8 @@ pub const SETTINGS: &[Setting] = &[
         "Peer address to tell other nodes; give a name where addresses change [default: the one listened on]"),
     setting!("data", "data", "VNODE_DATA", Directory, "DIR", data,
         "Data directory, created on first use and locked [default: ./data/<name>]"),
-    setting!("join", "join", "VNODE_JOIN", Contact, "ADDR:PORT", join,
-        "Peer or HTTP address of a member of the cluster to join; a node that is in one ignores it"),
+    setting!("join", "join", "VNODE_JOIN", Contact, "HOST:PORT,...", join,
+        "Peer or HTTP addresses of the cluster's nodes, or a DNS name for them; may include this node"),
     setting!("auto_commit", "auto-commit", "VNODE_AUTO_COMMIT", Switch, "BOOL", auto_commit,
         "With --join: also plan and commit, so that the node gets its share at once"),
     setting!("tls_dir", "tls-dir", "VNODE_TLS_DIR", Directory, "DIR", tls_dir,
@@ -148,6 +150,8 @@ pub const SETTINGS: &[Setting] = &[
         "How long the mark of a deleted key is kept at least; then it goes once all replicas have it and all members are up"),
     setting!("cache_bytes", "cache-bytes", "VNODE_CACHE_BYTES", Bytes<0, { 1024 * GIB }>, "SIZE", cache_bytes,
         "Live objects kept in memory in front of the disk, per node"),
+    setting!("memory_max", "memory-max", "VNODE_MEMORY_MAX", MemoryLimit, "SIZE", memory_max,
+        "Memory for rows: beyond it --storage memory answers OOM, and --storage disk fits its caches into it; auto is half of the cgroup's limit, 0 no limit"),
     setting!("executors", "executors", "VNODE_EXECUTORS", Count<0, 1024>, "N", executors,
         "Threads that run vnodes; 0 is one per core"),
     setting!("memory_per_vnode", "memory-per-vnode", "VNODE_MEMORY_PER_VNODE", Bytes<{ 2 * MIB }, { 4 * GIB }>, "SIZE", memory_per_vnode,
@@ -166,7 +170,7 @@ pub const SETTINGS: &[Setting] = &[
     setting!("limits.args_max", "args-max", "VNODE_ARGS_MAX", Count<2, 65_535>, "N", limits.args_max,
         "Most words of one command; beyond it TOOBIG"),
     setting!("limits.connections_max", "connections-max", "VNODE_CONNECTIONS_MAX", Count<1, 1_000_000>, "N", limits.connections_max,
-        "Most client connections at once; beyond it an error and close"),
+        "Most client connections per port, lowered to fit the open-file limit; beyond it an error and close"),
     setting!("limits.output_buffer_bytes_max", "output-buffer-bytes-max", "VNODE_OUTPUT_BUFFER_BYTES_MAX", Bytes<{ 16 * KIB }, { 16 * GIB }>, "SIZE", limits.output_buffer_bytes_max,
         "Replies that wait for a slow client; beyond it nothing more is read from that connection"),
     setting!("limits.pipeline_commands_max", "pipeline-commands-max", "VNODE_PIPELINE_COMMANDS_MAX", Count<1, 1_000_000>, "N", limits.pipeline_commands_max,
@@ -186,9 +190,9 @@ pub const SETTINGS: &[Setting] = &[
     setting!("limits.coverage_items_max", "coverage-items-max", "VNODE_COVERAGE_ITEMS_MAX", Count<1, 1_000_000_000>, "N", limits.coverage_items_max,
         "Items that one coverage command may gather; beyond it TOOBIG"),
     setting!("limits.coverage_bytes_max", "coverage-bytes-max", "VNODE_COVERAGE_BYTES_MAX", Bytes<{ KIB }, { 64 * GIB }>, "SIZE", limits.coverage_bytes_max,
-        "Bytes that one coverage command may gather; beyond it TOOBIG"),
+        "Bytes that one coverage or multi-key command may gather; beyond it TOOBIG"),
     setting!("limits.request_timeout", "request-timeout", "VNODE_REQUEST_TIMEOUT", Time<1, HOUR>, "TIME", limits.request_timeout,
-        "Time for one command; beyond it TIMEOUT or NOREPLICAS"),
+        "Time for one command that sets no TIMEOUT of its own; beyond it TIMEOUT or NOREPLICAS"),
     setting!("limits.coverage_timeout", "coverage-timeout", "VNODE_COVERAGE_TIMEOUT", Time<1, HOUR>, "TIME", limits.coverage_timeout,
         "Time for one coverage command; beyond it TIMEOUT"),
     setting!("limits.request_read_timeout", "request-read-timeout", "VNODE_REQUEST_READ_TIMEOUT", Time<1, HOUR>, "TIME", limits.request_read_timeout,
@@ -224,4 +228,12 @@ pub const SETTINGS: &[Setting] = &[
 /// The setting of that dotted key.
 pub fn find(key: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.key == key)
+}
+
+/// The setting that `name` is probably a misspelling of.
+pub(super) fn nearest(name: &str) -> Option<&'static Setting> {
+    let flag = name.to_ascii_lowercase().replace('_', "-");
+    let distance = |setting: &&Setting| strsim::osa_distance(&flag, setting.flag);
+    let nearest = SETTINGS.iter().min_by_key(distance);
+    nearest.filter(|setting| distance(setting) <= (flag.len() / 2).min(2))
 }

@@ -115,7 +115,7 @@ fn samples(setting: &Setting) -> [&'static str; 3] {
         ("advertise", _) => ["a.example:1", "[::1]:2", "10.0.0.1:3"],
         ("limits.key_bytes_max", _) => ["1B", "1KiB", "5KiB"],
         ("limits.value_bytes_max", _) => ["8KiB", "1MiB", "2MiB"],
-        ("limits.reply_bytes_max" | "cache_bytes" | "memory_per_vnode", _) => {
+        ("limits.reply_bytes_max" | "cache_bytes" | "memory_max" | "memory_per_vnode", _) => {
             ["3MiB", "4MiB", "1GiB"]
         }
         ("limits.stack_bytes_max", _) => ["64KiB", "1MiB", "16MiB"],
@@ -316,7 +316,7 @@ const WRONG: &[(&str, &str)] = &[
         "service.kv.request_timeout: a service may not have more time than limits.request_timeout=1s",
     ),
     (
-        "[service.kv]\nlast_write_wins = 1",
+        "[service.kv]\nlast_write_wins = 1.5",
         "service.kv.last_write_wins: expected",
     ),
     ("limits = 3", "limits: there is no such setting"),
@@ -401,6 +401,19 @@ const WRONG: &[(&str, &str)] = &[
     ),
     ("vnode = [\"kv\", \"kv\"]", "vnode: \"kv\" is given twice"),
     ("vnode = [\"\"]", "vnode: an empty text names no guest"),
+    ("log = \"inof\"", "log: \"inof\" is not a filter"),
+    (
+        "auto_commit = 2",
+        "auto_commit: \"2\" is neither true nor false",
+    ),
+    (
+        "SYNC = \"always\"",
+        "SYNC: there is no such setting; did you mean sync?",
+    ),
+    (
+        "sync_interval = \"5M\"",
+        "sync_interval: \"5M\" is not a time from 1ms to 1h: M in \"5M\" means months",
+    ),
     ("log = \"a=b=c\"", "log: \"a=b=c\" is not a filter"),
     (
         "[limits]\nargs_max = 1",
@@ -452,12 +465,71 @@ fn every_setting_refuses_an_absurd_text_with_its_key_and_flag() {
 }
 
 #[test]
-fn a_kubernetes_service_link_is_explained() {
-    let layers = layers(&[], &[("port", "tcp://10.0.0.1:7379")], "");
-    let error = Config::resolve(&layers).unwrap_err().to_string();
-    assert!(
-        error.contains("enableServiceLinks: false\n  in: environment VNODE_PORT"),
-        "{error}"
+fn kubernetes_service_links_are_ignored_without_a_warning() {
+    let mut config = resolve(&[], &[("port", "tcp://10.0.0.1:7379")], "port = 9000");
+    assert_eq!(config.port, 9000);
+    for (name, value) in [
+        ("VNODE_SERVICE_HOST", "10.0.0.1"),
+        ("VNODE_SERVICE_PORT_RESP", "7379"),
+        ("VNODE_PORT_7379_TCP_PROTO", "tcp"),
+        ("VNODE_HTTP_PORT", "tcp://10.0.0.1:7380"),
+    ] {
+        config.check_variable(name, value);
+    }
+    assert!(config.warnings().is_empty(), "{:?}", config.warnings());
+}
+
+#[test]
+fn values_are_accepted_as_people_type_them() {
+    for (key, typed, meant) in [
+        ("storage", "DISK", "disk"),
+        ("sync", " Always\r", "always"),
+        ("hash", "ETF_SHA1", "etf-sha1"),
+        ("auto_commit", "1", "true"),
+        ("auto_commit", "True", "true"),
+        ("auto_commit", "OFF", "false"),
+        ("http", ":7380", "0.0.0.0:7380"),
+        ("http", "LocalHost:80", "127.0.0.1:80"),
+        ("log", "WARNING", "warn"),
+        ("log", "notice, guest = warning", "info,guest=warn"),
+        ("log", "vnode_host", "vnode_host"),
+        ("vnode", "KV, ping,", "kv,ping"),
+        ("join", "a:1, http://b:2/,", "a:1,b:2"),
+        ("cache_bytes", "512Mi", "512MiB"),
+        ("cache_bytes", "1.5 gib", "1536MiB"),
+        ("command_budget", "500MS", "500ms"),
+        ("tombstone_grace", "5 Min", "5m"),
+        ("limits.connections_max", "20_000", "20000"),
+    ] {
+        let config = resolve(&[], &[(key, typed)], "");
+        assert_eq!((setting(key).unwrap().show)(&config), meant);
+        assert!(config.warnings().is_empty(), "{:?}", config.warnings());
+    }
+    for file in ["auto_commit = 1", "auto_commit = 'True'"] {
+        assert!(resolve(&[], &[], file).auto_commit, "{file}");
+    }
+}
+
+#[test]
+fn probable_mistakes_are_warned_of() {
+    let mut config = resolve(&[("tombstone_grace", "5M")], &[], "data = '$HOME/data'");
+    for name in [
+        "VNODE_SYNCH",
+        "VNODE_LIMITS_ARGS_MAX",
+        "VNODE_SYNC",
+        "VNODE_CONFIG",
+        "PATH",
+    ] {
+        config.check_variable(name, "x");
+    }
+    assert_eq!(
+        config.warnings(),
+        [
+            "data: \"$HOME/data\" is used literally as the name of a directory (in node.toml:1)",
+            "tombstone_grace: M in \"5M\" means months; write m for minutes (in --tombstone-grace)",
+            "VNODE_SYNCH is not a setting and is ignored; did you mean VNODE_SYNC?",
+            "VNODE_LIMITS_ARGS_MAX is not a setting and is ignored; did you mean VNODE_ARGS_MAX?",
+        ]
     );
 }
 
@@ -494,4 +566,14 @@ proptest::proptest! {
         let again = resolve(&[("cache_bytes", &size), ("command_budget", &time)], &[], "");
         assert_eq!((again.cache_bytes, again.command_budget), (bytes, config.command_budget));
     }
+}
+
+#[test]
+fn the_largest_value_fits_into_a_guest_and_a_reply() {
+    let small = resolve(&[("memory_per_vnode", "2MiB")], &[], "");
+    assert_eq!(small.limits.value_bytes_max, 512 << 10);
+    let error = refusal("memory_per_vnode = '2MiB'\nlimits.value_bytes_max = '1MiB'");
+    assert!(error.contains("raise memory_per_vnode"), "{error}");
+    let error = refusal("limits.reply_bytes_max = 1048577");
+    assert!(error.contains("raise limits.reply_bytes_max"), "{error}");
 }

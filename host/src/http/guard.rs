@@ -2,7 +2,7 @@
 //!
 //! Two doors are shut. A request that a page sends across sites carries an `Origin` other than the `Host`. And a page whose
 //! own name was rebound to the node's address asks for that name: a node answers to addresses, to `localhost`, and to the names that
-//! it gives other nodes.
+//! it listens on or gives other nodes.
 
 use std::net::IpAddr;
 
@@ -18,7 +18,12 @@ use super::problem::Problem;
 /// Refuses what a foreign web page may have sent.
 pub(super) async fn same_site(State(node): Node, request: Request, next: Next) -> Response {
     let own = node.name.as_str().rsplit('@').next();
-    let own = [own, node.config.advertise.as_deref()].map(|name| host_of(name.unwrap_or_default()));
+    let own = [
+        own,
+        node.config.advertise.as_deref(),
+        node.config.http_name(),
+    ]
+    .map(|name| host_of(name.unwrap_or_default()));
     match check(request.headers(), &own) {
         Ok(()) => next.run(request).await,
         Err(detail) => Problem::new(StatusCode::FORBIDDEN, detail)

@@ -316,3 +316,16 @@ impl rustls::client::ResolvesClientCert for Nobody {
         false
     }
 }
+
+#[test]
+fn files_saved_on_windows_are_read() {
+    let folder = Ca::new("ca").directory(&["vnode:a"], |_| {});
+    for name in [CA_FILE, CERTIFICATE_FILE, KEY_FILE] {
+        let path = folder.path().join(name);
+        let pem = std::fs::read_to_string(&path)
+            .unwrap()
+            .replace('\n', "\r\n");
+        std::fs::write(path, format!("\u{feff}{pem}")).unwrap();
+    }
+    assert!(Tls::load(folder.path(), &node("a")).is_ok());
+}

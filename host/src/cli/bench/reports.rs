@@ -185,7 +185,7 @@ fn read(path: &Path) -> anyhow::Result<Report> {
 }
 
 fn text(file: &Path) -> anyhow::Result<String> {
-    let read = std::fs::read_to_string(file);
+    let read = crate::text_file::read(file);
     read.map_err(|error| {
         Failure::new(format!("cannot read: {error}"))
             .place(file.display())

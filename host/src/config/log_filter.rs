@@ -1,0 +1,65 @@
+//! The `log` setting.
+//!
+//! `EnvFilter` takes any word that is not a level for the name of a module and then logs only that
+//! module, so a misspelt level would silence the node.
+
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
+
+use super::codec::{Codec, Kind};
+
+/// Targets that make a useful filter on their own, with the modules below them.
+const TARGETS: [&str; 4] = ["vnode", "guest", "openraft", "host"];
+
+/// A filter of log lines.
+pub(super) struct LogFilter;
+
+impl Codec for LogFilter {
+    type Value = String;
+    const KIND: Kind = Kind::Text;
+
+    fn parse(text: &str) -> Result<String, String> {
+        let directives: Vec<String> = text.split(',').map(normalize).collect();
+        let filter = directives.join(",");
+        let is_meaningful = directives
+            .iter()
+            .any(|directive| selects_something(directive));
+        match is_meaningful && EnvFilter::try_new(&filter).is_ok() {
+            true => Ok(filter),
+            false => Err(format!(
+                "{text:?} is not a filter: give off, error, warn, info, debug or trace, \
+                 or a list such as warn,vnode_host::node=debug"
+            )),
+        }
+    }
+
+    fn show(value: &String) -> String {
+        value.clone()
+    }
+}
+
+fn normalize(directive: &str) -> String {
+    match directive.rsplit_once('=') {
+        Some((target, name)) => format!("{}={}", target.trim(), level(name.trim())),
+        None => level(directive.trim()).to_owned(),
+    }
+}
+
+/// Translates the level names of syslog, Redis and common logging libraries.
+fn level(name: &str) -> &str {
+    match name.to_ascii_lowercase().as_str() {
+        "none" | "nothing" => "off",
+        "err" | "crit" | "critical" | "fatal" => "error",
+        "warning" => "warn",
+        "notice" | "information" => "info",
+        "verbose" => "debug",
+        _ => name,
+    }
+}
+
+fn selects_something(directive: &str) -> bool {
+    let is_level = !directive.is_empty() && directive.parse::<LevelFilter>().is_ok();
+    is_level
+        || directive.contains(['=', ':', '['])
+        || TARGETS.iter().any(|target| directive.starts_with(target))
+}
