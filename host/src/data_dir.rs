@@ -143,7 +143,7 @@ impl DataDir {
         if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(legal) {
             return Err(DataDirError::Name(name.to_owned()));
         }
-        fs::create_dir_all(path).map_err(|source| match source.kind() {
+        vnode_cluster::directory::create(path).map_err(|source| match source.kind() {
             io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
                 DataDirError::NotADirectory(path.to_path_buf())
             }
@@ -176,9 +176,9 @@ impl DataDir {
             directory.guests_path(),
             directory.cache_path(),
         ] {
-            fs::create_dir_all(&path).map_err(failed("create the directory", &path))?;
+            vnode_cluster::directory::create(&path)
+                .map_err(failed("create the directory", &path))?;
         }
-        sealed::sync_directory(path).map_err(|error| explain(error, path))?;
         Ok(directory)
     }
 

@@ -194,11 +194,11 @@ fn retain(folder: &Path, kind: &str, kept: &BTreeSet<PathBuf>) {
 /// A reader sees all of it or nothing, also after the machine has stopped in between.
 fn write(folder: &Path, path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     use std::io::Write;
-    std::fs::create_dir_all(folder)?;
+    vnode_cluster::directory::create(folder)?;
     let unfinished = path.with_extension("tmp");
     let mut file = std::fs::File::create(&unfinished)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     std::fs::rename(&unfinished, path)?;
-    std::fs::File::open(folder)?.sync_all()
+    vnode_cluster::directory::sync(folder)
 }

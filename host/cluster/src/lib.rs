@@ -14,6 +14,7 @@
 //! - `standing` is what the node is to its cluster, on disk; [`events`] is the feed for those who watch.
 //! - [`features`] tracks which formats every member understands, for rolling upgrades.
 //! - [`mod@failpoint`] ends the node where a test wants it to, or has something fail there.
+//! - [`directory`] creates directories durably.
 //! - [`net`] is the network: the machine's or the simulator's.
 //!
 //! Only the consensus changes the map. Everybody else proposes, and reads snapshots (`vnode_ring::View`).
@@ -22,6 +23,7 @@
 mod ask;
 pub mod cluster;
 pub mod damping;
+pub mod directory;
 pub mod driver;
 pub mod events;
 pub mod failpoint;

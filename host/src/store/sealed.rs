@@ -55,9 +55,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<String>, StoreError> {
 
 /// Makes the names in a directory durable.
 pub(crate) fn sync_directory(path: &Path) -> Result<(), StoreError> {
-    File::open(path)
-        .and_then(|directory| directory.sync_all())
-        .map_err(io_error("sync the directory", path))
+    vnode_cluster::directory::sync(path).map_err(io_error("sync the directory", path))
 }
 
 /// 64 bits over `bytes`, for finding damage; no defence against somebody who means it. Each eight bytes are folded in by

@@ -187,9 +187,7 @@ pub(crate) fn read_whole(path: &Path) -> Result<Option<Payloads>, FrameError> {
 
 /// Makes the names in a directory durable.
 pub(crate) fn sync_directory(path: &Path) -> Result<(), FrameError> {
-    File::open(path)
-        .and_then(|directory| directory.sync_all())
-        .map_err(io_error("sync the directory", path))
+    crate::directory::sync(path).map_err(io_error("sync the directory", path))
 }
 
 /// Adds what was attempted to an error of the system.

@@ -12,7 +12,6 @@ use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, EntryPayload, ErrorSubject, ErrorVerb, OptionalSend};
 use std::collections::BTreeSet;
 use std::error::Error;
-use std::fs;
 use std::io::Cursor;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -54,7 +53,7 @@ pub enum OpenError {
 /// # Errors
 /// Something is damaged or missing; see [`OpenError`]. The node must not start then.
 pub fn open(directory: &Path) -> Result<(Log, Machine), OpenError> {
-    fs::create_dir_all(directory).map_err(|source| OpenError::Directory {
+    crate::directory::create(directory).map_err(|source| OpenError::Directory {
         path: directory.to_path_buf(),
         source,
     })?;
