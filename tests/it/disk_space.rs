@@ -18,7 +18,9 @@ fn size(path: &Path) -> u64 {
 /// A value that does not compress.
 fn value(key: usize) -> Vec<u8> {
     let mut dice = tests::dice::Dice::new(key as u64);
-    (0..VALUE_BYTES / 8).flat_map(|_| dice.number().to_le_bytes()).collect()
+    (0..VALUE_BYTES / 8)
+        .flat_map(|_| dice.number().to_le_bytes())
+        .collect()
 }
 
 fn fill(node: &Node, keys: usize) {
@@ -36,7 +38,14 @@ fn get(node: &Node, key: usize) -> Option<Vec<u8>> {
 /// Writes half of the keys to tables and half to the journal, and deletes all but one.
 fn deleted_rows_are_reclaimed(keys: usize) {
     let data = tempfile::tempdir().unwrap();
-    let flags = ["--n", "1", "--tombstone-grace", "1ms", "--request-timeout", "30s"];
+    let flags = [
+        "--n",
+        "1",
+        "--tombstone-grace",
+        "1ms",
+        "--request-timeout",
+        "30s",
+    ];
     let start = || Starter::three(&flags).data(data.path()).start();
     let node = start();
     fill(&node, keys / 2);
@@ -45,10 +54,15 @@ fn deleted_rows_are_reclaimed(keys: usize) {
     fill(&node, keys);
     let mut client = node.client();
     for key in 1..keys {
-        assert_eq!(client.run(&format!("VNODE.WITH DW 1 -- DEL {key}")), 1.into());
+        assert_eq!(
+            client.run(&format!("VNODE.WITH DW 1 -- DEL {key}")),
+            1.into()
+        );
     }
     let tenth = (keys * VALUE_BYTES / 10) as u64;
-    eventually("the store to shrink", || (size(&data.path().join("store")) < tenth).then_some(()));
+    eventually("the store to shrink", || {
+        (size(&data.path().join("store")) < tenth).then_some(())
+    });
     node.kill();
     let node = start();
     assert_eq!(node.client().run("DBSIZE"), 1.into());
@@ -69,16 +83,31 @@ fn deleted_rows_give_their_space_back_on_every_level() {
 #[test]
 fn partitions_that_move_away_give_their_space_back() {
     const KEYS: usize = 200;
-    let flags = ["--n", "1", "--ring-size", "8", "--transfers-retention", "0s", "--request-timeout", "30s"];
+    let flags = [
+        "--n",
+        "1",
+        "--ring-size",
+        "8",
+        "--transfers-retention",
+        "0s",
+        "--request-timeout",
+        "30s",
+    ];
     let mut cluster = Cluster::apart(2, &flags);
     fill(cluster.node(1), KEYS);
-    cluster.take(1).terminate();
+    // A clean stop moves the rows from the journal into tables.
+    cluster.node(1).ask_to_end();
+    eventually("the node to stop", || {
+        cluster.node_mut(1).has_ended().then_some(())
+    });
     cluster.restart(1);
     let store = cluster.node(1).data.join("store");
     let before = size(&store);
     cluster.join(2);
     cluster.commit();
-    eventually("the store to shrink", || (size(&store) < before * 3 / 4).then_some(()));
+    eventually("the store to shrink", || {
+        (size(&store) < before * 3 / 4).then_some(())
+    });
     for key in 0..KEYS {
         assert_eq!(get(cluster.node(1), key), Some(value(key)));
     }

@@ -11,7 +11,7 @@ use super::memory::MemoryStore;
 use super::overlay::Overlay;
 use super::sync::Writer;
 use super::tables::Tables;
-use super::{Acknowledge, Commit, Store, StoreError, recovery, sealed};
+use super::{Acknowledge, Commit, MemoryBudget, Store, StoreError, recovery, sealed};
 use crate::vital::Vital;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -95,10 +95,16 @@ pub struct Engine {
 
 #[derive(Debug)]
 enum Backend {
-    Memory(watch::Sender<Durable>),
+    Memory(Memory),
     Disk(Disk),
     #[cfg(feature = "sim")]
     Simulated(super::Simulated),
+}
+
+#[derive(Debug)]
+struct Memory {
+    progress: watch::Sender<Durable>,
+    budget: Arc<MemoryBudget>,
 }
 
 struct Disk {
@@ -115,12 +121,18 @@ struct Threads {
 impl Engine {
     /// Rows in memory only.
     pub fn memory() -> Self {
+        Self::memory_within(None)
+    }
+
+    /// Rows in memory only, up to a limit in bytes.
+    pub(crate) fn memory_within(max: Option<u64>) -> Self {
+        let budget = Arc::new(MemoryBudget::new(max));
         let (progress, _) = watch::channel(Durable {
             commit: Commit::NONE,
             healthy: true,
         });
         Self {
-            backend: Backend::Memory(progress),
+            backend: Backend::Memory(Memory { progress, budget }),
         }
     }
 
@@ -150,9 +162,9 @@ impl Engine {
     /// Stores of several partitions, in that order, at the price of one sync. None is open when this fails.
     pub fn open_all(&self, wanted: &[(&str, u16)]) -> Result<Vec<Box<dyn Store>>, StoreError> {
         match &self.backend {
-            Backend::Memory(_) => wanted
+            Backend::Memory(Memory { budget, .. }) => wanted
                 .iter()
-                .map(|_| Ok(Box::new(MemoryStore::new()?) as Box<dyn Store>))
+                .map(|_| Ok(Box::new(MemoryStore::new(Arc::clone(budget))?) as Box<dyn Store>))
                 .collect(),
             Backend::Disk(disk) => disk.open_all(wanted),
             #[cfg(feature = "sim")]
@@ -195,7 +207,7 @@ impl Engine {
     /// Follows what is on disk. Memory stays at [`Commit::NONE`].
     pub fn durable(&self) -> watch::Receiver<Durable> {
         match &self.backend {
-            Backend::Memory(progress) => progress.subscribe(),
+            Backend::Memory(memory) => memory.progress.subscribe(),
             Backend::Disk(disk) => disk.shared.journal.progress(),
             #[cfg(feature = "sim")]
             Backend::Simulated(disk) => disk.durable.clone(),
@@ -232,6 +244,20 @@ impl Engine {
                 why,
             },
             None => disk.shared.journal.health(),
+        }
+    }
+
+    /// Size of the store, in memory or on disk.
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.memory_budget()
+            .map_or_else(|| self.disk_bytes(), MemoryBudget::used)
+    }
+
+    /// Use and limit of the `memory` backend; `None` for any other.
+    pub(crate) fn memory_budget(&self) -> Option<&MemoryBudget> {
+        match &self.backend {
+            Backend::Memory(memory) => Some(&memory.budget),
+            _ => None,
         }
     }
 
@@ -276,7 +302,8 @@ impl Disk {
             // A first start was cut off, and fjall does not get over half of its files. Rows are taken only after the first segment.
             fs::remove_dir_all(&tables_path).map_err(io_error("remove", &tables_path))?;
         }
-        fs::create_dir_all(&journal_path).map_err(io_error("create", &journal_path))?;
+        vnode_cluster::directory::create(&journal_path)
+            .map_err(io_error("create", &journal_path))?;
         if !parts.catalog {
             catalog.create()?;
         }

@@ -59,6 +59,14 @@ pub enum StoreError {
         /// How long the call waited.
         waited: Duration,
     },
+    /// The `memory` backend has reached its limit. Reads and deletes still work.
+    #[error("the memory store is full: rows take {used} bytes, the limit is {max} (memory_max)")]
+    OutOfMemory {
+        /// Bytes in use.
+        used: u64,
+        /// The limit in bytes.
+        max: u64,
+    },
     /// The engine was closed.
     #[error("the store is closed, so the node is stopping; ask another node")]
     Closed,

@@ -5,9 +5,11 @@
 
 use super::rows::Rows;
 use super::{
-    Ahead, Batch, Commit, Dot, Page, RowKey, Scan, Stats, Store, StoreError, Visit, random,
+    Ahead, Batch, Commit, Dot, MemoryBudget, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
+    random,
 };
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 /// One partition in memory.
 #[derive(Debug)]
@@ -15,10 +17,11 @@ pub(super) struct MemoryStore {
     rows: Rows,
     live: u64,
     dot: Dot,
+    budget: Arc<MemoryBudget>,
 }
 
 impl MemoryStore {
-    pub(super) fn new() -> Result<Self, StoreError> {
+    pub(super) fn new(budget: Arc<MemoryBudget>) -> Result<Self, StoreError> {
         Ok(Self {
             rows: Rows::default(),
             live: 0,
@@ -26,7 +29,32 @@ impl MemoryStore {
                 actor: random()?,
                 seq: 0,
             },
+            budget,
         })
+    }
+
+    fn object_bytes(&self, row: RowKey<'_>) -> usize {
+        self.rows.get(row).flatten().map_or(0, <[u8]>::len)
+    }
+
+    /// Whether a batch stores more than it replaces. Tombstones are free: a delete always works.
+    fn grows_by(&self, batch: &Batch) -> bool {
+        let live = batch.changes().filter(|change| change.live.after);
+        let added: usize = live
+            .filter_map(|change| change.object)
+            .map(<[u8]>::len)
+            .sum();
+        added
+            > batch
+                .changes()
+                .map(|change| self.object_bytes(change.row))
+                .sum()
+    }
+}
+
+impl Drop for MemoryStore {
+    fn drop(&mut self) {
+        self.budget.record(self.rows.footprint(), 0);
     }
 }
 
@@ -39,7 +67,18 @@ impl Store for MemoryStore {
         self.rows.expect(hash, ahead);
     }
 
+    fn check_room(&self, row: RowKey<'_>, object_bytes: usize) -> Result<(), StoreError> {
+        match self.budget.is_full() && object_bytes > self.object_bytes(row) {
+            true => Err(self.budget.refusal()),
+            false => Ok(()),
+        }
+    }
+
     fn apply(&mut self, batch: &Batch) -> Result<Commit, StoreError> {
+        if self.budget.is_exhausted() && self.grows_by(batch) {
+            return Err(self.budget.refusal());
+        }
+        let before = self.rows.footprint();
         for change in batch.changes() {
             if change.object.is_some() {
                 self.rows.put(change.row, change.object);
@@ -48,6 +87,7 @@ impl Store for MemoryStore {
             }
             self.live = self.live.saturating_add_signed(change.live.delta());
         }
+        self.budget.record(before, self.rows.footprint());
         Ok(Commit::NONE)
     }
 
@@ -86,6 +126,7 @@ impl Store for MemoryStore {
     }
 
     fn drop_rows(&mut self, _max_rows: usize) -> Result<Page, StoreError> {
+        self.budget.record(self.rows.footprint(), 0);
         self.rows = Rows::default();
         self.live = 0;
         Ok(Page::Last)

@@ -13,6 +13,7 @@
 
 mod ack;
 mod batch;
+mod budget;
 mod cache;
 mod catalog;
 mod disk;
@@ -37,6 +38,7 @@ mod tests;
 
 pub use ack::{Acknowledge, Verdict};
 pub use batch::{Batch, Change, Changes, Liveness, Mark};
+pub(crate) use budget::MemoryBudget;
 pub use engine::{DiskSettings, Durability, Durable, Engine, Health};
 pub use error::StoreError;
 pub(crate) use prefetch::prefetch;
@@ -169,6 +171,13 @@ pub trait Store: Send {
     /// Says that a row with that hash is wanted soon. Called twice for each, with some time in between; changes nothing but how
     /// long the next [`get`](Store::get) or [`apply`](Store::apply) takes.
     fn expect(&self, hash: u64, ahead: Ahead);
+
+    /// Checks that there is room for a command to store a live object of that size in a row.
+    ///
+    /// Fails with [`StoreError::OutOfMemory`] when the store is full and the row would grow.
+    fn check_room(&self, _row: RowKey<'_>, _object_bytes: usize) -> Result<(), StoreError> {
+        Ok(())
+    }
 
     /// Makes all changes or none. They are readable at once, and durable when [`Engine::durable`] has reached the commit.
     fn apply(&mut self, batch: &Batch) -> Result<Commit, StoreError>;

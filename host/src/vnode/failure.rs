@@ -196,6 +196,10 @@ impl Failure {
         let why = error.to_string();
         match error {
             StoreError::Busy { .. } => Failure::Full { partition, why },
+            StoreError::OutOfMemory { .. } => Failure::Refused {
+                code: "OOM".into(),
+                message: why,
+            },
             _ => Failure::Store { partition, why },
         }
     }

@@ -133,6 +133,7 @@ impl Refusal {
             | Refusal::ValueTooBig { .. }
             | Refusal::WritesTooBig { .. } => "TOOBIG",
             Refusal::Object(vnode_ring::ObjectError::TooManyVersions { .. }) => "TOOBIG",
+            Refusal::Store(StoreError::OutOfMemory { .. }) => "OOM",
             _ => "ERR",
         }
     }

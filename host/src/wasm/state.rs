@@ -484,8 +484,20 @@ impl VnodeState {
             before: was_live,
             after: value.is_some(),
         };
-        let object = |out: &mut Vec<u8>| encode_successor(old.as_ref(), version, out);
-        self.batch.put_with(RowKey { hash, key }, live, object)?;
+        let (row, before) = (RowKey { hash, key }, self.batch.mark());
+        let mut object_bytes = 0;
+        self.batch.put_with(row, live, |out| {
+            let start = out.len();
+            encode_successor(old.as_ref(), version, out);
+            object_bytes = out.len() - start;
+        })?;
+        // Checked here and not at the commit, which deletes of other commands share.
+        if live.after
+            && let Err(error) = self.store.check_room(row, object_bytes)
+        {
+            self.batch.truncate(before);
+            return Err(error.into());
+        }
         Ok(())
     }
 
@@ -504,7 +516,11 @@ impl VnodeState {
                 before: write.was_live,
                 after: write.is_live,
             };
-            self.batch.put(RowKey { hash, key }, &write.object, live)?;
+            let row = RowKey { hash, key };
+            if write.is_live {
+                self.store.check_room(row, write.object.len())?;
+            }
+            self.batch.put(row, &write.object, live)?;
         }
         if self.batch.is_empty() {
             return Ok(None);

@@ -85,14 +85,19 @@ fn clients(text: &mut String, _: &Facts<'_>, counters: &Counters) {
     line(text, format_args!("maxclients:{}", counters.clients_max));
 }
 
-fn memory(text: &mut String, _: &Facts<'_>, counters: &Counters) {
+fn memory(text: &mut String, facts: &Facts<'_>, counters: &Counters) {
     let (used, peak) = (counters.memory_bytes, counters.memory_peak_bytes);
     line(text, format_args!("used_memory:{used}"));
     line(text, format_args!("used_memory_human:{}", human(used)));
     line(text, format_args!("used_memory_rss:{used}"));
     line(text, format_args!("used_memory_peak:{peak}"));
     line(text, format_args!("used_memory_peak_human:{}", human(peak)));
-    line(text, format_args!("maxmemory:0"));
+    let max = (facts.settings)()
+        .into_iter()
+        .find(|(name, _)| name == "maxmemory");
+    let max: u64 = max.and_then(|(_, bytes)| bytes.parse().ok()).unwrap_or(0);
+    line(text, format_args!("maxmemory:{max}"));
+    line(text, format_args!("maxmemory_human:{}", human(max)));
     line(text, format_args!("maxmemory_policy:noeviction"));
 }
 

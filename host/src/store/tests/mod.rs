@@ -1,5 +1,6 @@
 //! Tests of the store as its callers see it. Those of one layer stand beside the layer.
 
+mod budget;
 mod crash;
 mod damage;
 mod disk;

@@ -1,0 +1,36 @@
+//! The limit of the `memory` backend.
+
+use super::*;
+
+#[test]
+fn commands_are_refused_at_the_limit_and_replicas_after_the_reserve() {
+    let engine = Engine::memory_within(Some(8000));
+    let (mut first, mut second) = (engine.open("kv", 0).unwrap(), engine.open("kv", 1).unwrap());
+    put(&mut *first, 1, b"k", &[0; 8000]);
+    assert!(second.check_room(key(2, b"k"), 1).is_err());
+    assert!(
+        first.check_room(key(1, b"k"), 8000).is_ok(),
+        "the row does not grow"
+    );
+
+    put(&mut *second, 2, b"k", &[0; 1000]);
+    let mut batch = Batch::new();
+    batch.put(key(3, b"k"), b"v", ADDED).unwrap();
+    assert!(matches!(
+        second.apply(&batch),
+        Err(StoreError::OutOfMemory { .. })
+    ));
+    assert_eq!(second.get(key(3, b"k")).unwrap(), None);
+
+    batch.clear();
+    let dead = Liveness {
+        before: false,
+        after: false,
+    };
+    batch.put(key(3, b"k"), b"tombstone", dead).unwrap();
+    second.apply(&batch).unwrap();
+
+    first.drop_rows(1).unwrap();
+    drop(second);
+    assert_eq!(engine.memory_budget().unwrap().used(), 0);
+}
