@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use vnode_ring::{ClusterMap, MapError, NodeName};
 
 use super::features::Report;
+use super::join::{Introduction, Replacement};
 use super::raft::Proposal;
 use super::raft::encoding::{EncodingError, decode, encode};
 use super::raft::era::Era;
@@ -26,6 +27,10 @@ pub(crate) enum Ask {
     PassOn(Box<Proposal>),
     /// The node's host version and feature levels. Host 0.1.0 answers `Failed`.
     Version,
+    /// A probe by a node that is looking for its cluster, or for members that have moved.
+    Introduce(Introduction),
+    /// To let the caller, which has lost its data directory, replace the member of its name.
+    Replace(Replacement),
 }
 
 /// An answer.
@@ -47,6 +52,8 @@ pub(crate) enum Answer {
     OtherEra(Era),
     /// The node's host version and feature levels.
     Version(Report),
+    /// The reply to a probe.
+    Introduced(Introduction),
 }
 
 /// A cluster, for nodes outside of it.
@@ -68,11 +75,12 @@ impl About {
         member.is_some_and(|member| member.card.number == number)
     }
 
-    /// Where other nodes reach the members.
-    pub(crate) fn addresses(&self) -> Vec<String> {
-        let members = self.map.members().values();
+    /// The peer addresses of the members other than `me`.
+    pub(crate) fn addresses_except(&self, me: &NodeName) -> Vec<String> {
+        let members = self.map.members().iter();
         members
-            .map(|member| member.card.addresses.peer.clone())
+            .filter(|(node, _)| *node != me)
+            .map(|(_, member)| member.card.addresses.peer.clone())
             .collect()
     }
 }

@@ -20,11 +20,12 @@ use vnode_ring::{
 
 pub(crate) use self::proposing::PROPOSE_WITHIN;
 pub use self::proposing::ProposeError;
+use self::proposing::{JOIN_BYTES_MAX, too_long};
 use crate::ask::{Answer, Ask};
 use crate::events::Feed;
 use crate::features::FeatureStore;
 use crate::hello::{self, DialError, Me};
-use crate::join::OtherReplicas;
+use crate::join::{LostVoter, OtherReplicas, Relocations};
 use crate::peers::{PeerError, Peers};
 use crate::raft::{Consensus, ConsensusError};
 use crate::standing::{Standing, StandingError, StandingFile};
@@ -111,7 +112,7 @@ pub struct Cluster {
     consensus: Mutex<Arc<Consensus>>,
     /// The map of the present consensus.
     pub(crate) maps: watch::Sender<Option<Arc<ClusterMap>>>,
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
     standing: Mutex<StandingFile>,
     pub(crate) card: Card,
     pub(crate) location: Option<String>,
@@ -123,6 +124,10 @@ pub struct Cluster {
     pub(crate) rng: Mutex<SmallRng>,
     /// It does not want to join any more.
     pub(crate) gives_up: AtomicBool,
+    /// See [`Cluster::is_orphaned`].
+    pub(crate) orphaned: AtomicBool,
+    pub(crate) relocations: Arc<Relocations>,
+    pub(crate) lost_voter: LostVoter,
     /// When the claimant last said something to this node.
     heard: Mutex<Instant>,
 }
@@ -192,6 +197,9 @@ impl Cluster {
             joining: RwLock::default(),
             rng: Mutex::new(rng),
             gives_up: AtomicBool::new(false),
+            orphaned: AtomicBool::new(false),
+            relocations: Arc::default(),
+            lost_voter: LostVoter::default(),
             heard: Mutex::new(Instant::now()),
         });
         let logged = this.consensus().maps().borrow().clone();
@@ -448,6 +456,12 @@ impl Cluster {
             }
             Ok(Ask::PassOn(proposal)) => self.pass_on(from, &proposal).await,
             Ok(Ask::About) => self.about(),
+            Ok(Ask::Introduce(caller)) => self.answer_probe(from, &caller),
+            Ok(Ask::Replace(_)) if request.len() > JOIN_BYTES_MAX => too_long(from),
+            Ok(Ask::Replace(replacement)) => {
+                let view = vnodes.view();
+                self.answer_replacement(from, replacement, &view).await
+            }
             Ok(Ask::Version) => Answer::Version(self.version_report()),
             Err(error) => Answer::Failed(error.to_string()),
         }
@@ -482,6 +496,7 @@ impl Cluster {
 pub struct Greeter {
     me: Arc<Me>,
     maps: MapReader,
+    relocations: Arc<Relocations>,
 }
 
 impl Greeter {
@@ -490,6 +505,7 @@ impl Greeter {
         Greeter {
             me: Arc::clone(&cluster.me),
             maps: cluster.maps(),
+            relocations: Arc::clone(&cluster.relocations),
         }
     }
 
@@ -502,7 +518,7 @@ impl Greeter {
         let address = map
             .as_ref()
             .and_then(|map| map.members().get(node))
-            .map(|member| member.card.addresses.peer.clone())
+            .map(|member| self.relocations.address_of(node, member))
             .unwrap_or_default();
         let hello = self.me.hello(wire::Purpose::Requests, Some(node.clone()));
         Ok(hello::dial(&address, &hello, self.me.tls()).await?.stream)

@@ -74,7 +74,7 @@ fn keep_addresses(cluster: &Cluster, map: &ClusterMap) {
     }
     let members = map.members().iter();
     let mut wanted: BTreeMap<NodeName, String> = members
-        .map(|(node, member)| (node.clone(), member.card.addresses.peer.clone()))
+        .map(|(node, member)| (node.clone(), cluster.relocations.address_of(node, member)))
         .collect();
     for peer in cluster.consensus().nodes() {
         if let Ok(node) = NodeName::new(&peer.name) {
@@ -204,6 +204,7 @@ async fn tend_on(
             mended = Some(Instant::now());
         }
         cluster.resume_join().await;
+        cluster.drop_lost_voter().await;
         let map = maps.borrow_and_update().clone();
         sight.mark_unchanged();
         if let Some(map) = map

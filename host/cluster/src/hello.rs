@@ -38,6 +38,8 @@ pub struct Me {
     cluster: Mutex<Option<ClusterId>>,
     /// Another cluster, of which a member has lately asked for this node by its name.
     missed_by: Mutex<Option<ClusterId>>,
+    /// Whether the node is still looking for its cluster.
+    starting: bool,
     tls: Option<Arc<Tls>>,
     /// Without it the node stays at feature level 1.
     features: Option<Arc<FeatureStore>>,
@@ -51,6 +53,7 @@ impl Me {
             name,
             cluster: Mutex::new(cluster),
             missed_by: Mutex::default(),
+            starting: false,
             tls,
             features: None,
         }
@@ -64,7 +67,16 @@ impl Me {
     fn levels(&self) -> Levels {
         match &self.features {
             Some(features) => features.levels(self.cluster()),
+            None if self.starting => Levels::initial(FeatureLevel::LATEST),
             None => Levels::initial(FeatureLevel::V1),
+        }
+    }
+
+    /// A node that is looking for its cluster. It accepts probes, but no links from members.
+    pub(crate) fn starting(name: NodeName, tls: Option<Arc<Tls>>) -> Me {
+        Me {
+            starting: true,
+            ..Me::new(name, None, tls)
         }
     }
 
@@ -196,6 +208,22 @@ pub enum DialError {
         /// Who should have.
         wanted: NodeName,
     },
+}
+
+impl DialError {
+    /// Whether a later attempt may succeed without any change of settings.
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            DialError::Connect { .. }
+                | DialError::Timeout { .. }
+                | DialError::Garbled { .. }
+                | DialError::Stranger {
+                    what: SPEAKS_HTTP,
+                    ..
+                }
+        )
+    }
 }
 
 /// A connection whose hello was answered.
@@ -374,7 +402,7 @@ fn no_answer(address: &str, why: WireError) -> DialError {
         return DialError::Garbled { address, why };
     };
     let what = match &head(found) {
-        b"HTTP" => "speaks HTTP, and did not say where its node is reached by others",
+        b"HTTP" => SPEAKS_HTTP,
         [b'+' | b'-', ..] => FOR_CLIENTS,
         _ => "is that of another program than a node",
     };
@@ -386,6 +414,7 @@ fn head(length: usize) -> [u8; HEAD_BYTES] {
     u32::try_from(length).unwrap_or_default().to_le_bytes()
 }
 
+const SPEAKS_HTTP: &str = "speaks HTTP, and did not say where its node is reached by others";
 const FOR_CLIENTS: &str = "is for Redis clients";
 
 /// Says of a node that gave no answer to a hello whether its address is that for clients: to them a hello is the beginning of a
@@ -426,6 +455,28 @@ pub enum GreetError {
     /// It was told why.
     #[error("refused: {0}")]
     Refused(String),
+}
+
+const STARTING: &str = "is starting and has not joined a cluster yet";
+const ONE_CLUSTER: &str = "a node must leave its cluster before it joins another";
+
+impl GreetError {
+    /// Whether this happens in normal operation and deserves no warning.
+    pub(crate) fn is_routine(&self) -> bool {
+        match self {
+            // Members dial a node just before it learns of its admission. They warn if it lasts.
+            GreetError::Refused(reason) => {
+                reason.ends_with(STARTING) || reason.ends_with(ONE_CLUSTER)
+            }
+            // `host cluster join` first tries an address as an HTTP address.
+            GreetError::Garbled(WireError::FrameTooLong { found, .. }) => head(*found) == *b"GET ",
+            // A TCP health check, or a caller that gave up while this node was starting.
+            GreetError::Garbled(WireError::FrameCut { found: 0, .. } | WireError::Broken(_)) => {
+                true
+            }
+            _ => false,
+        }
+    }
 }
 
 /// Reads the hello of an accepted connection and answers it, over TLS if this node has certificates.
@@ -500,6 +551,11 @@ async fn admit(socket: &mut TcpStream, me: &Me, tls: &Tls) -> Result<Session, Gr
             part(socket).await;
             Err(GreetError::Untrusted(tls.explain(&error)))
         }
+        Err(ShakeError::Plain(head)) if head == *b"GET " => Err(WireError::FrameTooLong {
+            found: u32::from_le_bytes(head) as usize,
+            max: HELLO_BYTES_MAX,
+        }
+        .into()),
         Err(ShakeError::Plain(_)) => {
             let reason = format!(
                 "{} takes nodes over TLS only; start every node of the cluster with --tls-dir, or none",
@@ -546,12 +602,16 @@ fn judge(frame: &[u8], me: &Me, stream: &PeerStream) -> Result<Result<Hello, Str
             "this is the address of {name}, not of {to}; correct the address of {to}"
         )));
     }
+    if me.starting && hello.cluster.is_some() {
+        *me.missed_by() = hello.cluster;
+        return Ok(Err(format!("{name} {STARTING}")));
+    }
     if let (Some(theirs), Some(mine)) = (hello.cluster, me.cluster())
         && theirs != mine
     {
         *me.missed_by() = Some(theirs);
         return Ok(Err(format!(
-            "{name} belongs to cluster {mine}, you belong to {theirs}; a node must leave its cluster before it joins another"
+            "{name} belongs to cluster {mine}, you belong to {theirs}; {ONE_CLUSTER}"
         )));
     }
     if hello.node == *name {

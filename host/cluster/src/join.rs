@@ -7,7 +7,12 @@
 //! The answer may be lost, or the node may end before it comes. So whom it asks is on disk first, and when that cluster calls for it, it
 //! goes on by itself.
 
+mod discovery;
 mod door;
+mod orphan;
+mod probe;
+mod relocation;
+mod replacement;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,12 +21,18 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use vnode_ring::{Change, ClusterId, MapError, MapEvent, MemberStatus, NodeName, Staged};
 
+pub use self::discovery::{Decision, Discovery, Target};
 use self::door::Door;
+pub(crate) use self::probe::Introduction;
+pub use self::probe::{Prober, Reply, Survey};
+pub(crate) use self::relocation::Relocations;
+pub(crate) use self::replacement::{LostVoter, Replacement};
 use crate::ask::{About, Answer, Ask};
 use crate::cluster::{Cluster, ClusterError, PROPOSE_WITHIN};
 use crate::failpoint::failpoint;
 use crate::hello::DialError;
 use crate::raft::Consensus;
+use crate::raft::voters::VOTERS_MAX;
 use crate::standing::{Asked, Standing};
 use crate::tls::Tls;
 
@@ -96,6 +107,19 @@ pub enum JoinError {
     Cluster(#[from] ClusterError),
 }
 
+impl JoinError {
+    /// Whether a later attempt may succeed without any change of settings.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            JoinError::Dial(error) => error.is_transient(),
+            JoinError::Silent { .. }
+            | JoinError::Failed { .. }
+            | JoinError::Refused(MapError::Resize(_)) => true,
+            _ => false,
+        }
+    }
+}
+
 /// Two nodes disagree on how many replicas a key has, so that one would miss what is written through the other.
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -124,11 +148,44 @@ impl Cluster {
     /// Asks to be let into the cluster of the member at `address` (for other nodes), and becomes a member that owns nothing.
     /// What this node holds stays on its disk, if it `has_rows`. Returns when it knows the map of its cluster, or should have known it.
     ///
+    /// If the cluster has a member of this name that is not running, this node takes its place.
+    ///
     /// # Errors
     /// See [`JoinError`]; the node then is where it was, and joins later if it was let in all the same.
     pub async fn join(self: &Arc<Self>, address: &str, has_rows: bool) -> Result<(), JoinError> {
         // One after the other, and nobody is let in meanwhile.
         let _one = self.joining.write().await;
+        let cluster = self.enter(address, has_rows).await?;
+        // Whoever asked for this goes on with the cluster, and would find the one that this node has left.
+        let mut maps = self.maps();
+        let here = maps.wait_for(|map| map.as_ref().is_some_and(|map| map.cluster() == cluster));
+        drop(timeout(MAP_WITHIN, here).await);
+        Ok(())
+    }
+
+    /// Like [`Cluster::join`], for a node that does not accept links from members yet. It fetches
+    /// the map itself, and knows it on return.
+    ///
+    /// # Errors
+    /// See [`JoinError`].
+    pub async fn join_at_start(
+        self: &Arc<Self>,
+        address: &str,
+        has_rows: bool,
+    ) -> Result<(), JoinError> {
+        let _one = self.joining.write().await;
+        self.enter(address, has_rows).await?;
+        let mut contacts = vec![address.to_owned()];
+        contacts.extend(self.awaits());
+        Ok(self.ask_for_map(&contacts).await?)
+    }
+
+    /// Gets this node admitted and switches to the cluster's log. The caller holds `joining`.
+    async fn enter(
+        self: &Arc<Self>,
+        address: &str,
+        has_rows: bool,
+    ) -> Result<ClusterId, JoinError> {
         let map = self.map();
         let others = self.consensus().others();
         if [&self.card.addresses.peer, &self.card.addresses.http].contains(&&address.to_owned()) {
@@ -151,32 +208,20 @@ impl Cluster {
             return Err(JoinError::Removed);
         }
         self.compare_replicas(&about)?;
-        let number = self.number_in(about.map.cluster());
-        let asked = Asked {
-            cluster: about.map.cluster(),
-            contacts: about.addresses(),
-        };
-        let noted = self
-            .standing()
-            .change(|standing| standing.asked = Some(asked));
-        noted.map_err(ClusterError::from)?;
-        let since = self.ask_to_join(&door, number).await?;
+        let cluster = about.map.cluster();
+        let number = self.number_in(cluster);
+        let since = self.ask_to_join(&door, &about, number).await?;
         failpoint("let-in");
+        // A replacement may have begun a new era.
+        let about = door.about().await?;
         // The member may have gone to another cluster itself, and this node with it.
-        if door.about().await?.map.cluster() != about.map.cluster() {
+        if about.map.cluster() != cluster {
             return Err(door.failed("it has joined another cluster meanwhile; try again".into()));
         }
         self.begin_log(&about, number, since).await?;
-        let text = format!("{} asks to join cluster {}", self.name, about.map.cluster());
+        let text = format!("{} asks to join cluster {cluster}", self.name);
         self.feed.add("member", Some(self.name.as_str()), 0, text);
-        // Whoever asked for this goes on with the cluster, and would find the one that this node has left.
-        let mut maps = self.maps();
-        let here = maps.wait_for(|map| {
-            let map = map.as_ref();
-            map.is_some_and(|map| map.cluster() == about.map.cluster())
-        });
-        drop(timeout(MAP_WITHIN, here).await);
-        Ok(())
+        Ok(cluster)
     }
 
     /// Refuses to work with a member that has another n for a service of this node.
@@ -198,10 +243,12 @@ impl Cluster {
 
     /// Goes on with a join of whose outcome this node has not heard, if that cluster calls for it and has let it in.
     pub(crate) async fn resume_join(self: &Arc<Self>) {
-        let missed_by = self.me.missed_by().take();
-        let asked = self.standing().now().asked.clone();
-        let Some(asked) = asked.filter(|asked| Some(asked.cluster) == missed_by) else {
+        let Some(missed_by) = self.me.missed_by().take() else {
             return;
+        };
+        let asked = self.standing().now().asked.clone();
+        let Some(asked) = asked.filter(|asked| asked.cluster == missed_by) else {
+            return self.note_unexpected_call(missed_by);
         };
         if self.joining.try_read().is_err() || self.consensus().others() > 0 {
             return;
@@ -233,26 +280,43 @@ impl Cluster {
     }
 
     /// Returns the epoch since which this node is a member.
-    async fn ask_to_join(&self, door: &Door, number: u64) -> Result<u64, JoinError> {
+    async fn ask_to_join(&self, door: &Door, about: &About, number: u64) -> Result<u64, JoinError> {
         let ring = self.maps.borrow().as_ref().map(|map| map.ring().clone());
         let Some(ring) = ring else {
             return Err(door.failed("this node does not know its own ring yet".into()));
         };
         let mut card = self.card.clone();
         card.number = number;
-        let event = MapEvent::JoinStaged {
-            node: self.name.clone(),
-            card,
-            size: ring.size(),
-            hash: ring.hash(),
-            location: self.location.clone(),
+        let (size, hash) = (ring.size(), ring.hash());
+        let namesake = about.map.members().get(&self.name);
+        let replaces = namesake
+            .is_some_and(|old| old.status != MemberStatus::Joining && old.card.number != number);
+        let request = if replaces {
+            Ask::Replace(Replacement { card, size, hash })
+        } else {
+            let asked = Asked {
+                cluster: about.map.cluster(),
+                contacts: about.addresses_except(&self.name),
+            };
+            let noted = self
+                .standing()
+                .change(|standing| standing.asked = Some(asked));
+            noted.map_err(ClusterError::from)?;
+            Ask::Propose(Box::new(self.proposal(MapEvent::JoinStaged {
+                node: self.name.clone(),
+                card,
+                size,
+                hash,
+                location: self.location.clone(),
+            })))
         };
-        match door
-            .ask(&Ask::Propose(Box::new(self.proposal(event))), JOIN_WITHIN)
-            .await?
-        {
+        match door.ask(&request, JOIN_WITHIN).await? {
             Answer::Proposed(Ok(epoch)) => Ok(epoch),
             Answer::Proposed(Err(error)) => Err(JoinError::Refused(error)),
+            Answer::Failed(why) if replaces => Err(door.failed(format!(
+                "{} is a member already and cannot be replaced now: {why}",
+                self.name
+            ))),
             Answer::Failed(why) => Err(door.failed(why)),
             _ => Err(door.failed(format!(
                 "it was not confirmed within {PROPOSE_WITHIN:?} and may be staged yet; see `host cluster plan` there before trying again"
@@ -278,13 +342,14 @@ impl Cluster {
             standing.cluster = id;
             standing.number = number;
             standing.since = since;
-            standing.contacts = about.addresses();
+            standing.contacts = about.addresses_except(&self.name);
             standing.asked = None;
             standing.hearsay = None;
             (standing.era, standing.log_era) = (about.era, about.era);
         })?;
         self.consensus().stop().await;
         self.me.set_cluster(Some(id));
+        self.orphaned.store(false, Ordering::Relaxed);
         for (node, member) in about.map.members() {
             self.peers.set_address(node, &member.card.addresses.peer);
         }
@@ -299,6 +364,32 @@ impl Cluster {
     /// Whether this node was let into the cluster in which it is, and did not begin it.
     pub fn has_joined(&self) -> bool {
         self.standing().now().since > 0
+    }
+
+    /// Whether this node is the only member of a cluster that it founded.
+    pub fn is_standalone(&self) -> bool {
+        !self.has_joined() && self.consensus().others() == 0
+    }
+
+    /// Whether the consensus has absorbed this node's join: the node has the log, it votes if a
+    /// seat is free, and no replaced member still has a vote. Until then the cluster tolerates
+    /// fewer failures than its size suggests.
+    pub fn is_established(&self) -> bool {
+        let Some(map) = self.map().filter(|_| self.awaits().is_empty()) else {
+            return false;
+        };
+        let me = map.members().get(&self.name);
+        if !me.is_some_and(|me| me.status.claims()) {
+            return true;
+        }
+        // A replacement needs the feature level, which comes with another member's version.
+        let mut others = map.members().keys().filter(|node| **node != self.name);
+        let knows_level =
+            map.members().len() == 1 || others.any(|node| self.host_version(node).is_some());
+        let voters = self.voters();
+        knows_level
+            && voters.len() == self.consensus().voters().len()
+            && (voters.contains(&self.name) || voters.len() >= VOTERS_MAX)
     }
 
     /// Whether this node has asked to join a cluster, and nobody has committed that.
@@ -359,7 +450,7 @@ impl Cluster {
             for address in contacts {
                 if let Some(about) = self.about_at(address).await {
                     self.learn_by_hearsay(about.map);
-                    if self.map().is_some() {
+                    if self.map().map(|map| map.cluster()) == self.me.cluster() {
                         return Ok(());
                     }
                 }
@@ -411,9 +502,9 @@ impl Cluster {
     /// This node is no member any more: what it knows of the cluster goes, and the next start begins a new one.
     pub(crate) async fn forget_cluster(&self) {
         self.consensus().stop().await;
-        let mut next = self.alone();
+        let alone = self.alone();
         let mut standing = self.standing();
-        next.rows_from.extend(&standing.now().rows_from);
+        let next = alone.after_leaving(standing.now());
         // What cannot be forgotten now is when the node starts: it is no member, as the others say.
         if standing.change(|standing| *standing = next).is_ok() {
             self.forget_others(standing.now());

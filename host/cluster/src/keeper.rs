@@ -27,6 +27,9 @@ pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A link that lived shorter than this counts as a dial that failed.
 const STEADY_AFTER: Duration = Duration::from_secs(1);
 
+/// How long the first dials of a node may fail without a warning: it may be starting or joining.
+const FIRST_LINK_GRACE: Duration = Duration::from_secs(5);
+
 /// One other node, shared by its callers and the task that keeps its link.
 pub(super) struct Peer {
     name: NodeName,
@@ -138,6 +141,8 @@ pub(super) async fn keep(
         peer,
         gone,
         rng,
+        quiet_until: None,
+        logged: None,
     };
     keeper.run().await;
 }
@@ -148,6 +153,10 @@ struct Keeper {
     peer: Arc<Peer>,
     gone: mpsc::Sender<NodeName>,
     rng: SmallRng,
+    /// Until when failed dials are not logged.
+    quiet_until: Option<Instant>,
+    /// The last failure that was logged since the link was open.
+    logged: Option<DialError>,
 }
 
 impl Keeper {
@@ -155,6 +164,7 @@ impl Keeper {
         let mut moved = self.peer.address.subscribe();
         self.peer.dial_now.notified().await;
         self.peer.state.send_replace(State::Dialling);
+        self.quiet_until = Some(Instant::now() + FIRST_LINK_GRACE);
         // Dials that failed since the link was last steady.
         let mut failures = 0;
         loop {
@@ -162,6 +172,7 @@ impl Keeper {
             match self.dial(&address).await {
                 Ok(link) => {
                     let since = Instant::now();
+                    (self.quiet_until, self.logged) = (None, None);
                     self.peer.state.send_replace(State::Open(Arc::clone(&link)));
                     let ended = tokio::select! { biased;
                         ended = link.ended() => Some(ended),
@@ -179,7 +190,7 @@ impl Keeper {
                     }
                 }
                 Err(error) => {
-                    self.say_broken(&error);
+                    self.say_broken(error);
                 }
             }
             failures += 1;
@@ -200,14 +211,13 @@ impl Keeper {
         Ok(Arc::new(Link::open(dialled.stream)))
     }
 
-    fn say_broken(&self, error: &DialError) {
-        let why: Arc<str> = error.to_string().into();
-        let old = self
-            .peer
-            .state
-            .send_replace(State::Broken(Arc::clone(&why)));
-        if !matches!(old, State::Broken(old) if old == why) {
+    fn say_broken(&mut self, error: DialError) {
+        let why = error.to_string().into();
+        self.peer.state.send_replace(State::Broken(why));
+        let is_quiet = self.quiet_until.is_some_and(|until| Instant::now() < until);
+        if !is_quiet && self.logged.as_ref() != Some(&error) {
             tracing::warn!(node = %self.peer.name, %error, "not connected; dialling again");
+            self.logged = Some(error);
         }
     }
 

@@ -313,6 +313,10 @@ async fn let_in(
 ) {
     let (hello, stream) = match hello::greet(socket, &peers.me).await {
         Ok(greeted) => greeted,
+        Err(error) if error.is_routine() => {
+            tracing::debug!(%from, %error, "a connection was not let in");
+            return;
+        }
         Err(error) => {
             tracing::warn!(%from, %error, "a connection was not let in");
             return;

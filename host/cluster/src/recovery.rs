@@ -1,9 +1,11 @@
 //! Going on with one node when the majority of the voters is lost for good.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use vnode_ring::NodeName;
 
+use crate::cluster::Cluster;
 use crate::raft::Peer;
 use crate::raft::recover::{RecoverError, Recovered as Voter, force_new_cluster};
 use crate::standing::{Standing, StandingError, StandingFile};
@@ -52,8 +54,7 @@ pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recover
     let mut standing = StandingFile::read_in(directory)?.ok_or_else(nothing)?;
     if !standing.contacts.is_empty() {
         let Some(before) = standing.log_era_before else {
-            let mut alone = Standing::alone(&mut rand::make_rng());
-            alone.rows_from.extend(standing.rows_from);
+            let alone = Standing::alone(&mut rand::make_rng()).after_leaving(&standing);
             StandingFile::replace_in(directory, &alone)?;
             return Ok(Recovered::Alone);
         };
@@ -72,4 +73,31 @@ pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recover
     let log = standing.log_in(directory);
     let voter = force_new_cluster(&log, standing.number, me, standing.era)?;
     Ok(Recovered::Voter(voter))
+}
+
+impl Cluster {
+    /// Like [`recover`], on a running node. It may be called again after a failure.
+    pub(crate) async fn recover_while_running(self: &Arc<Self>) {
+        let _no_other_restart = self.joining.write().await;
+        let old = self.consensus();
+        old.stop().await;
+        if let Err(error) = self.rewrite_log(old.epoch()) {
+            tracing::error!(%error, "this node cannot become the only voter");
+        }
+        if let Err(error) = self.start_consensus().await {
+            tracing::error!(%error, "the consensus does not start again");
+        }
+    }
+
+    fn rewrite_log(&self, epoch: u64) -> Result<Voter, RecoveryError> {
+        let me = Peer {
+            name: self.name.to_string(),
+            peer_address: self.card.addresses.peer.clone(),
+        };
+        let mut file = self.standing();
+        file.change(|standing| standing.era = standing.era.max(epoch) + LEAP_MIN)?;
+        let standing = file.now();
+        let log = standing.log_in(&self.directory);
+        Ok(force_new_cluster(&log, standing.number, me, standing.era)?)
+    }
 }

@@ -13,6 +13,9 @@ use crate::wire::Purpose;
 impl Cluster {
     /// What this node says of its cluster.
     pub(crate) fn about(&self) -> Answer {
+        if self.is_orphaned() {
+            return Answer::Failed("it has lost its own membership".into());
+        }
         // In this order: an era is taken down before its first map is.
         let (map, era) = (self.map(), self.standing().now().era);
         match map.filter(|map| Some(map.cluster()) == self.me.cluster() && map.epoch() >= era) {
@@ -38,7 +41,7 @@ impl Cluster {
         reached.shuffle(&mut *self.rng.lock().unwrap_or_else(PoisonError::into_inner));
         let members = reached.into_iter().chain(broken);
         let mut addresses = self.awaits();
-        addresses.extend(members.map(|(_, member)| member.card.addresses.peer.clone()));
+        addresses.extend(members.map(|(node, member)| self.relocations.address_of(node, member)));
         addresses
     }
 

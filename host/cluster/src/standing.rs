@@ -69,7 +69,7 @@ pub(crate) struct Standing {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Asked {
     pub cluster: ClusterId,
-    /// Addresses of its members.
+    /// Addresses of its members; none once this node has left it.
     pub contacts: Vec<String>,
 }
 
@@ -91,6 +91,17 @@ impl Standing {
             log_era_before: None,
             hearsay: None,
         }
+    }
+
+    /// Adds what a node remembers of the cluster that it has left. That cluster may still list the
+    /// node and dial it, which must neither resume a join nor make the node an orphan.
+    pub(crate) fn after_leaving(mut self, old: &Standing) -> Standing {
+        self.rows_from.extend(&old.rows_from);
+        self.asked = Some(Asked {
+            cluster: old.cluster,
+            contacts: Vec::new(),
+        });
+        self
     }
 
     /// Where in the directory of the cluster its consensus keeps the log.

@@ -121,6 +121,16 @@ pub enum MapEvent {
     /// One node goes on without the majority of the voters. The epoch leaps to this one, beyond any that they may have agreed on, as with
     /// etcd's `--bump-revision`; so do the numbers of tries.
     Recovered(u64),
+    /// A node that has lost its data directory takes the place of the member with its name. The
+    /// first release cannot decode this event: propose it only once every member is upgraded.
+    Replaced {
+        /// The name.
+        node: NodeName,
+        /// The number of the membership that ends.
+        old_number: u64,
+        /// The new node's card, with a new number.
+        card: Card,
+    },
 }
 
 impl ClusterMap {
@@ -343,6 +353,11 @@ impl ClusterMap {
                 }
             }
             MapEvent::Returned { node, card } => self.welcome_back(node, card),
+            MapEvent::Replaced {
+                node,
+                old_number,
+                card,
+            } => self.replace(node, *old_number, card),
             MapEvent::HandedOver(tries) => {
                 for (partition, attempt) in tries {
                     let transfer = self.transfer(*partition, *attempt)?.clone();
@@ -427,6 +442,19 @@ impl ClusterMap {
         if self.members.len() >= MEMBERS_MAX && !self.members.contains_key(node) {
             return Err(MapError::TooManyMembers);
         }
+        self.check_ring(node, size, hash)
+    }
+
+    /// Checks that the rows of a node with this ring fit into the cluster's.
+    ///
+    /// # Errors
+    /// When the size or the hash differs.
+    pub fn check_ring(
+        &self,
+        node: &NodeName,
+        size: RingSize,
+        hash: HashId,
+    ) -> Result<(), MapError> {
         // How often its ring was resized does not matter: its rows get the numbers of this one.
         if (size.get(), hash) != (self.ring.size().get(), self.ring.hash()) {
             return Err(MapError::OtherRing {
@@ -462,6 +490,23 @@ impl ClusterMap {
         member.card = card.clone();
         if member.status == MemberStatus::Down {
             member.status = MemberStatus::Valid;
+        }
+        Ok(())
+    }
+
+    fn replace(&mut self, node: &NodeName, old_number: u64, card: &Card) -> Result<(), MapError> {
+        if let Some(member) = self.members.get_mut(node)
+            && member.card.number == old_number
+        {
+            member.card.number = card.number;
+        }
+        self.welcome_back(node, card)?;
+        // What the old node had received is gone, and what it had offered must not be accepted.
+        for (partition, transfer) in &mut self.transfers {
+            if transfer.to == *node || self.ring.is_owner(node, *partition) {
+                transfer.attempt = self.next_attempt;
+                self.next_attempt += 1;
+            }
         }
         Ok(())
     }

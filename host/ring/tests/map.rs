@@ -548,3 +548,28 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_replaced_member_keeps_its_partitions_and_its_old_self_is_fenced() {
+    let mut map = cluster(8, &["a", "b"]);
+    map.apply(&join(&map, "c")).unwrap();
+    commit(&mut map).unwrap();
+    let before = map.clone();
+    let replace_by = |new| MapEvent::Replaced {
+        node: node("b"),
+        old_number: number("b"),
+        card: card(new),
+    };
+    map.apply(&replace_by(1)).unwrap();
+    assert_eq!(map.ring().owners(), before.ring().owners());
+    assert_eq!(map.future_owners(), before.future_owners());
+
+    let taken = Err(MapError::NameTaken { node: node("b") });
+    assert_eq!(map.apply(&replace_by(2)), taken);
+    assert_eq!(map.apply(&join(&map, "b")), taken);
+    for (&partition, transfer) in before.transfers() {
+        let offer = MapEvent::HandedOver(BTreeMap::from([(partition, transfer.attempt)]));
+        let involves_b = before.ring().is_owner(&node("b"), partition) || transfer.to == node("b");
+        assert_eq!(map.apply(&offer).is_err(), involves_b, "{partition}");
+    }
+}

@@ -19,7 +19,7 @@ pub(crate) const PROPOSE_WITHIN: Duration = Duration::from_secs(5);
 /// Time for whoever leads to confirm a change: two elections. Then it is proposed again, since another node may lead.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
 /// Bytes of a request to join. Anybody may send one, and all nodes keep what it says.
-const JOIN_BYTES_MAX: usize = 16 * 1024;
+pub(super) const JOIN_BYTES_MAX: usize = 16 * 1024;
 /// Pause before another try to find out who leads.
 const LEADER_PAUSE: Duration = Duration::from_millis(50);
 
@@ -143,9 +143,7 @@ impl Cluster {
             return self.propose_here(proposal, until).await.into();
         }
         if bytes > JOIN_BYTES_MAX {
-            return Answer::Failed(format!(
-                "{from} says more of itself than {JOIN_BYTES_MAX} bytes; it may serve fewer guests"
-            ));
+            return too_long(from);
         }
         let Ok(_stays) = self.joining.try_read() else {
             return Answer::Failed("this node is joining a cluster itself".into());
@@ -227,6 +225,12 @@ impl Cluster {
             Ok(_) | Err(_) => Proposed::Elsewhere(None),
         }
     }
+}
+
+pub(super) fn too_long(node: &NodeName) -> Answer {
+    Answer::Failed(format!(
+        "{node} says more of itself than {JOIN_BYTES_MAX} bytes; it may serve fewer guests"
+    ))
 }
 
 fn no_member(node: &NodeName) -> Answer {

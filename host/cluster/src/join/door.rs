@@ -13,11 +13,12 @@ use crate::tls::Tls;
 use crate::wire::{Hello, PROTOCOL, Purpose};
 
 /// Time for a member to say what its cluster is.
-const ABOUT_WITHIN: Duration = Duration::from_secs(2);
+pub(super) const ABOUT_WITHIN: Duration = Duration::from_secs(2);
 
 /// A connection to a member, from outside its cluster.
 pub(super) struct Door {
     address: String,
+    node: NodeName,
     link: Link,
 }
 
@@ -37,6 +38,7 @@ impl Door {
         let dialled = hello::dial(address, &hello, tls).await?;
         Ok(Door {
             address: address.to_owned(),
+            node: dialled.node,
             link: Link::open(dialled.stream),
         })
     }
@@ -51,6 +53,11 @@ impl Door {
             Err(error) => Err(hello::explain(error).await),
             found => found,
         }
+    }
+
+    /// The node that answered.
+    pub(super) fn node(&self) -> &NodeName {
+        &self.node
     }
 
     pub(super) async fn ask(&self, ask: &Ask, within: Duration) -> Result<Answer, JoinError> {

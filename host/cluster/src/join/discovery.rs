@@ -1,0 +1,229 @@
+//! How a starting node decides between joining a cluster and founding one.
+//!
+//! In each round the node probes its seeds, the nodes that have probed it, and every address that
+//! those nodes know. If it meets a cluster, it joins. It founds one only if every address answers,
+//! all of those nodes are undecided, and it ranks first among them. A silent address blocks
+//! founding, because the cluster may be behind it.
+//!
+//! Two nodes with a seed in common cannot both found. Whichever probes that seed second is referred
+//! to the other and probes it too. Either the other has decided and says so, or it records the
+//! caller before it decides, and then both compare the same ranks.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use tokio::time::Instant;
+use vnode_ring::map::MEMBERS_MAX;
+use vnode_ring::{HashId, NodeName, RingSize};
+
+use super::JoinError;
+use super::probe::{Introduction, Prober, Reply, Role, Survey};
+use crate::ask::{Answer, Ask};
+use crate::hello::Me;
+use crate::keeper::BACKOFF_MAX;
+use crate::net::TcpListener;
+use crate::peers::{Doors, Peers};
+use crate::tls::Tls;
+
+/// How long nothing may speak against founding. A cluster that misses this node dials it sooner.
+const QUIET_PERIOD: Duration = BACKOFF_MAX.saturating_mul(2);
+/// A caller that has stopped probing is forgotten after this time, so that it cannot block forever.
+const CALLER_EXPIRY: Duration = Duration::from_secs(30);
+
+/// What a starting node does after a round of probes.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Decision {
+    /// Join an existing cluster.
+    Join(Target),
+    /// Found a new cluster.
+    Found,
+    /// Probe again. The text tells operators why.
+    Wait(String),
+}
+
+/// A cluster to join.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Target {
+    /// The peer address of a member.
+    pub address: String,
+    /// The cluster's ring.
+    pub ring: (RingSize, HashId),
+}
+
+/// A node that is looking for its cluster.
+pub struct Discovery {
+    me: Arc<Me>,
+    address: String,
+    seeds: Vec<String>,
+    has_ring: bool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The addresses of nodes that have probed this one, and when they last did.
+    callers: BTreeMap<String, Instant>,
+    /// Since when every round has allowed founding and no new caller has appeared.
+    quiet_since: Option<Instant>,
+    decided: bool,
+}
+
+impl Discovery {
+    /// `address` is the advertised peer address. A node whose ring is fixed already (`has_ring`) is
+    /// preferred as the founder, because the others can adopt its ring.
+    pub fn new(
+        name: NodeName,
+        tls: Option<Arc<Tls>>,
+        address: String,
+        seeds: Vec<String>,
+        has_ring: bool,
+    ) -> Discovery {
+        Discovery {
+            me: Arc::new(Me::starting(name, tls)),
+            address,
+            seeds,
+            has_ring,
+            state: Mutex::default(),
+        }
+    }
+
+    /// Answers the probes of other nodes until the future is dropped.
+    pub async fn serve(self: Arc<Self>, listener: TcpListener, rng: SmallRng) {
+        let (peers, _) = Peers::new(Arc::clone(&self.me), rng);
+        let handlers = Doors {
+            request: Arc::new(move |_, request| {
+                Box::pin(std::future::ready(self.answer(&request).encode()))
+            }),
+            message: Arc::new(|_, _| {}),
+            connection: Arc::new(|_, _| {}),
+        };
+        peers.serve(listener, handlers).await;
+    }
+
+    /// Begins a round of probes, and withdraws an earlier decision.
+    pub fn begin_round(&self) -> Prober {
+        let mut state = self.state();
+        state.decided = false;
+        state.callers.retain(|_, at| at.elapsed() < CALLER_EXPIRY);
+        Prober {
+            me: Arc::clone(&self.me),
+            introduction: self.introduction(&state),
+            leads: state.callers.keys().cloned().collect(),
+        }
+    }
+
+    /// Ends a round.
+    ///
+    /// # Errors
+    /// When every seed has failed in a way that retrying does not fix.
+    pub fn decide(&self, mut survey: Survey, now: Instant) -> Result<Decision, JoinError> {
+        let is_hopeless = |seed: &Result<_, JoinError>| matches!(seed, Err(e) if !e.is_transient());
+        if survey.seeds.iter().all(is_hopeless)
+            && let Some(Err(error)) = survey.seeds.pop()
+        {
+            return Err(error);
+        }
+        let mut state = self.state();
+        let quiet_since = state.quiet_since.take().unwrap_or(now);
+        let decision = if let Some(target) = self.target(&survey) {
+            Decision::Join(target)
+        } else if let Some(obstacle) = self.obstacle(&survey) {
+            Decision::Wait(obstacle)
+        } else if now.duration_since(quiet_since) < QUIET_PERIOD {
+            state.quiet_since = Some(quiet_since);
+            Decision::Wait("no cluster was found; this node is about to found one".into())
+        } else {
+            Decision::Found
+        };
+        state.decided = !matches!(decision, Decision::Wait(_));
+        Ok(decision)
+    }
+
+    /// The cluster to join: one that lists this node, otherwise the largest.
+    fn target(&self, survey: &Survey) -> Option<Target> {
+        let best = |results: &[Result<Reply, JoinError>]| {
+            let replies = results.iter().flatten();
+            let members = replies.filter_map(|reply| Some((reply, reply.map.as_ref()?)));
+            let (reply, map) = members.max_by_key(|(_, map)| {
+                let lists_me = map.members().contains_key(self.me.name());
+                (lists_me, map.members().len(), map.cluster(), map.epoch())
+            })?;
+            Some(Target {
+                address: reply.address.clone(),
+                ring: (map.ring().size(), map.ring().hash()),
+            })
+        };
+        // A cluster behind a silent seed takes precedence over one that the operator did not name.
+        let seeds_answer = survey.seeds.iter().all(Result::is_ok);
+        best(&survey.seeds).or_else(|| best(&survey.referred).filter(|_| seeds_answer))
+    }
+
+    /// Why this node must not found a cluster now.
+    fn obstacle(&self, survey: &Survey) -> Option<String> {
+        let missed_by = self.me.missed_by().take();
+        let results = survey.seeds.iter().chain(&survey.referred);
+        let errors = results.filter_map(|result| result.as_ref().err());
+        if let Some(error) = errors.map(JoinError::to_string).min() {
+            return Some(error);
+        }
+        if let Some(cluster) = missed_by {
+            return Some(format!(
+                "cluster {cluster} counts this node as a member, but --join leads to none of the others"
+            ));
+        }
+        let ranks = survey
+            .replies()
+            .filter_map(|reply| match reply.introduction.as_ref()?.role {
+                Role::Starting { has_ring } => Some((!has_ring, &reply.node)),
+                Role::Member { .. } => None,
+            });
+        let own_rank = (!self.has_ring, self.me.name());
+        let (_, founder) = ranks.min().filter(|first| *first < own_rank)?;
+        Some(format!("{founder} is to found the cluster"))
+    }
+
+    fn answer(&self, request: &[u8]) -> Answer {
+        let mut state = self.state();
+        let (Ok(Ask::Introduce(caller)), false) = (Ask::decode(request), state.decided) else {
+            return Answer::Failed("it is still starting".into());
+        };
+        let is_relevant = match &caller.role {
+            Role::Starting { .. } => true,
+            // Otherwise the caller is looking for a previous user of this address.
+            Role::Member { missing, .. } => missing.contains(self.me.name()),
+        };
+        if is_relevant {
+            if state.callers.len() >= MEMBERS_MAX && !state.callers.contains_key(&caller.address) {
+                return Answer::Failed(format!("more than {MEMBERS_MAX} nodes are starting"));
+            }
+            if state
+                .callers
+                .insert(caller.address, Instant::now())
+                .is_none()
+            {
+                state.quiet_since = None;
+            }
+        }
+        Answer::Introduced(self.introduction(&state))
+    }
+
+    fn introduction(&self, state: &State) -> Introduction {
+        let known = self.seeds.iter().chain(state.callers.keys());
+        Introduction {
+            address: self.address.clone(),
+            referrals: known.cloned().collect(),
+            role: Role::Starting {
+                has_ring: self.has_ring,
+            },
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests;

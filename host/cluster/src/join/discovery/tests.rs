@@ -1,0 +1,126 @@
+use std::collections::BTreeSet;
+
+use rand::{RngExt, SeedableRng};
+use vnode_ring::ClusterId;
+
+use super::*;
+
+/// A node whose address is its number.
+fn node(number: usize, seeds: &[usize], has_ring: bool) -> Discovery {
+    let name = NodeName::new(&format!("node{number}")).unwrap();
+    let seeds = seeds.iter().map(usize::to_string).collect();
+    Discovery::new(name, None, number.to_string(), seeds, has_ring)
+}
+
+/// A round of probes that advances one probe at a time.
+struct Round {
+    request: Vec<u8>,
+    pending: Vec<String>,
+    probed: BTreeSet<String>,
+    survey: Survey,
+}
+
+impl Round {
+    fn begin(node: &Discovery) -> Round {
+        let prober = node.begin_round();
+        Round {
+            pending: [&node.seeds, prober.leads()].concat(),
+            request: Ask::Introduce(prober.introduction).encode(),
+            probed: BTreeSet::from([node.address.clone()]),
+            survey: Survey::default(),
+        }
+    }
+
+    /// Returns false when nothing is left to probe.
+    fn step(&mut self, nodes: &[Discovery]) -> bool {
+        self.pending
+            .retain(|address| !self.probed.contains(address));
+        let Some(address) = self.pending.pop() else {
+            return false;
+        };
+        self.probed.insert(address.clone());
+        let other = nodes.iter().find(|node| node.address == address);
+        let result = match other.map(|other| (other, other.answer(&self.request))) {
+            Some((other, Answer::Introduced(introduction))) => {
+                self.pending.extend(introduction.referrals.clone());
+                Ok(Reply {
+                    node: other.me.name().clone(),
+                    address,
+                    introduction: Some(introduction),
+                    map: None,
+                })
+            }
+            _ => Err(JoinError::Silent { address }),
+        };
+        self.survey.seeds.push(result);
+        true
+    }
+}
+
+/// Interleaves the nodes' probes at random, in bursts, and returns the nodes that found a cluster.
+/// Every round outlasts the quiet period, so timing protects nothing.
+fn founders(nodes: &[Discovery], rng: &mut SmallRng) -> Vec<usize> {
+    let (mut rounds, mut founders) = (BTreeMap::new(), Vec::new());
+    let (mut now, mut turn) = (Instant::now(), rng.random_range(0..nodes.len()));
+    for _ in 0..600 {
+        if rng.random_ratio(1, 4) {
+            turn = rng.random_range(0..nodes.len());
+        }
+        match rounds
+            .get_mut(&turn)
+            .map(|round: &mut Round| round.step(nodes))
+        {
+            None if !founders.contains(&turn) => {
+                rounds.insert(turn, Round::begin(&nodes[turn]));
+            }
+            Some(false) => {
+                now += QUIET_PERIOD;
+                let survey = rounds.remove(&turn).unwrap().survey;
+                if nodes[turn].decide(survey, now).unwrap() == Decision::Found {
+                    founders.push(turn);
+                }
+            }
+            None | Some(true) => {}
+        }
+    }
+    founders
+}
+
+#[test]
+fn nodes_with_a_common_seed_found_exactly_one_cluster_in_any_interleaving() {
+    for seed in 0..500 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let count = rng.random_range(1..=5);
+        let common = rng.random_range(0..count);
+        let random_node = |number| {
+            let seeds = (0..count).filter(|other| *other == common || rng.random_ratio(1, 5));
+            node(number, &seeds.collect::<Vec<_>>(), rng.random())
+        };
+        let nodes: Vec<_> = (0..count).map(random_node).collect();
+        assert_eq!(founders(&nodes, &mut rng).len(), 1, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_silent_seed_of_any_node_blocks_founding() {
+    let nodes = [node(0, &[0, 1], false), node(1, &[0, 1, 2], false)];
+    assert!(founders(&nodes, &mut SmallRng::seed_from_u64(1)).is_empty());
+}
+
+#[test]
+fn a_node_with_a_ring_is_preferred_as_the_founder() {
+    let nodes = [node(0, &[0, 1], false), node(1, &[0, 1], true)];
+    assert_eq!(founders(&nodes, &mut SmallRng::seed_from_u64(1)), [1]);
+}
+
+#[test]
+fn a_call_from_an_old_cluster_restarts_the_quiet_period() {
+    let (node, start) = (node(0, &[0], false), Instant::now());
+    let founds_after = |periods| {
+        let decision = node.decide(Survey::default(), start + QUIET_PERIOD * periods);
+        decision.unwrap() == Decision::Found
+    };
+    assert!(!founds_after(0));
+    *node.me.missed_by() = Some(ClusterId([1; 16]));
+    assert_eq!([1, 2, 3].map(founds_after), [false, false, true]);
+}

@@ -1,0 +1,35 @@
+//! Noticing that this node has lost its membership together with its data directory.
+//!
+//! Started on an empty directory without seeds, a node founds a cluster of one. If members of
+//! another cluster then dial it by name, it is an *orphan*: clients take it for part of that
+//! cluster, but it has none of their data and nobody would see what they write to it.
+
+use std::sync::atomic::Ordering;
+
+use vnode_ring::ClusterId;
+
+use crate::cluster::Cluster;
+
+impl Cluster {
+    /// Whether another cluster counts this node as a member and the node has no record of that.
+    /// It stays so until the node joins a cluster or restarts.
+    #[inline]
+    pub fn is_orphaned(&self) -> bool {
+        self.orphaned.load(Ordering::Relaxed)
+    }
+
+    /// A member of `caller`, which this node never asked to join, has dialled it by name.
+    pub(super) fn note_unexpected_call(&self, caller: ClusterId) {
+        let Ok(_no_join_in_progress) = self.joining.try_read() else {
+            return;
+        };
+        let was_removed = self.standing().now().rows_from.contains(&caller);
+        if self.is_standalone() && !was_removed && !self.orphaned.swap(true, Ordering::Relaxed) {
+            tracing::error!(
+                cluster = %caller,
+                "another cluster counts this node as a member, but its data directory has no record \
+                 of that; refusing commands, see `host status`"
+            );
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Probing an address: two nodes tell each other who and where they are.
+//!
+//! Starting nodes probe to find a cluster, members to find members that have moved.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use vnode_ring::{ClusterId, ClusterMap, NodeName};
+
+use super::JoinError;
+use super::door::{ABOUT_WITHIN, Door};
+use crate::ask::{Answer, Ask};
+use crate::hello::Me;
+
+/// What a node says about itself, both in a probe and in the reply.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Introduction {
+    /// Its advertised peer address.
+    pub(super) address: String,
+    /// Further addresses that are worth probing.
+    pub(super) referrals: Vec<String>,
+    pub(super) role: Role,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Role {
+    /// The node has not decided on a cluster.
+    Starting {
+        /// Whether its data directory or its settings fix the ring.
+        has_ring: bool,
+    },
+    Member {
+        cluster: ClusterId,
+        number: u64,
+        /// The members to which it has no link.
+        missing: BTreeSet<NodeName>,
+    },
+}
+
+/// The reply to a probe.
+#[derive(Debug)]
+pub struct Reply {
+    pub(super) node: NodeName,
+    /// The peer address that was dialled.
+    pub(super) address: String,
+    /// `None` from a release that does not know probes.
+    pub(super) introduction: Option<Introduction>,
+    /// The map of a member. Only starting nodes request it.
+    pub(super) map: Option<Arc<ClusterMap>>,
+}
+
+impl Reply {
+    /// The further addresses that the node suggests probing.
+    pub fn referrals(&self) -> &[String] {
+        self.introduction
+            .as_ref()
+            .map_or(&[], |introduction| &introduction.referrals)
+    }
+}
+
+/// The results of one round of probes. The prober's own addresses are left out.
+#[derive(Debug, Default)]
+pub struct Survey {
+    /// Results for the addresses with which the round began.
+    pub seeds: Vec<Result<Reply, JoinError>>,
+    /// Results for the addresses that other nodes supplied.
+    pub referred: Vec<Result<Reply, JoinError>>,
+}
+
+impl Survey {
+    pub(super) fn replies(&self) -> impl Iterator<Item = &Reply> {
+        self.seeds.iter().chain(&self.referred).flatten()
+    }
+}
+
+/// Sends the probes of one round.
+#[derive(Clone)]
+pub struct Prober {
+    pub(super) me: Arc<Me>,
+    pub(super) introduction: Introduction,
+    pub(super) leads: Vec<String>,
+}
+
+impl Prober {
+    /// The addresses to probe besides the seeds.
+    pub fn leads(&self) -> &[String] {
+        &self.leads
+    }
+
+    /// Probes a peer address.
+    ///
+    /// # Errors
+    /// When no node answers there, or the node is in the middle of joining or founding a cluster.
+    pub async fn probe(&self, address: &str) -> Result<Reply, JoinError> {
+        let door = Door::find(address, self.me.name(), self.me.tls()).await?;
+        let request = Ask::Introduce(self.introduction.clone());
+        let introduction = match door.ask(&request, ABOUT_WITHIN).await? {
+            Answer::Introduced(introduction) => Some(introduction),
+            _ => None,
+        };
+        let is_starting = |node: &Introduction| matches!(node.role, Role::Starting { .. });
+        let needs_map =
+            is_starting(&self.introduction) && !introduction.as_ref().is_some_and(is_starting);
+        let map = match needs_map {
+            true => Some(door.about().await?.map),
+            false => None,
+        };
+        Ok(Reply {
+            node: door.node().clone(),
+            address: address.to_owned(),
+            introduction,
+            map,
+        })
+    }
+}

@@ -1,0 +1,131 @@
+//! Finding members whose addresses have changed.
+//!
+//! A member that moves proposes its new address, which takes a majority. If a majority has moved,
+//! no leader can be elected at the addresses in the map. Members therefore exchange addresses
+//! through probes, and use those until the map has caught up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use vnode_ring::{ClusterMap, Member, NodeName};
+
+use super::probe::{Introduction, Prober, Role, Survey};
+use crate::ask::Answer;
+use crate::cluster::Cluster;
+
+/// Peer addresses that are newer than those in the map.
+#[derive(Default)]
+pub(crate) struct Relocations(Mutex<BTreeMap<NodeName, Move>>);
+
+struct Move {
+    /// The address in the map. The move is obsolete once the map has another.
+    from: String,
+    to: String,
+}
+
+impl Relocations {
+    /// Where to dial a member.
+    pub(crate) fn address_of(&self, node: &NodeName, member: &Member) -> String {
+        let listed = &member.card.addresses.peer;
+        let mut moves = self.moves();
+        match moves.get(node) {
+            Some(moved) if moved.from == *listed => moved.to.clone(),
+            _ => {
+                moves.remove(node);
+                listed.clone()
+            }
+        }
+    }
+
+    fn moves(&self) -> MutexGuard<'_, BTreeMap<NodeName, Move>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Cluster {
+    /// Begins a round of probes, if a member is unreachable or the map lacks this node's address.
+    pub fn begin_search(&self) -> Option<Prober> {
+        let map = self.map()?;
+        let has_moved = map.members().get(&self.name)?.card.addresses != self.card.addresses;
+        let wanted = map
+            .members()
+            .iter()
+            .filter(|(node, _)| **node != self.name && (has_moved || self.peers.is_broken(node)));
+        let leads: Vec<String> = wanted
+            .map(|(node, member)| self.relocations.address_of(node, member))
+            .collect();
+        (!leads.is_empty()).then(|| Prober {
+            me: Arc::clone(&self.me),
+            introduction: self.introduction(&map, &BTreeSet::new()),
+            leads,
+        })
+    }
+
+    /// Adopts the addresses of the members that a round of probes has found.
+    pub fn end_search(&self, survey: &Survey) {
+        let Some(map) = self.map() else { return };
+        for reply in survey.replies() {
+            if let Some(introduction) = &reply.introduction {
+                self.note_address(&map, &reply.node, introduction);
+            }
+        }
+    }
+
+    pub(crate) fn answer_probe(&self, from: &NodeName, caller: &Introduction) -> Answer {
+        let Some(map) = self.map() else {
+            return Answer::Failed("it is still starting".into());
+        };
+        self.note_address(&map, from, caller);
+        let wanted = match &caller.role {
+            Role::Member {
+                cluster, missing, ..
+            } if *cluster == map.cluster() => missing,
+            _ => &BTreeSet::new(),
+        };
+        Answer::Introduced(self.introduction(&map, wanted))
+    }
+
+    /// This member's introduction, with referrals to the `wanted` members.
+    fn introduction(&self, map: &ClusterMap, wanted: &BTreeSet<NodeName>) -> Introduction {
+        let (linked, missing): (Vec<_>, Vec<_>) = map
+            .members()
+            .iter()
+            .filter(|(node, _)| **node != self.name)
+            .partition(|(node, _)| self.peers.is_open(node));
+        let referrals = linked
+            .into_iter()
+            .filter(|(node, _)| wanted.contains(node))
+            .map(|(node, member)| self.relocations.address_of(node, member));
+        Introduction {
+            address: self.card.addresses.peer.clone(),
+            referrals: referrals.collect(),
+            role: Role::Member {
+                cluster: map.cluster(),
+                number: self.consensus().number(),
+                missing: missing.into_iter().map(|(node, _)| node.clone()).collect(),
+            },
+        }
+    }
+
+    fn note_address(&self, map: &ClusterMap, node: &NodeName, introduction: &Introduction) {
+        let Some(member) = map.members().get(node) else {
+            return;
+        };
+        let is_that_member = matches!(introduction.role, Role::Member { cluster, number, .. }
+            if cluster == map.cluster() && number == member.card.number);
+        let address = &introduction.address;
+        // A working link is kept: the other node may run on a copy of the member's directory.
+        if is_that_member
+            && !self.peers.is_open(node)
+            && self.relocations.address_of(node, member) != *address
+        {
+            tracing::info!(%node, address, "found a member at a new address");
+            let moved = Move {
+                from: member.card.addresses.peer.clone(),
+                to: address.clone(),
+            };
+            self.relocations.moves().insert(node.clone(), moved);
+            self.peers.set_address(node, address);
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Letting a member that has lost its data directory take its old place.
+//!
+//! The node has lost its Raft log and its vote, so it must not act under its old id: it could vote
+//! twice in a term, or help to elect a leader that lacks committed entries. It gets a new id
+//! instead. The leader then adds that id as a learner and retires the old one, like any other.
+//!
+//! With two voters the survivor has no majority for that change. But it was part of every majority,
+//! so its log holds all committed entries, and it can make itself the only voter without loss.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use vnode_ring::{Card, HashId, MapError, MapEvent, Member, NodeName, RingSize, View};
+
+use crate::ask::Answer;
+use crate::cluster::{Cluster, ProposeError};
+use crate::features::FeatureLevel;
+use crate::hello;
+use crate::wire::Purpose;
+
+/// A node's request to replace the member that has its name.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Replacement {
+    pub(super) card: Card,
+    pub(super) size: RingSize,
+    pub(super) hash: HashId,
+}
+
+/// The second of two voters, once it is known to have lost its log. An RPC handler reports it and
+/// the driver acts on it, because a handler is cancelled when its connection closes.
+#[derive(Default)]
+pub(crate) struct LostVoter(Mutex<Option<u64>>);
+
+impl LostVoter {
+    fn slot(&self) -> MutexGuard<'_, Option<u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Cluster {
+    /// Handles a request for replacement. After `Answer::Failed` the node may try again.
+    pub(crate) async fn answer_replacement(
+        &self,
+        node: &NodeName,
+        request: Replacement,
+        view: &View,
+    ) -> Answer {
+        let Some(old) = view.map().members().get(node) else {
+            return Answer::Failed(format!("{node} is no longer a member; try again"));
+        };
+        if self.is_running(node, old).await {
+            return Answer::Proposed(Err(MapError::NameTaken { node: node.clone() }));
+        }
+        if let Err(error) = view.map().check_ring(node, request.size, request.hash) {
+            return Answer::Proposed(Err(error));
+        }
+        if view.is_up(node) {
+            return Answer::Failed(format!(
+                "the previous {node} is not yet known to be down; try again"
+            ));
+        }
+        if self.feature_level() < FeatureLevel::V2 {
+            return Answer::Failed(format!(
+                "{node} cannot take its old place before every member has been upgraded; \
+                 remove it with `host cluster force-remove {node}`, so that it can join as a new member"
+            ));
+        }
+        if self.is_only_survivor(old.card.number) {
+            *self.lost_voter.slot() = Some(old.card.number);
+        }
+        let event = MapEvent::Replaced {
+            node: node.clone(),
+            old_number: old.card.number,
+            card: request.card,
+        };
+        match self.propose(event).await {
+            Ok(epoch) => Answer::Proposed(Ok(epoch)),
+            Err(ProposeError::Unknown) => Answer::Unknown,
+            // A refusal means that `view` was out of date.
+            Err(error) => Answer::Failed(error.to_string()),
+        }
+    }
+
+    async fn is_running(&self, node: &NodeName, member: &Member) -> bool {
+        let address = self.relocations.address_of(node, member);
+        let hello = self.me.hello(Purpose::Control, Some(node.clone()));
+        hello::dial(&address, &hello, self.me.tls()).await.is_ok()
+    }
+
+    fn is_only_survivor(&self, lost: u64) -> bool {
+        let consensus = self.consensus();
+        let config = consensus.metrics().membership_config;
+        let voter_sets = config.membership().get_joint_config();
+        // The log of a node that is still catching up names the voters of an earlier time.
+        self.awaits().is_empty() && is_only_survivor(voter_sets, consensus.number(), lost)
+    }
+
+    /// Makes this node the only voter if the other of two has been reported lost.
+    pub(crate) async fn drop_lost_voter(self: &Arc<Self>) {
+        let lost = self.lost_voter.slot().take();
+        if lost.is_some_and(|lost| self.is_only_survivor(lost)) {
+            tracing::info!("the other voter has lost its log; continuing as the only voter");
+            self.recover_while_running().await;
+        }
+    }
+}
+
+/// Whether `me` and `lost` are the only voters, and `lost` cannot have committed anything alone.
+/// There are two voter sets while a change of voters is in progress.
+fn is_only_survivor(voter_sets: &[BTreeSet<u64>], me: u64, lost: u64) -> bool {
+    let voters: BTreeSet<u64> = voter_sets.iter().flatten().copied().collect();
+    voters == BTreeSet::from([me, lost]) && voter_sets.last().is_some_and(|set| set.contains(&me))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_voter_that_was_in_every_majority_continues_alone() {
+        let cases: [(&[&[u64]], bool); 8] = [
+            (&[&[1, 2]], true),
+            (&[&[1], &[1, 2]], true),
+            (&[&[2], &[1, 2]], true),
+            (&[&[1, 2], &[2]], false),
+            (&[&[1, 2], &[1, 2, 3]], false),
+            (&[&[1, 2, 3]], false),
+            (&[&[1, 3]], false),
+            (&[&[2]], false),
+        ];
+        for (sets, expected) in cases {
+            let sets: Vec<_> = sets
+                .iter()
+                .map(|set| set.iter().copied().collect())
+                .collect();
+            assert_eq!(is_only_survivor(&sets, 1, 2), expected, "{sets:?}");
+        }
+    }
+}
