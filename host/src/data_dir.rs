@@ -241,7 +241,7 @@ impl DataDir {
 }
 
 /// The task that follows the cluster's feature level and raises the directory's format ahead of it.
-pub fn track_feature_level(
+pub(crate) fn track_feature_level(
     data_dir: &Arc<Mutex<DataDir>>,
     cluster: &Arc<Cluster>,
 ) -> impl Future<Output = ()> + use<> {

@@ -9,6 +9,7 @@ mod cluster;
 mod command;
 mod guard;
 pub mod join;
+pub(crate) mod loading;
 mod plan;
 mod problem;
 mod rollouts;
@@ -144,6 +145,7 @@ struct Readyz {
 async fn readyz(State(node): Node, Query(query): Query<Readyz>) -> Response {
     let checks = [
         ("draining", !node.coordinator.is_draining()),
+        ("cluster", !node.cluster.is_orphaned()),
         ("storage", matches!(node.engine.health(), Health::Good)),
         // Until then commands for the vnodes of a dead one fail, which others know better.
         ("peers", node.coordinator.view().unheard().is_empty()),

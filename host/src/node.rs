@@ -4,7 +4,9 @@
 //! directory) is asked in an order that leaves nothing written when the answer is no.
 
 mod banner;
+mod frontends;
 mod guests;
+mod joining;
 mod limits;
 mod listener;
 mod membership;
@@ -12,6 +14,7 @@ mod open_files;
 #[cfg(feature = "sim")]
 pub mod simulated;
 mod socket;
+mod startup;
 mod storage;
 mod tasks;
 mod threads;
@@ -28,9 +31,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use vnode_ring::{HashId, IndexError, NodeName, PlanId, RingError};
 
+use self::frontends::Frontends;
 use self::limits::limits;
-use self::listener::accept;
 use self::membership::Membership;
+use self::startup::Startup;
 use self::storage::open_store;
 use crate::config::{Config, StorageKind};
 use crate::coordinator::resize::KeepRing;
@@ -40,10 +44,8 @@ use crate::executor::Message;
 use crate::executor::about::About;
 use crate::library::Library;
 use crate::metrics::Metrics;
-use crate::net;
 use crate::stats::Stats;
 use crate::store::{Acknowledge, Engine, StoreError};
-use crate::supervisor::essential;
 use crate::vnode::service::Service;
 use crate::wasm::Placement;
 use vnode_cluster::join::JoinError;
@@ -176,9 +178,7 @@ pub struct Node {
     shared: Arc<Shared>,
     control: Runtime,
     executors: Vec<JoinHandle<()>>,
-    acceptor: tokio::task::JoinHandle<()>,
-    end_http: oneshot::Sender<()>,
-    http: tokio::task::JoinHandle<()>,
+    frontends: Frontends,
     started_in: Duration,
     new_directory: bool,
     /// Listened for from the start: whoever reads that the node is ready may end it at once.
@@ -187,7 +187,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node and returns when all its vnodes are there.
+    /// Starts a node and returns when it serves. With `--join` that includes waiting for its cluster.
     #[allow(clippy::disallowed_methods, reason = "not simulated")]
     pub fn start(mut config: Config) -> Result<Node, NodeError> {
         let started = Instant::now();
@@ -211,12 +211,30 @@ impl Node {
             .enable_all()
             .build()
             .map_err(system("start the control threads"))?;
-        let to_join = || membership::ring_to_join(&config, (&node, tls.as_deref()), &control);
-        // Who cannot join leaves no directory behind.
-        let known = new_directory.then(to_join).transpose()?;
+        let (mut terminate, frontends) = {
+            let _context = control.enter();
+            (
+                signal(SignalKind::terminate()).map_err(system("listen for SIGTERM"))?,
+                Frontends::new(&config, node.clone(), addresses, (resp, http))?,
+            )
+        };
+        let mut startup = Startup {
+            control: &control,
+            terminate: &mut terminate,
+            frontends: &frontends,
+            name: node.clone(),
+            tls: tls.clone(),
+            addresses,
+            peer,
+            search: None,
+        };
+        if new_directory {
+            // First, so that a node that finds no cluster leaves no directory behind.
+            startup.ring_to_join(&config)?;
+        }
         let (mut data_dir, library, guests) = guests::load(&config, &path, &name)?;
         let (size, hash) =
-            membership::ring_of(&config, &mut data_dir, || known.map_or_else(to_join, Ok))?;
+            membership::ring_of(&config, &mut data_dir, || startup.ring_to_join(&config))?;
         let engine = Arc::new(open_store(&config, &data_dir)?);
         let services = services(&config, guests, hash);
         let seat = membership::Seat {
@@ -227,7 +245,7 @@ impl Node {
             tls,
         };
         let opened = membership::open(&config, seat, &services, membership::rng()?);
-        let membership = control.block_on(opened)?;
+        let membership = startup.run(opened)?;
         membership::keep_ring(&mut data_dir, membership.first_view().ring().size())?;
         let data_dir = Arc::new(Mutex::new(data_dir));
         let acknowledge = engine.acknowledge();
@@ -248,33 +266,14 @@ impl Node {
         let (shared, about) = parts.assemble(&membership, stamps);
         let greeter = Arc::new(membership.greeter());
         let executors = threads::start(&shared.coordinator, &about, &engine, &greeter)?;
-        {
-            let _context = control.enter();
-            let peer = net::listen(peer).map_err(system("listen for other nodes"))?;
-            membership.take_part(peer, &shared)?;
-        }
-        control.block_on(membership::check_with_others(&shared))?;
-        let (terminate, acceptor, end_http, http) = {
-            let _context = control.enter();
-            let terminate =
-                signal(SignalKind::terminate()).map_err(system("listen for SIGTERM"))?;
-            let resp = net::listen(resp).map_err(system("listen"))?;
-            let http = tokio::net::TcpListener::from_std(http).map_err(system("listen"))?;
-            let (end_http, end) = oneshot::channel();
-            tasks::start_statistics(&shared);
-            let http = crate::http::serve(http, Arc::clone(&shared), end);
-            let http = control.spawn(essential("HTTP listener", http));
-            let acceptor = control.spawn(essential("RESP listener", accept(resp, about)));
-            (terminate, acceptor, end_http, http)
-        };
-        control.block_on(membership::join(&shared))?;
+        startup.enter_cluster(membership, &shared, &data_dir)?;
+        control.block_on(async { tasks::start_statistics(&shared) });
+        frontends.serve(Arc::clone(&shared), about);
         Ok(Node {
             shared,
             control,
             executors,
-            acceptor,
-            end_http,
-            http,
+            frontends,
             started_in: started.elapsed(),
             new_directory,
             terminate,
@@ -314,7 +313,7 @@ impl Node {
     pub fn drain(self) -> Result<(), NodeError> {
         let coordinator = Arc::clone(&self.shared.coordinator);
         coordinator.drain();
-        self.acceptor.abort();
+        self.frontends.close_resp();
         let timeout = self.shared.config.limits.drain_timeout;
         let drained = self.control.block_on(async {
             let mut waiting = Vec::new();
@@ -336,9 +335,7 @@ impl Node {
         });
         match drained {
             Ok(()) => {
-                // Nobody may be there any more to hear it.
-                let _ = self.end_http.send(());
-                let http = self.http;
+                let http = self.frontends.close_http();
                 let answered = async { tokio::time::timeout(HTTP_END_WITHIN, http).await };
                 drop(self.control.block_on(answered));
                 for inbox in coordinator.inboxes() {
@@ -365,7 +362,10 @@ pub fn run(config: Config) -> Result<(), NodeError> {
     if config.storage == StorageKind::Disk {
         use_small_pages();
     }
-    let mut node = Node::start(config)?;
+    let mut node = match Node::start(config) {
+        Err(error) if startup::was_terminated(&error) => return Ok(()),
+        started => started?,
+    };
     // Nobody may be reading; that is no reason not to serve.
     drop(std::io::stdout().write_all(banner::banner(&node).as_bytes()));
     drop(std::io::stdout().flush());

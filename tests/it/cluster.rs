@@ -7,6 +7,8 @@ use tests::{Cluster, eventually, up};
 mod changes;
 mod commands;
 mod cuts;
+mod discovery;
+mod emptied;
 mod failpoints;
 mod faults;
 mod joining;

@@ -73,6 +73,7 @@ impl Coordinator {
     pub fn problems(&self) -> Vec<Problem> {
         let view = self.view();
         let mut problems: Vec<Problem> = self.draining_now().into_iter().collect();
+        problems.extend(self.cluster.is_orphaned().then(membership_lost));
         problems.extend(self.ailments(&view));
         problems.extend(self.complaints());
         problems.extend(unreachable(&view));
@@ -199,6 +200,16 @@ fn failed_tasks(supervisor: &Supervisor) -> impl Iterator<Item = Problem> {
         )
         .about(task)
     })
+}
+
+fn membership_lost() -> Problem {
+    Problem::new(
+        "membership_lost",
+        "another cluster counts this node as a member, but its data directory has no record of \
+         that: it was emptied or is not mounted",
+        "restart the node on its old directory, or with --join to take its old place and refill",
+    )
+    .stopping(true)
 }
 
 fn unreachable(view: &View) -> impl Iterator<Item = Problem> {

@@ -35,6 +35,7 @@ impl Coordinator {
         target: GuestCommand,
         words: &Words,
     ) -> Result<Route, Failure> {
+        self.check_membership()?;
         let route = self.route_any(front, target, words)?;
         let range = match route {
             Route::One { partition, .. } => Some(partition),
@@ -42,6 +43,18 @@ impl Coordinator {
         };
         front.check_active(target, range)?;
         Ok(route)
+    }
+
+    /// Refuses commands on a node that has lost its membership.
+    #[inline]
+    pub(super) fn check_membership(&self) -> Result<(), Failure> {
+        if self.cluster.is_orphaned() {
+            return Err(Failure::Refused {
+                code: "LOADING".into(),
+                message: "this node has lost its cluster membership; see `host status`".into(),
+            });
+        }
+        Ok(())
     }
 
     fn route_any(

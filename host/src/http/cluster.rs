@@ -76,7 +76,7 @@ pub(super) async fn cluster(State(node): Node) -> Json<Value> {
         "ring_size": view.ring().size(),
         "n": map.n(),
         "resize": map.resize().map(resize),
-        "ready": map.transfers().is_empty() && map.resize().is_none() && view.unheard().is_empty() && !node.coordinator.is_draining(),
+        "ready": map.transfers().is_empty() && map.resize().is_none() && view.unheard().is_empty() && !node.coordinator.is_draining() && !node.cluster.is_orphaned(),
         "members": members,
         "staged": map.staged().iter().map(change).collect::<Vec<_>>(),
     }))

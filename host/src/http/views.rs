@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::problem::Problem;
 use super::rollouts;
+use crate::config::{Config, StorageKind};
 use crate::coordinator::problems::verdict;
 use crate::metrics::CommandTotals;
 use crate::node::Shared;
@@ -30,18 +31,17 @@ pub(super) fn status(node: &Shared) -> Value {
         "epoch": node.coordinator.view().map().epoch(),
         "version": env!("CARGO_PKG_VERSION"),
         "uptime_seconds": node.started.elapsed().as_secs(),
-        "storage": storage(node),
+        "storage": storage(&node.config),
     })
 }
 
-fn storage(node: &Shared) -> Value {
-    use crate::config::StorageKind;
-    match node.config.storage {
+pub(super) fn storage(config: &Config) -> Value {
+    match config.storage {
         StorageKind::Memory => json!({ "backend": "memory", "sync": null }),
         StorageKind::Disk => json!({
             "backend": "disk",
-            "sync": node.config.sync,
-            "sync_interval_milliseconds": node.config.sync_interval.as_millis(),
+            "sync": config.sync,
+            "sync_interval_milliseconds": config.sync_interval.as_millis(),
         }),
     }
 }
@@ -129,6 +129,6 @@ pub(super) fn stats(node: &Shared, since_ms: u64) -> Value {
     json!({ "node": node.name, "interval_seconds": EVERY.as_secs(), "samples": samples })
 }
 
-fn rfc3339(time: SystemTime) -> String {
+pub(super) fn rfc3339(time: SystemTime) -> String {
     humantime::format_rfc3339_millis(time).to_string()
 }

@@ -10,7 +10,6 @@ use crate::net;
 
 /// Takes clients in and gives each to an executor.
 pub(super) async fn accept(listener: net::TcpListener, about: Arc<About>) {
-    let inboxes = about.coordinator.inboxes();
     loop {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
@@ -21,16 +20,22 @@ pub(super) async fn accept(listener: net::TcpListener, about: Arc<About>) {
                 continue;
             }
         };
-        let total: usize = inboxes.iter().map(|inbox| inbox.connected()).sum();
-        if total >= about.clients_max {
-            about.refused.fetch_add(1, Ordering::Relaxed);
-            // The client gets the reason if it can be said at once.
-            drop(stream.try_write(b"-ERR max number of clients reached\r\n"));
-            continue;
-        }
-        drop(stream.set_nodelay(true));
-        if let (Some(inbox), Ok(stream)) = (first_with_time(inboxes), net::detach(stream)) {
-            inbox.connect(stream);
-        }
+        admit(stream, &about);
+    }
+}
+
+/// Gives a client to an executor, unless there are too many.
+pub(super) fn admit(stream: net::TcpStream, about: &About) {
+    let inboxes = about.coordinator.inboxes();
+    let total: usize = inboxes.iter().map(|inbox| inbox.connected()).sum();
+    if total >= about.clients_max {
+        about.refused.fetch_add(1, Ordering::Relaxed);
+        // The client gets the reason if it can be said at once.
+        drop(stream.try_write(b"-ERR max number of clients reached\r\n"));
+        return;
+    }
+    drop(stream.set_nodelay(true));
+    if let (Some(inbox), Ok(stream)) = (first_with_time(inboxes), net::detach(stream)) {
+        inbox.connect(stream);
     }
 }

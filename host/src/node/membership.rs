@@ -6,13 +6,9 @@ use std::time::Duration;
 
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use vnode_ring::{
-    Addresses as Reached, Change, ClusterMap, GuestCard, HashId, MemberStatus, NodeName, RingSize,
-    View,
-};
+use vnode_ring::{Addresses as Reached, GuestCard, HashId, NodeName, RingSize, View};
 
 use super::{Addresses, NodeError, Shared, system, tasks};
 use crate::config::{Config, Origin};
@@ -22,7 +18,6 @@ use crate::executor::{Arriving, Message, load};
 use crate::net::{self, TcpListener};
 use crate::supervisor::essential;
 use crate::vnode::service::Service;
-use vnode_cluster::join::{self, JoinError};
 use vnode_cluster::liveness::Liveness;
 use vnode_cluster::peers::Doors;
 use vnode_cluster::tls::Tls;
@@ -31,10 +26,6 @@ use vnode_cluster::{Cluster, ClusterError, Founding, Greeter, driver};
 
 /// Time for the other members to say whether this node is one still, before it serves.
 const ASKED_WITHIN: Duration = Duration::from_secs(2);
-/// Time for its own join to be committed, before a node says that it is ready.
-const COMMITTED_WITHIN: Duration = Duration::from_secs(5);
-/// How often a node tries to have its own join committed.
-const COMMIT_EVERY: Duration = Duration::from_secs(1);
 
 /// A node's place in its cluster, before it takes part.
 pub(super) struct Membership {
@@ -200,82 +191,6 @@ pub(super) async fn check_with_others(shared: &Shared) -> Result<(), ClusterErro
         shared.coordinator.drain();
     }
     replicas.unwrap_or(Ok(()))
-}
-
-/// Joins the cluster that the settings name, unless the node is in one already.
-pub(super) async fn join(shared: &Arc<Shared>) -> Result<(), NodeError> {
-    let Some(address) = &shared.config.join else {
-        return Ok(());
-    };
-    let alone = |map: &Arc<ClusterMap>| map.members().len() == 1 && !shared.cluster.has_joined();
-    if shared.cluster.map().as_ref().is_some_and(alone) {
-        let refused = |source: JoinError| NodeError::Join {
-            address: address.clone(),
-            source: Box::new(source),
-        };
-        let peer = crate::http::join::peer_address(address).await;
-        let has_rows = shared.coordinator.has_rows();
-        match shared.cluster.join(&peer, has_rows).await {
-            Ok(()) | Err(JoinError::AlreadyMember) => {}
-            Err(error) => return Err(refused(error)),
-        }
-    }
-    if shared.config.auto_commit {
-        let (cluster, node) = (Arc::clone(&shared.cluster), shared.name.clone());
-        // Who waits for the cluster to settle once this node is ready means the cluster with it. The task goes on if it takes longer.
-        drop(timeout(COMMITTED_WITHIN, tokio::spawn(commit(cluster, node))).await);
-    }
-    Ok(())
-}
-
-/// Commits the plan that lets this node in, once it knows the cluster that it joins, and tries until it is in or nobody wants it
-/// any more.
-async fn commit(cluster: Arc<Cluster>, node: NodeName) {
-    let mut maps = cluster.maps();
-    loop {
-        let map = maps.borrow_and_update().clone();
-        let map = map.filter(|map| map.members().len() > 1);
-        if let Some(map) = &map {
-            let me = map.members().get(&node);
-            if me.is_none_or(|me| me.status != MemberStatus::Joining) {
-                return;
-            }
-        }
-        // What an operator has staged is his to commit. Another node may have committed this by now, which is as well.
-        let only_joins = |map: &Arc<ClusterMap>| {
-            let staged = map.staged();
-            staged.iter().all(|staged| staged.change == Change::Join)
-        };
-        if let Some(Ok(plan)) = map.filter(only_joins).map(|map| map.plan())
-            && let Err(error) = cluster.propose(plan.commit()).await
-        {
-            tracing::warn!(%error, "the plan with this node's join is not committed yet; see `host cluster plan`");
-        }
-        tokio::select! {
-            changed = maps.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(COMMIT_EVERY) => {}
-        }
-    }
-}
-
-/// The ring of the cluster that is to be joined, if there is one.
-pub(super) fn ring_to_join(
-    config: &Config,
-    (node, tls): (&NodeName, Option<&Tls>),
-    control: &Runtime,
-) -> Result<Option<(RingSize, HashId)>, NodeError> {
-    let Some(address) = &config.join else {
-        return Ok(None);
-    };
-    let asked = async {
-        let peer = crate::http::join::peer_address(address).await;
-        join::ring_at(&peer, node, tls).await
-    };
-    let found = control.block_on(asked).map_err(|source| NodeError::Join {
-        address: address.clone(),
-        source: Box::new(source),
-    });
-    found.map(Some)
 }
 
 /// Size and hash of the ring: what the data directory says, else the cluster that is to be joined, else the settings. The data

@@ -11,8 +11,9 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use vnode_ring::{HashId, NodeName, RingSize};
 
+use super::listener::accept;
 use super::membership::{self, Seat};
-use super::{Addresses, GuestError, NodeError, Parts, Shared, accept, services, system, threads};
+use super::{Addresses, GuestError, NodeError, Parts, Shared, services, system, threads};
 use crate::config::Config;
 use crate::coordinator::Stamps;
 use crate::executor::Executor;

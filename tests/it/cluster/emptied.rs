@@ -1,0 +1,134 @@
+//! Members that come back with an empty data directory.
+
+use serde_json::Value;
+use tests::resp::Reply;
+use tests::{Cluster, Starter};
+
+use super::discovery::{assert_loading, formed, settle};
+use super::{get_everywhere, set_and_get_everywhere};
+
+const KEYS: usize = 60;
+
+/// The cluster's id and the owners of its partitions, as one node sees them.
+fn placement(cluster: &Cluster, number: usize) -> (Value, Value) {
+    let node = cluster.node(number);
+    (
+        node.json("/v1/cluster")["cluster"].take(),
+        node.json("/v1/ring")["owners"].take(),
+    )
+}
+
+/// Empties every node in turn, the claimant first, waiting only for `/readyz` in between.
+fn empty_each_in_turn(count: usize) {
+    let (mut cluster, seeds) = formed(count);
+    set_and_get_everywhere(&cluster, "k", KEYS);
+    let before = placement(&cluster, 1);
+    for number in (1..=count).cycle().skip(cluster.claimant() - 1).take(count) {
+        cluster.wipe(number);
+        cluster.restart_with(number, &["--join", &seeds]);
+        cluster.node_mut(number).await_ready();
+        assert_eq!(placement(&cluster, number), before);
+    }
+    settle(&mut cluster);
+    get_everywhere(&cluster, "k", KEYS);
+}
+
+#[test]
+fn each_of_three_members_takes_its_old_place() {
+    empty_each_in_turn(3);
+}
+
+#[test]
+fn each_of_two_members_takes_its_old_place() {
+    empty_each_in_turn(2);
+}
+
+#[test]
+fn an_emptied_founder_waits_for_a_majority_and_founds_nothing() {
+    let (mut cluster, seeds) = formed(3);
+    set_and_get_everywhere(&cluster, "k", KEYS);
+    let (before, port) = (placement(&cluster, 1), cluster.node(1).resp.port());
+    cluster.wipe(1);
+    cluster.kill(2);
+    cluster.kill(3);
+    cluster.spawn(1, port, &["--join", &seeds]);
+    assert_loading(cluster.node(1), "joining", "does not accept connections");
+    // Under its old Raft id the emptied node would make a majority with this one.
+    cluster.restart(2);
+    assert_loading(cluster.node(1), "joining", "a majority of the voters");
+    cluster.restart(3);
+    settle(&mut cluster);
+    assert_eq!(placement(&cluster, 1), before);
+    get_everywhere(&cluster, "k", KEYS);
+}
+
+#[test]
+fn an_emptied_node_that_is_its_own_only_seed_is_found_by_the_others() {
+    let (mut cluster, _) = formed(3);
+    let (before, own) = (placement(&cluster, 1), cluster.node(1).peer.to_string());
+    cluster.wipe(1);
+    cluster.restart_with(1, &["--join", &own]);
+    assert_eq!(placement(&cluster, 1), before);
+}
+
+#[test]
+fn a_member_is_replaced_at_another_address_only_once_it_has_stopped() {
+    let (mut cluster, seeds) = formed(3);
+    let twin = || Starter::three(&["--join", &seeds]).named("node3@test");
+    let refused = twin().spawn().ended();
+    assert_eq!(refused.status.code(), Some(1), "{}", refused.printed);
+    assert!(
+        refused.printed.contains("another node named node3@test"),
+        "{}",
+        refused.printed
+    );
+
+    cluster.kill(3);
+    let successor = twin().start();
+    // The old directory no longer belongs to a member.
+    let port = cluster.node(3).resp.port();
+    cluster.spawn(3, port, &[]);
+    let old = cluster.take(3).ended();
+    assert!(
+        old.printed.contains("removed from the cluster"),
+        "{}",
+        old.printed
+    );
+    tests::agree(&[cluster.node(1), cluster.node(2), &successor]);
+}
+
+#[test]
+fn without_join_an_emptied_node_stops_serving_and_keeps_what_it_acknowledged() {
+    let (mut cluster, seeds) = formed(3);
+    set_and_get_everywhere(&cluster, "old", KEYS);
+    cluster.wipe(3);
+    cluster.kill(1);
+    cluster.kill(2);
+    // While the others are down, nothing tells it from a new node.
+    cluster.restart(3);
+    let mut client = cluster.node(3).client();
+    for n in 0..KEYS {
+        assert_eq!(client.run(&format!("SET new{n} v{n}")), Reply::ok());
+    }
+    cluster.restart(1);
+    cluster.restart(2);
+    assert_loading(cluster.node(3), "membership_lost", "emptied");
+
+    cluster.restart_with(3, &["--join", &seeds]);
+    settle(&mut cluster);
+    get_everywhere(&cluster, "old", KEYS);
+    get_everywhere(&cluster, "new", KEYS);
+}
+
+#[test]
+fn the_join_command_puts_a_running_emptied_node_back() {
+    let (mut cluster, _) = formed(3);
+    set_and_get_everywhere(&cluster, "k", KEYS);
+    cluster.wipe(3);
+    cluster.restart(3);
+    assert_loading(cluster.node(3), "membership_lost", "emptied");
+    super::seen_unreachable(&cluster, 3, &[1, 2]);
+    cluster.join(3);
+    settle(&mut cluster);
+    get_everywhere(&cluster, "k", KEYS);
+}
