@@ -163,7 +163,7 @@ impl Cluster {
         founding: Founding,
         mut rng: SmallRng,
     ) -> Result<(Arc<Cluster>, mpsc::Receiver<NodeName>), ClusterError> {
-        std::fs::create_dir_all(&directory).map_err(|source| ClusterError::Directory {
+        crate::directory::create(&directory).map_err(|source| ClusterError::Directory {
             path: directory.clone(),
             source,
         })?;
