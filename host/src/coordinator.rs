@@ -18,24 +18,32 @@ pub mod hints;
 pub mod holdings;
 mod hooks;
 mod joined;
+pub(crate) mod lineage;
 mod ownership;
 mod pace;
 pub mod problems;
+pub(crate) mod readiness;
 pub mod reaping;
+pub(crate) mod refill;
 pub mod repair;
 mod replicas;
 pub(crate) mod reply;
 pub mod resize;
+mod restore;
 pub(crate) mod retry;
 pub mod rollouts;
 mod routing;
+mod rows;
 pub mod schemas;
 mod sending;
 pub mod shadows;
+mod survey;
 pub mod swap;
 pub mod trace;
 pub mod transfer_status;
 pub mod transfers;
+pub(crate) mod trim;
+pub(crate) mod unserved;
 pub mod versions;
 mod vnodes;
 pub(crate) mod wait;
@@ -63,10 +71,12 @@ use self::shadows::Shadows;
 use self::swap::Pauses;
 use self::trace::Recorder;
 use self::transfers::Transfers;
+use self::unserved::Unserved;
 use self::wishes::Wishes;
 use crate::executor::Inbox;
 use crate::executor::seats::Seats;
 use crate::library::Library;
+use crate::replica_state::ReplicaState;
 use crate::resp::catalog::GuestCommand;
 use crate::store::{Acknowledge, Engine};
 use crate::supervisor::Supervisor;
@@ -161,7 +171,8 @@ pub struct Coordinator {
     /// Another partition has been carried.
     carried_one: Notify,
     transfers: Mutex<Transfers>,
-    bare: Mutex<repair::Bare>,
+    replica_state: Arc<ReplicaState>,
+    unserved: Unserved,
     supervisor: Supervisor,
     /// For tasks that outlive a call.
     me: Weak<Coordinator>,
@@ -179,17 +190,26 @@ impl Coordinator {
         (cluster, library, engine, keep_ring): (Arc<Cluster>, Arc<Library>, Arc<Engine>, KeepRing),
     ) -> Arc<Coordinator> {
         let front = Front::new(&services, view.map());
+        let view = Arc::new(view);
+        let replica_state = ReplicaState::open(
+            &engine,
+            services.clone(),
+            Arc::clone(&view),
+            stamps.first_id,
+        );
+        let unserved = Unserved::find(&engine, &services);
         let coordinator = Arc::new_cyclic(|me| Coordinator {
             me: Weak::clone(me),
             seats: Seats::new(services.len(), view.ring().size()),
             services,
             front: RwLock::new(Arc::new(front)),
-            views: watch::Sender::new(Arc::new(view)),
+            views: watch::Sender::new(view),
             inboxes: std::iter::repeat_with(Arc::default)
                 .take(executors)
                 .collect(),
             transfers: Mutex::new(Transfers::new(limits.transfers)),
-            bare: Mutex::default(),
+            replica_state: Arc::new(replica_state),
+            unserved,
             limits,
             acknowledge,
             next_id: AtomicU64::new(stamps.first_id),
@@ -304,6 +324,11 @@ impl Coordinator {
     /// For how long commands waited because their vnode got another version.
     pub fn pauses(&self) -> &Pauses {
         &self.pauses
+    }
+
+    /// How far this node's replicas can be trusted.
+    pub(crate) fn replica_state(&self) -> &ReplicaState {
+        &self.replica_state
     }
 
     /// Runs the background loops.

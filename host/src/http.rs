@@ -32,10 +32,10 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use self::problem::Problem;
+use crate::coordinator::readiness;
 use crate::metrics::classic;
 use crate::node::Shared;
 use crate::resp::codec::REQUEST_BYTES_MAX;
-use crate::store::Health;
 
 type Node = State<Arc<Shared>>;
 
@@ -143,13 +143,7 @@ struct Readyz {
 }
 
 async fn readyz(State(node): Node, Query(query): Query<Readyz>) -> Response {
-    let checks = [
-        ("draining", !node.coordinator.is_draining()),
-        ("cluster", !node.cluster.is_orphaned()),
-        ("storage", matches!(node.engine.health(), Health::Good)),
-        // Until then commands for the vnodes of a dead one fail, which others know better.
-        ("peers", node.coordinator.view().unheard().is_empty()),
-    ];
+    let checks = readiness::checks(&node.coordinator);
     let ready = checks.iter().all(|(_, good)| *good);
     let mut text = String::new();
     for (name, good) in checks {

@@ -13,6 +13,7 @@ pub mod library;
 pub mod metrics;
 pub mod net;
 pub mod node;
+mod replica_state;
 pub mod resp;
 pub mod stats;
 pub mod store;

@@ -19,7 +19,7 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::coordinator::swap::PAUSE_BUCKETS_US;
 use crate::coordinator::transfers::{Kind, Totals};
-use crate::coordinator::{Coordinator, now_ms};
+use crate::coordinator::{Coordinator, now_ms, readiness};
 use crate::store::{Engine, Health};
 use crate::vnode::edition::{Counters, Edition};
 use crate::vnode::service::{DURATION_BUCKETS_US, Ended, Service};
@@ -325,7 +325,8 @@ impl NodeCollector {
             .map(|inbox| inbox.connected())
             .sum();
         let writable = matches!(self.engine.health(), Health::Good);
-        let ready = !self.coordinator.is_draining();
+        let ready = readiness::is_ready(&self.coordinator);
+        let incomplete = self.coordinator.replica_state().incomplete().len();
         let gauges = [
             (
                 "resp_connections",
@@ -342,7 +343,12 @@ impl NodeCollector {
                     i64::try_from(vnodes).unwrap_or(i64::MAX)
                 },
             ),
-            ("ready", "1 while the node takes commands", i64::from(ready)),
+            ("ready", "1 while /readyz answers 200", i64::from(ready)),
+            (
+                "incomplete_partitions",
+                "Owned partitions that may lack rows until they are refilled",
+                i64::try_from(incomplete).unwrap_or(i64::MAX),
+            ),
             (
                 "storage_writable",
                 "1 while the store takes writes",
@@ -378,6 +384,12 @@ impl NodeCollector {
                 &self.coordinator.healing().reaped_tombstones(),
                 None,
             )?;
+        let help = "Panics of background tasks, each followed by a restart of the task";
+        let panics = self.coordinator.supervisor().panics();
+        let panics: u64 = panics.values().map(|task| task.count).sum();
+        encoder
+            .encode_descriptor("task_panics", help, None, MetricType::Counter)?
+            .encode_counter::<NoLabelSet, _, u64>(&panics, None)?;
         self.shadows(encoder)?;
         self.pauses(encoder)?;
         let help = "1 for each version of a guest that this node runs";

@@ -6,12 +6,17 @@ use tests::resp::{Client, Reply};
 use tests::{Cluster, Node, eventually, up};
 
 mod causality;
+mod completeness;
 mod coverage;
 mod faults;
 mod healing;
 mod nemesis;
+mod operations;
+mod operator;
+mod placement;
 mod quorums;
 mod repair;
+mod restored;
 mod returning;
 mod sessions;
 mod tombstones;
@@ -122,7 +127,7 @@ fn with_all(client: &mut Client, command: &[&str]) -> Reply {
     let all = [&["VNODE.WITH", "R", "3", "W", "3", "--"], command].concat();
     eventually("all three to answer", || {
         let reply = client.call(&all);
-        let lacks = matches!(&reply, Reply::Error(why) if why.starts_with("NOREPLICAS"));
+        let lacks = matches!(&reply, Reply::Error(why) if why.starts_with("NOREPLICAS") || why.starts_with("TIMEOUT wanted"));
         (!lacks).then_some(reply)
     })
 }

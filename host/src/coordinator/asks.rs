@@ -6,15 +6,18 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use vnode_ring::{NodeName, PartitionId};
 
-use super::Coordinator;
 use super::complaints::Complaint;
 use super::distant::PageAsk;
 use super::sending::Receive;
 use super::versions::PartAsk;
+use super::{Coordinator, lineage, restore, survey};
+use crate::replica_state::Manifest;
 use crate::vnode::failure::Failure;
 
 /// Time for a node to say something that it knows.
 const SAY_WITHIN: Duration = Duration::from_secs(1);
+/// Time for an RPC that may wait for a disk.
+const RPC_WITHIN: Duration = Duration::from_secs(3);
 
 /// A request. The words are those of one version; a node of another answers that it does not understand them.
 #[derive(Serialize, Deserialize)]
@@ -41,6 +44,14 @@ pub(super) enum Ask {
     Vnodes,
     /// To know what is wrong with the asker.
     Hear(Complaint),
+    /// Which of its replicas are complete. Release 0.1.0 knows none of the requests from here on.
+    Report,
+    /// To compare the histories of the two stores.
+    Lineage(lineage::Summary, lineage::Action),
+    /// To expect a partition with these complete replicas.
+    Manifest(Manifest),
+    /// Which rows of a restored copy it holds unchanged.
+    Verify(restore::Verify),
 }
 
 impl Coordinator {
@@ -61,6 +72,12 @@ impl Coordinator {
                 self.hear_complaint(complaint);
                 to_bytes(&())
             }
+            Ok(Ask::Report) => understood(survey::report(self)),
+            Ok(Ask::Lineage(theirs, action)) => {
+                understood(lineage::answer(self, &theirs, action).await)
+            }
+            Ok(Ask::Manifest(manifest)) => understood(self.replica_state.expect(manifest)),
+            Ok(Ask::Verify(request)) => understood(restore::verify(self, &request).await),
             Err(failure) => to_bytes(&Err::<(), String>(failure.to_string())),
         }
     }
@@ -76,6 +93,20 @@ impl Coordinator {
         from_bytes(&answer.await.ok()?).ok()
     }
 
+    /// Makes an RPC that an older release does not know; `None` if the node runs such a release.
+    pub(super) async fn call_optional<T: for<'a> Deserialize<'a>>(
+        &self,
+        node: &NodeName,
+        ask: &Ask,
+    ) -> Result<Option<T>, String> {
+        let answer = self
+            .cluster
+            .ask_vnodes(node, to_bytes(ask), Instant::now() + RPC_WITHIN)
+            .await;
+        let answer = from_bytes::<Result<T, String>>(&answer.map_err(|error| error.to_string())?);
+        Ok(answer.map_err(|failure| failure.to_string())?.ok())
+    }
+
     /// Asks another node for something that it does or says why not.
     pub(super) async fn ask_node(
         &self,
@@ -88,6 +119,11 @@ impl Coordinator {
             Err(error) => Err(Failure::Unanswered(error.to_string())),
         }
     }
+}
+
+/// The answer to a [`Coordinator::call_optional`]. An unknown request is answered with `Err`.
+fn understood<T: Serialize>(answer: T) -> Vec<u8> {
+    to_bytes(&Ok::<T, String>(answer))
 }
 
 /// As it goes over the link.

@@ -10,17 +10,18 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use vnode_cluster::failpoint;
 use vnode_ring::{NodeName, PartitionId, Role};
 
-use super::Coordinator;
+use super::asks::Ask;
 use super::entropy::Pair;
 use super::pace::Turns;
 use super::replicas::To;
 use super::sending::{Sending, Stop};
 use super::transfers::{Amount, Kind, Phase, Which};
+use super::{Coordinator, join_all};
 use crate::vnode::failure::Failure;
 use crate::vnode::request::Work;
 use crate::vnode::service::Service;
@@ -31,6 +32,8 @@ use crate::wasm::Hook;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// A frozen partition for which the rest takes longer than this is let go on, and tried again.
 const REST_WITHIN: Duration = Duration::from_secs(1);
+/// Delay before a manifest that came too early is sent again.
+const MANIFEST_RETRY: Duration = Duration::from_millis(2);
 
 /// Which partitions have been carried, and whose guests have been told that they go.
 #[derive(Debug, Default)]
@@ -45,6 +48,7 @@ pub(super) struct Carried {
 pub async fn carry(coordinator: Arc<Coordinator>) {
     let mut views = coordinator.views();
     let mut under_way = JoinSet::new();
+    coordinator.transfers().reset(Kind::Ownership);
     loop {
         coordinator.forget_carried().await;
         for (partition, to, attempt) in coordinator.to_be_carried() {
@@ -53,7 +57,11 @@ pub async fn carry(coordinator: Arc<Coordinator>) {
         }
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
-            Some(_) = under_way.join_next() => {}
+            Some(ended) = under_way.join_next() => {
+                if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
+                    std::panic::resume_unwind(panic);
+                }
+            }
             changed = views.changed() => match changed {
                 // Somebody may have come back: no reason to wait any longer.
                 Ok(()) => coordinator.transfers().hurry(),
@@ -116,6 +124,9 @@ impl Coordinator {
 
     /// Whether all that the vnodes of a partition held a moment ago is on that node, and it is known to be able to serve them.
     pub(super) fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool {
+        if !self.unserved.services().is_empty() {
+            return false;
+        }
         let holds = self.held(partition).bytes > 0 || self.is_filling(partition);
         // A guest that listens has a word in it, whatever it holds.
         let listens = self.services.iter().any(|service| service.has_lifecycle());
@@ -174,6 +185,10 @@ impl Coordinator {
     }
 
     async fn try_to_carry(&self, which: Which, to: &NodeName, attempt: u64) -> Result<(), Stop> {
+        if let Some(why) = self.unserved.obstacle(self.view().me()) {
+            self.transfers().rest(which);
+            return Err(Stop::Held(why));
+        }
         let partition = which.partition;
         let total = self.held(partition);
         let mut sending = self.begin_sending(which, to, attempt, total).await?;
@@ -257,16 +272,19 @@ impl Coordinator {
         if self.transfers().enter(which, Phase::Flip, self.steady_ms()) {
             self.tell_of(which, "is flip");
         }
+        let next = To::Vnode(to, partition, Role::Fallback);
+        let occupied = self.services.iter().filter(|service| {
+            let seat = self.seats.lock(self.seat(service.index.into(), partition));
+            seat.is_some_and(|seat| seat.figures().store.bytes > 0)
+        });
+        let pushes = occupied.map(|service| self.push_ranges(service, partition, next));
+        let pushes = join_all(pushes.collect());
         let rest = async {
-            let next = To::Vnode(to, partition, Role::Fallback);
-            for service in &self.services {
-                let number = self.seat(usize::from(service.index), partition);
-                let holds = self.seats.lock(number);
-                if holds.is_some_and(|seat| seat.figures().store.bytes > 0) {
-                    self.push_ranges(service, partition, next).await?;
-                }
-            }
-            Ok::<(), Failure>(())
+            let (told, pushed) = tokio::join!(self.send_manifest(partition, to), pushes);
+            pushed
+                .into_iter()
+                .chain([told])
+                .collect::<Result<(), Failure>>()
         };
         let failed = match tokio::time::timeout(REST_WITHIN, rest).await {
             Ok(Ok(())) => return true,
@@ -279,6 +297,21 @@ impl Coordinator {
         false
     }
 
+    /// Tells the next owner which replicas of a partition are complete.
+    async fn send_manifest(&self, partition: PartitionId, to: &NodeName) -> Result<(), Failure> {
+        let request = Ask::Manifest(self.replica_state.manifest(partition));
+        // It may hear of the transfer a moment later than this node.
+        while self
+            .call_optional(to, &request)
+            .await
+            .map_err(Failure::Unanswered)?
+            == Some(false)
+        {
+            tokio::time::sleep(MANIFEST_RETRY).await;
+        }
+        Ok(())
+    }
+
     /// Sends what the next owner lacks of the ranges that a partition has, and waits until all that it has is on its disk.
     async fn push_ranges(
         &self,
@@ -286,9 +319,14 @@ impl Coordinator {
         partition: PartitionId,
         next: To<'_>,
     ) -> Result<(), Failure> {
-        for pair in self.pairs(service, partition, next) {
+        // All at once: a frozen partition cannot afford a round trip for each range.
+        let pushes = self.pairs(service, partition, next).map(|pair| async move {
             let mut push = pair.push().await?;
             while push.next().await?.is_some() {}
+            Ok::<(), Failure>(())
+        });
+        for pushed in join_all(pushes.collect()).await {
+            pushed?;
         }
         let confirmed = self.confirm(service, partition, next, Words::default());
         confirmed.await.map(drop)

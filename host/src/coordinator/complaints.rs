@@ -33,12 +33,18 @@ pub(super) type Heard = BTreeMap<NodeName, (Instant, Complaint)>;
 pub async fn tell(coordinator: Arc<Coordinator>) {
     let mut ticks = tokio::time::interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut replicas = coordinator.replica_state.changes();
+    let mut had_problems = false;
     loop {
-        ticks.tick().await;
+        tokio::select! {
+            _ = ticks.tick() => {}
+            // The end of a refill shows everywhere as soon as the cluster is settled.
+            _ = replicas.changed(), if had_problems => {}
+        }
         let view = coordinator.view();
         let problems = coordinator.ailments(&view).into_iter();
         let problems: Vec<_> = problems.map(|one| (one.text, one.hint)).collect();
-        if problems.is_empty() {
+        if !std::mem::replace(&mut had_problems, !problems.is_empty()) && problems.is_empty() {
             continue;
         }
         let ask = Ask::Hear(Complaint {

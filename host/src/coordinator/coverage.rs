@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
-use vnode_ring::{Holder, NodeName, PartitionId};
+use vnode_ring::{Holder, NodeName, PartitionId, View};
 
 use super::distant::{self, Distant, PageAsk};
 use super::{Call, Coordinator, Joined, UnderWay, join_all};
@@ -35,6 +35,8 @@ const MOVES_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_EVERY: Duration = Duration::from_millis(20);
 /// Ranges that are asked at the same time.
 const WINDOW: usize = 8;
+/// Ends the refusal of an incomplete replica, which reaches other nodes as text.
+const REFILLING: &str = "is being refilled from its other replicas";
 
 /// A range, and the vnode that answers for it.
 #[derive(Clone)]
@@ -43,6 +45,17 @@ pub(super) struct Covered {
     pub(super) partition: PartitionId,
     pub(super) node: NodeName,
     here: bool,
+}
+
+impl Covered {
+    fn new(view: &View, range: PartitionId, holder: &Holder) -> Option<Covered> {
+        Some(Covered {
+            range,
+            partition: holder.partition,
+            node: view.nodes().get(usize::from(holder.node))?.clone(),
+            here: view.is_here(holder),
+        })
+    }
 }
 
 /// What one page of one range adds.
@@ -127,6 +140,9 @@ impl Coordinator {
             };
             let (mut part, mut part_of) = ((Vec::new(), 0), None);
             while let Some(page) = pages.recv().await {
+                if call.wishes.partial && page.as_ref().is_err_and(is_refilling) {
+                    break;
+                }
                 let (covered, page) = page?;
                 joined.add_page(&page)?;
                 if call.recorder.is_some() {
@@ -151,6 +167,7 @@ impl Coordinator {
         let _under_way = UnderWay::new(&self.calls);
         let begun = Instant::now();
         let sent = async {
+            self.check_membership()?;
             let front = self.front();
             let spec = front
                 .spec(target)
@@ -229,12 +246,21 @@ impl Coordinator {
         let view = self.view();
         let n = self.services.get(target.service)?.n();
         let holder = self.leader(&view, range, n).filter(Holder::is_primary)?;
-        Some(Covered {
-            range,
-            partition: holder.partition,
-            node: view.nodes().get(usize::from(holder.node))?.clone(),
-            here: view.is_here(&holder),
-        })
+        Covered::new(&view, range, &holder)
+    }
+
+    /// The primary to try after one that is incomplete; the first again after the last.
+    fn covered_after(&self, target: GuestCommand, tried: &Covered) -> Option<Covered> {
+        let (view, n) = (self.view(), self.services.get(target.service)?.n());
+        let primaries = view
+            .holders(tried.range, n)
+            .iter()
+            .filter(|one| one.is_primary());
+        let later = primaries
+            .clone()
+            .skip_while(|one| one.partition != tried.partition)
+            .skip(1);
+        Covered::new(&view, tried.range, later.chain(primaries).next()?)
     }
 
     /// Which vnode answers for which range, in ring order: the one that runs the commands of the range, since it has seen every
@@ -355,13 +381,20 @@ impl Coordinator {
                 within,
             });
         }
-        let seat = self.seat(target.service, covered.partition);
-        Asker::Here(Near {
+        Asker::Here(self.near(target.service, covered.partition, command))
+    }
+
+    fn near(&self, service: usize, partition: PartitionId, command: TypedCommand) -> Near {
+        let seat = self.seat(service, partition);
+        let service = self.services.get(service);
+        Near {
             seat,
             inbox: self.inboxes.get(self.executor_of(seat)).cloned(),
+            incomplete: service
+                .is_some_and(|one| one.gaps.contains(partition, command.scope.range)),
             command,
             acknowledge: self.acknowledge.clone(),
-        })
+        }
     }
 
     /// Answers another node that asks for a page.
@@ -383,13 +416,7 @@ impl Coordinator {
         let (true, Some(service)) = (owned, service) else {
             return Err(Failure::Moving { partition });
         };
-        let seat = self.seat(service, partition);
-        let near = Near {
-            seat,
-            inbox: self.inboxes.get(self.executor_of(seat)).cloned(),
-            command: asked.command(),
-            acknowledge: self.acknowledge.clone(),
-        };
+        let near = self.near(service, partition, asked.command());
         near.page(asked.cursor).await
     }
 
@@ -478,6 +505,10 @@ fn may_be_asked_again(failure: &Failure, writes: bool) -> bool {
     failure.passes() || !writes && matches!(failure, Failure::PeerGone { .. })
 }
 
+fn is_refilling(failure: &Failure) -> bool {
+    failure.passes() && failure.to_string().ends_with(REFILLING)
+}
+
 fn uncovered(ranges: &[PartitionId]) -> Failure {
     let names: Vec<String> = ranges.iter().map(PartitionId::to_string).collect();
     let names = names.join(", ");
@@ -521,7 +552,11 @@ impl Reader<'_> {
                     if !self.coordinator.ring_size().contains(range) {
                         return Err(failure);
                     }
-                    if let Some(covered) = self.coordinator.covered(self.target, range) {
+                    let next = match is_refilling(&failure) {
+                        true => self.coordinator.covered_after(self.target, &self.covered),
+                        false => self.coordinator.covered(self.target, range),
+                    };
+                    if let Some(covered) = next {
                         self.covered = covered;
                     }
                 }
@@ -550,12 +585,20 @@ impl Asker {
 struct Near {
     seat: usize,
     inbox: Option<Arc<Inbox>>,
+    /// It may lack rows of the command's range.
+    incomplete: bool,
     command: TypedCommand,
     acknowledge: Acknowledge,
 }
 
 impl Near {
     async fn page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
+        if self.incomplete {
+            let range = self.command.scope.range;
+            return Err(Failure::Incomplete(format!(
+                "partition {range} {REFILLING}"
+            )));
+        }
         let Some(inbox) = &self.inbox else {
             return Err(Failure::Draining);
         };

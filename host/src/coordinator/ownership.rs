@@ -128,7 +128,8 @@ impl Vnodes for Coordinator {
     }
 
     fn publish(&self, view: View) {
-        let old = self.view();
+        let (old, view) = (self.view(), Arc::new(view));
+        self.replica_state.follow(&view);
         self.transfers()
             .set_cluster_limits(view.map().transfer_limits());
         let versions = view.map().versions();
@@ -151,7 +152,6 @@ impl Vnodes for Coordinator {
         if old.map().versions() != view.map().versions() {
             self.renew_front(view.map());
         }
-        let view = Arc::new(view);
         self.views.send_replace(Arc::clone(&view));
         for partition in goes {
             self.give_up(partition, view.ring().owner(partition));
@@ -192,7 +192,7 @@ impl Vnodes for Coordinator {
     }
 
     fn holds_hints(&self) -> bool {
-        !self.hints().is_empty()
+        !self.hints().is_empty() || !self.unserved.services().is_empty()
     }
 
     fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool {

@@ -7,7 +7,8 @@
 //! - the delete is older than `tombstone_grace`, so that nothing of the time before is still under way,
 //! - all members of the cluster are up and no partition is moving,
 //! - every replica holds exactly this tombstone, and no other vnode of any member holds anything under the key: no hint, and
-//!   nothing that was written with a larger n.
+//!   nothing that was written with a larger n,
+//! - all members have taken a checkpoint since, by which an older copy of a store is recognised.
 //!
 //! A replica on which the removal fails gives the tombstone back to the others, by a read or by anti-entropy, and it goes the next time.
 
@@ -17,7 +18,7 @@ use std::time::Duration;
 use vnode_ring::{PartitionId, Role, View};
 
 use super::replicas::To;
-use super::{Coordinator, join_all};
+use super::{Coordinator, join_all, lineage};
 use crate::config::N_MAX;
 use crate::vnode::failure::Failure;
 use crate::vnode::replica::{Fetched, fetched, listed};
@@ -32,6 +33,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
 /// Tombstones that are asked about at once.
 const AT_ONCE: usize = 512;
+/// Tombstones that share one checkpoint at most, which bounds the memory of a pass.
+const PER_CHECKPOINT: usize = 16 * 1024;
 
 /// Removes the tombstones of this node's ranges when they are old enough, for as long as the node runs.
 pub async fn reap(coordinator: Arc<Coordinator>) {
@@ -39,41 +42,57 @@ pub async fn reap(coordinator: Arc<Coordinator>) {
     let pause = (grace / 24).clamp(PAUSE_MIN, PAUSE_MAX);
     loop {
         tokio::time::sleep(pause).await;
-        for service in coordinator.services() {
-            for range in coordinator.ring_size().partitions() {
-                match coordinator.reap_range(service, range, grace).await {
-                    Ok(keys) => coordinator.healing().reaped(keys),
-                    Err(error) => {
-                        let service = service.name();
-                        tracing::debug!(service, %range, %error, "tombstones stay for now");
-                    }
-                }
-            }
-        }
+        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        let pass = Pass {
+            node: &coordinator,
+            view: coordinator.view(),
+            before_ms: coordinator.now_ms().saturating_sub(grace_ms),
+            agreed: Vec::new(),
+        };
+        pass.run().await;
     }
 }
 
-impl Coordinator {
-    /// Removes the tombstones of one range, if this node is the one to do it. Returns how many.
-    async fn reap_range(
-        &self,
-        service: &Arc<Service>,
-        range: PartitionId,
-        grace: Duration,
-    ) -> Result<usize, Failure> {
-        let before = self
-            .now_ms()
-            .saturating_sub(u64::try_from(grace.as_millis()).unwrap_or(u64::MAX));
-        let before = before.to_le_bytes();
-        let (mut place, mut count) = (Vec::new(), 0);
-        loop {
-            let view = self.view();
-            if !is_whole(&view, range) {
-                return Ok(count);
+/// One pass over this node's ranges.
+struct Pass<'a> {
+    node: &'a Coordinator,
+    /// The cluster in which `agreed` was established.
+    view: Arc<View>,
+    before_ms: u64,
+    /// Tombstones that may go after the next checkpoint, with their services and ranges.
+    agreed: Vec<(&'a Arc<Service>, PartitionId, Digests)>,
+}
+
+impl<'a> Pass<'a> {
+    async fn run(mut self) {
+        for service in self.node.services() {
+            for range in self.node.ring_size().partitions() {
+                if let Err(error) = self.collect(service, range).await {
+                    tracing::debug!(service = service.name(), %range, %error, "tombstones stay for now");
+                }
             }
-            let words = Words::copy([place.as_slice(), &before]);
-            let first = To::Vnode(view.me(), range, Role::Primary);
+        }
+        if let Err(error) = self.remove().await {
+            tracing::debug!(%error, "tombstones stay for now");
+        }
+    }
+
+    /// Collects the tombstones of one range, if this node is the one to remove them.
+    async fn collect(
+        &mut self,
+        service: &'a Arc<Service>,
+        range: PartitionId,
+    ) -> Result<(), Failure> {
+        let mut place = Vec::new();
+        loop {
+            self.follow_cluster();
+            if !is_whole(&self.view, range) {
+                return Ok(());
+            }
+            let words = Words::copy([place.as_slice(), &self.before_ms.to_le_bytes()]);
+            let first = To::Vnode(self.view.me(), range, Role::Primary);
             let answer = self
+                .node
                 .ask_replica(service, range, first, Work::Tombstones, words)
                 .await?;
             let (mut found, next) = listed(&answer).ok_or_else(|| Failure::of_answer(&answer))?;
@@ -82,29 +101,48 @@ impl Coordinator {
                     Some(at) => found.split_off(&at),
                     None => Digests::new(),
                 };
-                count += self.reap_keys(service, range, &view, &found).await?;
+                let agreed = self.agree(service, range, &found).await?;
+                if !agreed.is_empty() {
+                    self.agreed.push((service, range, agreed));
+                }
                 found = later;
             }
+            if self
+                .agreed
+                .iter()
+                .map(|(.., keys)| keys.len())
+                .sum::<usize>()
+                >= PER_CHECKPOINT
+            {
+                self.remove().await?;
+            }
             if next.is_empty() {
-                return Ok(count);
+                return Ok(());
             }
             place = next.to_vec();
         }
     }
 
-    /// Removes those of these tombstones that all replicas hold and nobody else. Returns how many.
-    async fn reap_keys(
+    /// Drops what was agreed if the cluster has changed since.
+    fn follow_cluster(&mut self) {
+        let before = std::mem::replace(&mut self.view, self.node.view());
+        if !Arc::ptr_eq(&before, &self.view) {
+            self.agreed.clear();
+        }
+    }
+
+    /// Those of these tombstones that all replicas hold and nobody else.
+    async fn agree(
         &self,
         service: &Arc<Service>,
         range: PartitionId,
-        view: &View,
         keys: &Digests,
-    ) -> Result<usize, Failure> {
-        let (replicas, others) = everybody(view, range, service.n());
+    ) -> Result<Digests, Failure> {
+        let (replicas, others) = everybody(&self.view, range, service.n());
         let everybody = replicas.iter().chain(&others);
         let words = words(keys);
         // What is not on disk may be forgotten, and what it had replaced be back.
-        let asked = everybody.map(|to| self.confirm(service, range, *to, words.clone()));
+        let asked = everybody.map(|to| self.node.confirm(service, range, *to, words.clone()));
         let mut agreed = keys.clone();
         for (nth, answer) in join_all(asked.collect()).await.into_iter().enumerate() {
             let answer = answer?;
@@ -119,14 +157,31 @@ impl Coordinator {
                 }
             }
         }
-        let words = self::words(&agreed);
-        let reaped = replicas
-            .iter()
-            .map(|to| self.ask_replica(service, range, *to, Work::Reap, words.clone()));
-        for reaped in join_all(reaped.collect()).await {
-            reaped?;
+        Ok(agreed)
+    }
+
+    /// Removes the collected tombstones from all their replicas.
+    async fn remove(&mut self) -> Result<(), Failure> {
+        self.follow_cluster();
+        let (node, agreed) = (self.node, std::mem::take(&mut self.agreed));
+        if agreed.is_empty() {
+            return Ok(());
         }
-        Ok(agreed.len())
+        lineage::fence(node, &self.view, self.before_ms)
+            .await
+            .map_err(Failure::Unanswered)?;
+        for (service, range, keys) in agreed {
+            let (replicas, _) = everybody(&self.view, range, service.n());
+            let words = words(&keys);
+            let reaped = replicas
+                .iter()
+                .map(|to| node.ask_replica(service, range, *to, Work::Reap, words.clone()));
+            for reaped in join_all(reaped.collect()).await {
+                reaped?;
+            }
+            node.healing().reaped(keys.len());
+        }
+        Ok(())
     }
 }
 

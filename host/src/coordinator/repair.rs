@@ -1,21 +1,23 @@
-//! Repair: a partition is filled again from the other replicas of its ranges, because an operator asks for it, or because it came to
-//! this node without its rows: whoever owned it was given up, or this node has begun with nothing.
+//! Repair: a partition takes in the rows of the other replicas of its ranges, on an operator's
+//! request or for a [`refill`](super::refill).
 //!
 //! Anti-entropy does the same in its turn; this does it now, for one partition, one neighbour after the other, within the limits of
 //! transfers (riak's `riak_core_repair`). Nothing is taken away: what this replica holds beyond the others stays.
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use vnode_ring::{ClusterMap, Holder, NodeName, PartitionId, View};
+use vnode_ring::{NodeName, PartitionId, Role, View};
 
 use super::Coordinator;
 use super::asks::Ask;
 use super::entropy::Pair;
+pub use super::refill::fill;
 use super::replicas::To;
+use super::rows::make_durable;
 use super::sending::Stop;
 use super::transfers::{Amount, Kind, Phase, Which};
+use crate::replica_state::Location;
 use crate::vnode::service::Service;
 
 /// How often it is looked whether a repair that waits may go on.
@@ -23,41 +25,33 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Time for another node to take a repair on.
 const ASK_WITHIN: Duration = Duration::from_secs(2);
 
-/// Partitions that came to this node without their rows.
-#[derive(Default)]
-pub(super) struct Bare {
-    /// The map that was looked at last.
-    seen: Option<Arc<ClusterMap>>,
-    /// Those that nobody has begun to fill.
-    partitions: BTreeSet<PartitionId>,
-}
-
-/// Has partitions that came without their rows filled, until the node ends.
-pub async fn fill(coordinator: Arc<Coordinator>) {
-    let mut views = coordinator.views();
-    loop {
-        views.mark_unchanged();
-        let mut some_wait = false;
-        for partition in coordinator.bare() {
-            // Listed among the repairs from now on. What cannot begin does so when the others are up.
-            match coordinator.repair_here(partition) {
-                Ok(()) => drop(coordinator.lock_bare().partitions.remove(&partition)),
-                Err(_) => some_wait = true,
-            }
-        }
-        tokio::select! {
-            changed = views.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOK_EVERY), if some_wait => {}
-        }
-    }
-}
-
-/// One replica of a range, of which this node may lack rows.
-struct Source {
+/// A vnode with rows of a range that this node may lack.
+pub(super) struct Source {
     service: Arc<Service>,
     range: PartitionId,
-    holder: Holder,
     node: NodeName,
+    partition: PartitionId,
+    role: Role,
+}
+
+impl Source {
+    pub(super) fn new(
+        view: &View,
+        service: &Arc<Service>,
+        range: PartitionId,
+        (node, partition): Location<'_>,
+    ) -> Source {
+        Source {
+            service: Arc::clone(service),
+            range,
+            node: node.clone(),
+            partition,
+            role: match view.ring().is_owner(node, partition) {
+                true => Role::Primary,
+                false => Role::Fallback,
+            },
+        }
+    }
 }
 
 pub(super) fn repair(partition: PartitionId) -> Which {
@@ -89,55 +83,6 @@ impl Coordinator {
             Ok(answer) => answer.map(|()| owner),
             Err(failure) => Err(failure.to_string()),
         }
-    }
-
-    fn lock_bare(&self) -> MutexGuard<'_, Bare> {
-        self.bare.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Partitions of this node that came without their rows and that nobody has begun to fill, as of now.
-    pub(super) fn bare(&self) -> BTreeSet<PartitionId> {
-        let mut bare = self.lock_bare();
-        // Behind the lock, so that nobody goes back to an older one.
-        let view = self.view();
-        let map = view.map();
-        let before = bare.seen.replace(Arc::clone(map));
-        if before
-            .as_ref()
-            .is_none_or(|before| !Arc::ptr_eq(before, map))
-        {
-            let came = self.came_bare(before.as_deref(), &view);
-            bare.partitions.extend(came);
-            let mine = |partition: &PartitionId| view.owns(*partition);
-            bare.partitions.retain(mine);
-        }
-        bare.partitions.clone()
-    }
-
-    /// What this node owns and did not own before, and nobody was to bring here. At its start that is all, if it holds nothing.
-    fn came_bare(&self, before: Option<&ClusterMap>, view: &View) -> Vec<PartitionId> {
-        let (me, map) = (view.me(), view.map());
-        let has_copies = self.services.iter().any(|service| service.n() > 1);
-        let looks = match before {
-            None => map.members().len() > 1 && self.holds_nothing(),
-            Some(before) => before.ring().size() == map.ring().size(),
-        };
-        if !looks || !has_copies {
-            return Vec::new();
-        }
-        let is_known = |before: &ClusterMap, partition| {
-            let transfer = before.transfers().get(&partition);
-            before.ring().is_owner(me, partition) || transfer.is_some_and(|one| one.to == *me)
-        };
-        let mine = map.ring().size().partitions();
-        let mine = mine.filter(|partition| view.owns(*partition));
-        mine.filter(|partition| before.is_none_or(|before| !is_known(before, *partition)))
-            .collect()
-    }
-
-    fn holds_nothing(&self) -> bool {
-        let mut partitions = self.ring_size().partitions();
-        partitions.all(|partition| self.held(partition).bytes == 0)
     }
 
     /// Begins to fill a partition of this node, unless that is under way.
@@ -177,12 +122,8 @@ impl Coordinator {
         while mine(&self.view()) {
             let due = self.transfers().is_due(which, self.steady_ms());
             if due {
-                match self.try_to_repair(which).await {
-                    Ok(()) => {
-                        self.tell_of(which, "is over: it has what the others have");
-                        self.transfers().finish(which);
-                        return;
-                    }
+                match self.pull(which, &self.sources(which.partition)).await {
+                    Ok(()) => return,
                     Err(stop) => self.stopped(which, stop),
                 }
                 self.transfers().rest(which);
@@ -192,11 +133,11 @@ impl Coordinator {
         self.transfers().forget(which);
     }
 
-    async fn try_to_repair(&self, which: Which) -> Result<(), Stop> {
-        let sources = self.sources(which.partition);
+    /// Merges the rows of the sources, waits until they are durable and finishes the transfer.
+    pub(super) async fn pull(&self, which: Which, sources: &[Source]) -> Result<(), Stop> {
         let view = self.view();
         let count = sources.len();
-        for (done, source) in sources.into_iter().enumerate() {
+        for (done, source) in sources.iter().enumerate() {
             let parties = (&source.node, view.me());
             {
                 let mut transfers = self.transfers();
@@ -210,7 +151,7 @@ impl Coordinator {
                 coordinator: self,
                 service: &source.service,
                 range: source.range,
-                first: To::Holder(source.holder),
+                first: To::Vnode(&source.node, source.partition, source.role),
                 other: To::Here(which.partition),
             };
             let mut push = pair.push().await?;
@@ -221,6 +162,11 @@ impl Coordinator {
                 while !self.may_go_on().await? {}
             }
         }
+        for service in &self.services {
+            make_durable(self, service, which.partition).await?;
+        }
+        self.tell_of(which, "is over: it has what the others have");
+        self.transfers().finish(which);
         Ok(())
     }
 
@@ -233,12 +179,7 @@ impl Coordinator {
                 let others = view.holders(range, service.n()).iter();
                 for holder in others.filter(|other| other.partition != partition) {
                     if let Some(node) = view.nodes().get(usize::from(holder.node)) {
-                        sources.push(Source {
-                            service: Arc::clone(service),
-                            range,
-                            holder: *holder,
-                            node: node.clone(),
-                        });
+                        sources.push(Source::new(&view, service, range, (node, holder.partition)));
                     }
                 }
             }

@@ -222,11 +222,13 @@ impl Coordinator {
     fn fits(&self, resize: &Resize) -> bool {
         let mut services = self.services.iter();
         let other = services.find(|service| service.n() != resize.n);
-        self.resizing().reason = other.map(|service| {
+        let reason = other.map(|service| {
             let (name, n, wanted) = (service.name(), service.n(), resize.n);
             format!("{name} has n={n} here, and the ring is resized for n={wanted}")
         });
-        other.is_none()
+        let mut resizing = self.resizing();
+        resizing.reason = reason.or_else(|| self.unserved.obstacle(self.view().me()));
+        resizing.reason.is_none()
     }
 
     fn begin_resizing(&self, resize: &Resize) {

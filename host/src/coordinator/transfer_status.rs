@@ -9,7 +9,7 @@ use vnode_ring::{NodeName, PartitionId, Resize, ResizeStage, RingSize, View};
 use super::asks::Ask;
 use super::repair::repair;
 use super::transfers::{Amount, Kind, Phase, Transfer, Which};
-use super::{Coordinator, join_all};
+use super::{Coordinator, join_all, trim};
 
 /// Where the ids of hints begin among those of transfers.
 const HINT_IDS: u64 = 1 << 48;
@@ -237,14 +237,35 @@ impl Coordinator {
             let ends = (&repair.from, &repair.to);
             TransferStatus::waiting(id, *which, ends).tried(Some(repair), now)
         }));
+        let mut waiting = self.replica_state.incomplete();
+        waiting.retain(|partition| !transfers.all().contains_key(&repair(*partition)));
         drop(transfers);
-        all.extend(self.bare().into_iter().map(|partition| {
+        let here = (view.me(), view.me());
+        let why = self.replica_state.obstacle();
+        let why = why.unwrap_or_else(|| "it is incomplete and waits for its turn".into());
+        all.extend(waiting.into_iter().map(|partition| {
             let id = REPAIR_IDS + u64::from(partition.number());
-            let one = TransferStatus::waiting(id, repair(partition), (view.me(), view.me()));
-            one.because(Some("it came without its rows".into()))
+            TransferStatus::waiting(id, repair(partition), here).because(Some(why.clone()))
         }));
+        all.extend(self.trim_status(&view));
         all.extend(self.resize_status(&view, now));
         all
+    }
+
+    /// The vnodes here that hold more ranges than their service's `n`.
+    fn trim_status(&self, view: &View) -> impl Iterator<Item = TransferStatus> {
+        trim::pending(self).into_iter().map(|(service, partition)| {
+            let id = HINT_IDS + self.seat(service.index.into(), partition) as u64;
+            let (which, n) = (trim::transfer(service, partition), service.n());
+            TransferStatus {
+                service: Some(service.name().to_owned()),
+                phase: Phase::Cleanup,
+                reason: Some(format!(
+                    "replicas beyond n={n} are trimmed while all members are up"
+                )),
+                ..TransferStatus::waiting(id, which, (view.me(), view.me()))
+            }
+        })
     }
 
     /// How far this node is with a resize.

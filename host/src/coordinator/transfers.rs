@@ -500,6 +500,11 @@ impl Transfers {
         moot.map(|(which, _)| *which).collect()
     }
 
+    /// Forgets the transfers of a kind, whose task starts over.
+    pub(super) fn reset(&mut self, kind: Kind) {
+        self.all.retain(|which, _| which.kind != kind);
+    }
+
     /// Forgets all transfers of partitions of other rings.
     pub fn forget_all_but(&mut self, size: RingSize) {
         self.all.retain(|which, _| size.contains(which.partition));

@@ -17,7 +17,7 @@ use vnode_ring::{Holder, NodeName, ObjectRef, Role, View};
 
 use crate::coordinator::trace::{Step, first_word, signed};
 use crate::store::{Batch, RowKey};
-use crate::vnode::replica::{DONE, Fetched, fetched, is_done};
+use crate::vnode::replica::{DONE, Fetched, INCOMPLETE, fetched, is_done};
 use crate::vnode::request::{Held, Looked, ReplyTo, Request, Written};
 
 /// What a replica answered. Most say that it is done, or that they have the same: few bytes.
@@ -132,6 +132,25 @@ impl Read {
         }
     }
 
+    /// How many incomplete replicas have answered.
+    pub(super) fn incomplete(&self) -> usize {
+        self.answers
+            .iter()
+            .filter(|answer| answer.starts_with(INCOMPLETE))
+            .count()
+    }
+
+    /// For each key, whether any replica that has answered holds something under it.
+    pub(super) fn found(&self) -> Vec<bool> {
+        let mut found: Vec<bool> = self.held.iter().map(|held| held.digest != 0).collect();
+        for said in (0..self.answers.len()).filter_map(|holder| self.said(holder)) {
+            for (found, said) in found.iter_mut().zip(said) {
+                *found |= matches!(said, Fetched::Object(_));
+            }
+        }
+        found
+    }
+
     /// Whether a replica holds something else than what is held here, and something that can be read.
     pub(super) fn differs(&self, holder: usize) -> bool {
         let said = self.said(holder);
@@ -190,10 +209,25 @@ pub(super) struct Repair {
 /// One replica's part in a flight.
 struct Part {
     holder: Holder,
+    /// It has said that it may lack rows.
+    incomplete: bool,
     /// When it answered, and what in one word.
     answered: Option<(Duration, Cow<'static, str>)>,
     /// Which version of the guest its vnode has, if it has said so.
     version: Option<Arc<str>>,
+}
+
+impl Part {
+    /// The replica as a quorum counts it: an incomplete one is no better than a fallback.
+    fn counts_as(&self) -> Holder {
+        match self.incomplete {
+            true => Holder {
+                role: Role::Fallback,
+                ..self.holder
+            },
+            false => self.holder,
+        }
+    }
 }
 
 /// A request that waits for several replicas.
@@ -248,10 +282,32 @@ impl Flight {
                 .unwrap_or(part.holder.node),
             ..holder
         };
-        if std::mem::replace(&mut part.holder, holder) == holder {
-            return;
+        if std::mem::replace(&mut part.holder, holder) != holder {
+            self.recount();
         }
-        let holders: SmallVec<[Holder; 3]> = self.holders().collect();
+    }
+
+    /// Notes that a replica is incomplete, before its answer is counted.
+    pub(super) fn mark_incomplete(&mut self, place: usize) {
+        if let Some(part) = self.parts.get_mut(place) {
+            part.incomplete = true;
+            self.recount();
+        }
+    }
+
+    /// Whether a read has heard neither a complete primary nor all `n` of them.
+    pub(super) fn is_inconclusive(&self, n: u16) -> bool {
+        let is_evidence = |(place, part): (usize, &Part)| {
+            part.counts_as().is_primary()
+                && self.collector.answer_of(place) == Some(Answer::Durable)
+        };
+        let incomplete = self.parts.iter().filter(|part| part.incomplete).count();
+        incomplete < usize::from(n) && !self.parts.iter().enumerate().any(is_evidence)
+    }
+
+    /// Counts the answers again after a replica's role has changed.
+    fn recount(&mut self) {
+        let holders: SmallVec<[Holder; 3]> = self.parts.iter().map(Part::counts_as).collect();
         let before = self.collector.clone();
         self.collector = Collector::new(before.quorum(), &holders);
         for other in 0..holders.len() {
@@ -289,11 +345,6 @@ impl Flight {
     pub(super) fn is_fallback(&self, holder: usize) -> bool {
         let part = self.parts.get(holder);
         part.is_some_and(|part| !part.holder.is_primary())
-    }
-
-    /// The replicas.
-    pub(super) fn holders(&self) -> impl Iterator<Item = Holder> {
-        self.parts.iter().map(|part| part.holder)
     }
 
     /// What a read has heard, and of whom, if it was one.
@@ -398,6 +449,7 @@ impl Answered {
     /// The answer as a quorum counts it, and in one word.
     pub(super) fn verdict(&self) -> (Answer, Cow<'static, str>) {
         match is_done(&self.answer) {
+            Some(_) if self.answer.starts_with(INCOMPLETE) => (Answer::Absent, "incomplete".into()),
             Some(_) => (Answer::Durable, "ok".into()),
             None => (Answer::Failed, first_word(&self.answer).into()),
         }
@@ -428,6 +480,7 @@ impl Flights {
         let name = (u64::from(self.begun) << 32) | entry.key() as u64;
         let part = |holder: &Holder| Part {
             holder: *holder,
+            incomplete: false,
             answered: None,
             version: None,
         };

@@ -27,6 +27,7 @@ mod flights;
 mod frame;
 mod inbound;
 mod inbox;
+mod incomplete;
 pub mod load;
 mod looking;
 mod outbound;

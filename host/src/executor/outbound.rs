@@ -21,7 +21,7 @@ use super::frame::{self, Answer};
 use super::inbox::Inbox;
 use super::outbox::{EAGER_BYTES, Outbox};
 use super::signal::Signal;
-use crate::coordinator::PATIENCE;
+use crate::coordinator::{Coordinator, PATIENCE, lineage};
 use crate::net::{self, OwnedReadHalf, OwnedWriteHalf};
 use crate::vnode::failure::Failure;
 use crate::vnode::request::{Entrusted, LinkEnd, Request};
@@ -339,7 +339,8 @@ pub(super) fn start(
     let executor = Rc::clone(executor);
     let (inbox, greeter) = (Arc::clone(inbox), Arc::clone(greeter));
     tokio::task::spawn_local(async move {
-        let happened = match greeter.open_requests(&link.node).await {
+        let coordinator = Arc::clone(&executor.borrow().coordinator);
+        let happened = match connect(&coordinator, &greeter, &link.node).await {
             // Some of what was asked meanwhile has been given up, and would be sent with the rest.
             Ok(_) if link.over.get() || link.silent.get() || link.has_late() => Happened::No,
             Ok(stream) => {
@@ -364,6 +365,20 @@ pub(super) fn start(
         }
         inbox.wake();
     });
+}
+
+/// Opens a link, unless one of the two nodes turns out to run on an outdated copy of its store.
+async fn connect(
+    coordinator: &Coordinator,
+    greeter: &Greeter,
+    node: &NodeName,
+) -> Result<PeerStream, String> {
+    let stream = greeter
+        .open_requests(node)
+        .await
+        .map_err(|error| error.to_string())?;
+    lineage::clear_link(coordinator, node).await?;
+    Ok(stream)
 }
 
 /// What is known of a command whose node does not answer any more.

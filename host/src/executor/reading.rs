@@ -16,7 +16,7 @@ use super::Executor;
 use super::flights::{Doubt, Purpose, Read, Repair, Repairing, RowsOnce, Said};
 use crate::coordinator::trace::first_word;
 use crate::store::{Batch, RowKey};
-use crate::vnode::replica::{Fetched, done, fetched, is_done};
+use crate::vnode::replica::{Fetched, done, fetch_header, fetched, is_done};
 use crate::vnode::request::{Held, Looked, Request, Work};
 use crate::vnode::words::Words;
 
@@ -78,7 +78,10 @@ impl Executor {
         let (me, flight) = self.fly(&asked, read);
         if let Some(to) = me {
             // It holds what it holds.
-            self.deliver(to, &done(version.as_deref()));
+            self.deliver(
+                to,
+                &fetch_header(version.as_deref(), self.is_incomplete(&asked)),
+            );
         }
         self.decide(flight);
     }
@@ -102,8 +105,12 @@ impl Executor {
         else {
             return;
         };
-        let mut commands = std::mem::take(&mut read.commands);
-        let merges = merges(read);
+        let commands = std::mem::take(&mut read.commands);
+        let (merges, saw_incomplete) = (merges(read), read.incomplete() > 0);
+        let mut commands = match saw_incomplete {
+            true => self.refuse_unproven(name, commands),
+            false => commands,
+        };
         for looked in &mut commands {
             if let Some(trace) = &mut looked.request.trace
                 && let Some(flight) = self.flights.get(name)

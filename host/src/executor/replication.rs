@@ -34,14 +34,20 @@ impl Executor {
             {
                 return self.pass_on(request, &holder);
             }
+            let incomplete = self.is_incomplete(&request);
+            if incomplete && let Some(holder) = self.next_primary(&request) {
+                return self.pass_on(request, &holder);
+            }
             if request.trace.is_some() {
                 self.trace(&mut request);
             }
             let demands = request.consistency.pw > 0 || request.consistency.node_confirms > 0;
             let demands = demands && self.is_numbered(&request);
             let spec = self.spec_of(&request);
-            let looks = spec
-                .is_some_and(|spec| self.hears_first(spec, request.range, &request.consistency));
+            let looks = spec.is_some_and(|spec| {
+                self.hears_first(spec, request.range, &request.consistency)
+                    || incomplete && spec.looks()
+            });
             let writes = spec.is_some_and(CommandSpec::writes);
             if demands
                 && writes
@@ -240,7 +246,7 @@ impl Executor {
 
     /// Has every replica run the command.
     fn run_on_each(&mut self, mut request: Box<Request>) {
-        request.work = Work::Each;
+        crate::vnode::seeds::share_among_replicas(&mut request);
         let traced = request.trace.is_some();
         let to = std::mem::replace(&mut request.reply_to, ReplyTo::Nobody);
         let replies = vec![Vec::new(); request.consistency.n.into()];
@@ -351,6 +357,9 @@ impl Executor {
             flight
                 .refusal
                 .get_or_insert_with(|| answered.answer.clone());
+        }
+        if answer == Answer::Absent {
+            flight.mark_incomplete(place);
         }
         let stands_in = flight.is_fallback(place);
         match &mut flight.purpose {

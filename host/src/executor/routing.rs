@@ -123,6 +123,9 @@ impl Executor {
         if self.view.is_here(holder) {
             return self.coordinate(request);
         }
+        if self.coordinator.replica_state().is_quarantined() {
+            return self.refuse_quarantined(request);
+        }
         let epoch = self.view.map().epoch();
         let sent = self
             .outbound
@@ -135,6 +138,13 @@ impl Executor {
                 self.replies.fail(request.reply_to, &failure);
             }
         }
+    }
+
+    /// Refuses a request to or from another node while this store may hold deleted keys.
+    fn refuse_quarantined(&mut self, request: Box<Request>) {
+        let node = self.view.me().to_string();
+        self.replies
+            .fail(request.reply_to, &Failure::Unreachable { node });
     }
 
     /// Keeps here what a replica on another node should have taken in and cannot be given. It is a hint, and no replica that
@@ -153,6 +163,9 @@ impl Executor {
 
     /// Takes a command that another node sent here when the map was at `epoch`.
     pub(super) fn serve(&mut self, request: Box<Request>, epoch: u64) {
+        if self.coordinator.replica_state().is_quarantined() {
+            return self.refuse_quarantined(request);
+        }
         if epoch > self.view.map().epoch() {
             self.adopt_newest();
         }

@@ -53,6 +53,8 @@ pub(crate) struct Seat {
     /// The ring has other partitions now: nothing is taken in any more.
     closed: bool,
     figures: Figures,
+    /// The vnode holds rows of ranges that it does not replicate.
+    surplus: bool,
 }
 
 /// What is not taken in.
@@ -217,6 +219,16 @@ impl Seat {
         &self.figures
     }
 
+    /// Whether the vnode held rows of ranges that it does not replicate when it last came back.
+    pub(crate) fn has_surplus(&self) -> bool {
+        self.surplus
+    }
+
+    /// False only if the vnode is certain to be empty.
+    pub(crate) fn may_have_rows(&self) -> bool {
+        self.figures.store.bytes > 0 || self.filling || self.is_taken()
+    }
+
     /// What has waited for too long at `now` and is to be refused, if nothing here runs in turn: nobody knows how long that lasts. Nor
     /// does a page stay that nobody waits for any more.
     pub(super) fn take_late(&mut self, now: Instant) -> VecDeque<Box<Request>> {
@@ -296,6 +308,7 @@ impl Seat {
     /// Brings the vnode back.
     pub(super) fn put_back(&mut self, mut vnode: Box<Vnode>) {
         vnode.note(&mut self.figures);
+        self.surplus = vnode.has_surplus();
         self.vnode = Some(vnode);
         self.lent = false;
     }

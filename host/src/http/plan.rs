@@ -16,6 +16,7 @@ use super::problem::Problem;
 use crate::coordinator::holdings::Holdings;
 use crate::coordinator::problems::lacking;
 use crate::coordinator::transfers::Amount;
+use crate::coordinator::unserved::objection;
 use crate::node::Shared;
 
 /// What a node sends to others while it serves on: seen with objects of 100 bytes on two cores. Larger ones go faster.
@@ -33,7 +34,13 @@ pub(super) async fn plan(State(node): Node) -> Result<Json<Value>, Problem> {
         senders.extend(view.map().members().keys().cloned());
     }
     let holdings = node.coordinator.holdings(&senders).await;
-    Ok(Json(plan_body(&view, &plan, &holdings)))
+    let mut body = plan_body(&view, &plan, &holdings);
+    if let Some(why) = objection(&node.coordinator, &plan).await
+        && let Some(Value::Array(warnings)) = body.get_mut("warnings")
+    {
+        warnings.push(why.into());
+    }
+    Ok(Json(body))
 }
 
 /// The resize that the plan begins, if it begins one.
@@ -270,7 +277,12 @@ pub(super) async fn commit(
                 .hint("`host cluster plan` names it")
         })?,
     };
-    let epoch = propose(&node, current(&node, id).await?.commit()).await?;
+    let plan = current(&node, id).await?;
+    if let Some(why) = objection(&node.coordinator, &plan).await {
+        let hint = "then plan and commit again; `host cluster force-remove` gives a node's rows up";
+        return Err(Problem::new(StatusCode::CONFLICT, why).hint(hint));
+    }
+    let epoch = propose(&node, plan.commit()).await?;
     Ok(Json(json!({ "id": id.to_string(), "epoch": epoch })))
 }
 

@@ -67,7 +67,7 @@ pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), N
     let services = services(&config, guests, ring.1);
     let first_id = rng.random();
     let seat = Seat {
-        path,
+        path: path.clone(),
         node,
         addresses,
         ring,
@@ -75,7 +75,7 @@ pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), N
     };
     let opening = SmallRng::from_rng(&mut rng);
     let membership = membership::open(&config, seat, &services, opening).await?;
-    let engine = Arc::new(Engine::simulated(storage));
+    let engine = Arc::new(Engine::simulated_in(storage, path));
     let acknowledge = engine.acknowledge();
     let parts = Parts {
         config,

@@ -8,7 +8,8 @@ use vnode_cluster::driver;
 
 use super::Shared;
 use crate::coordinator::{
-    carry, complaints, entropy, hints, reaping, repair, resize, rollouts, schemas, versions,
+    carry, complaints, entropy, hints, lineage, reaping, refill, resize, rollouts, schemas, trim,
+    versions,
 };
 use crate::stats;
 
@@ -23,7 +24,10 @@ pub(super) fn start(shared: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("hinted handoff", node, hints::hand_back);
     supervisor.spawn("ownership handoff", node, carry::carry);
     supervisor.spawn("anti-entropy", node, entropy::exchange);
-    supervisor.spawn("replica refill", node, repair::fill);
+    supervisor.spawn("replica refill", node, refill::fill);
+    supervisor.spawn("replica record", node, refill::keep_saved);
+    supervisor.spawn("replica trim", node, trim::run);
+    supervisor.spawn("store lineage", node, lineage::announce);
     supervisor.spawn("tombstone GC", node, reaping::reap);
     supervisor.spawn("ring resize", node, resize::tend);
     for service in node.services() {

@@ -1,11 +1,12 @@
 //! Which services and partitions a node ever stored, and the names that their writes may use.
 //!
 //! One sealed text file. Rows carry the two-byte number of their service instead of its name. Each partition has an actor,
-//! random for each incarnation, and a lease: every sequence number below it may have been used, so after a crash
-//! counting goes on at the lease. A lease is durable before its first number is handed out.
+//! random for each incarnation, and a lease: every sequence number below it may have been used, so when the
+//! partition is opened again counting goes on at the lease. A lease is durable before its first number is handed out.
 //!
-//! A node that was not closed in good order may have lost its last writes while other nodes have them, so its partitions begin
-//! new incarnations: a causal context says "everything of this actor up to here" and would cover what was lost (riak_kv 679).
+//! Every start begins new incarnations. The directory may have lost its last writes in a crash, or
+//! be an older copy, while other nodes and clients remember those writes: a causal context says
+//! "everything of this actor up to here" and would cover the new ones (riak_kv 679).
 
 use super::sealed;
 use super::{Dot, StoreError, random};
@@ -53,8 +54,6 @@ pub(super) struct Catalog {
     path: PathBuf,
     services: Vec<String>,
     partitions: BTreeMap<Place, Incarnation>,
-    /// Nothing was leased since everything was brought to disk.
-    closed: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +76,7 @@ impl Incarnation {
 #[serde(deny_unknown_fields)]
 struct File {
     format: u32,
+    /// Lets release 0.1.0 reuse the actors, so it is always written as false.
     #[serde(default)]
     closed: bool,
     services: Vec<String>,
@@ -100,7 +100,6 @@ impl Catalog {
                 path,
                 services: Vec::new(),
                 partitions: BTreeMap::new(),
-                closed: false,
             });
         };
         let file = parse(&path, &text)?;
@@ -110,28 +109,13 @@ impl Catalog {
                 service: line.service,
                 partition: line.partition,
             };
-            let known = Incarnation {
-                actor: number(&path, &line.actor)?,
-                leased: number(&path, &line.leased)?,
-            };
-            let incarnation = match file.closed {
-                true => known,
-                false => Incarnation::new()?,
-            };
-            partitions.insert(place, incarnation);
+            partitions.insert(place, Incarnation::new()?);
         }
         Ok(Self {
             path,
             services: file.services,
             partitions,
-            closed: file.closed,
         })
-    }
-
-    /// Notes that everything that was written under these names is on disk. To be called when no more is written.
-    pub(super) fn close(&mut self) -> Result<(), StoreError> {
-        self.closed = true;
-        self.write()
     }
 
     /// Writes the table for the first time.
@@ -171,7 +155,6 @@ impl Catalog {
         &mut self,
         wanted: &[(&str, u16)],
     ) -> Result<Vec<(Place, Lease)>, StoreError> {
-        self.closed = false;
         let before = (self.services.clone(), self.partitions.clone());
         let leased = self.lease_in_memory(wanted).and_then(|leased| {
             self.write()?;
@@ -270,7 +253,7 @@ impl Catalog {
         });
         let file = File {
             format: FORMAT,
-            closed: self.closed,
+            closed: false,
             services: self.services.clone(),
             partitions: lines.collect(),
         };
@@ -302,13 +285,6 @@ fn parse(path: &Path, text: &str) -> Result<File, StoreError> {
     toml::from_str(text).map_err(damaged)
 }
 
-fn number(path: &Path, text: &str) -> Result<u64, StoreError> {
-    u64::from_str_radix(text, 16).map_err(|error| StoreError::Corrupt {
-        path: path.to_path_buf(),
-        what: format!("number {text:?}: {error}"),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -317,12 +293,9 @@ mod tests {
     fn a_lease_is_never_handed_out_twice() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("catalog.toml");
-        let mut catalog = Catalog::open(path.clone()).unwrap();
+        let mut catalog = Catalog::open(path).unwrap();
         let first = catalog.lease(&[("kv", 3), ("kv", 4), ("ping", 3)]).unwrap();
         let renewed = catalog.renew(first[0].0).unwrap();
-        catalog.close().unwrap();
-        drop(catalog);
-        let mut catalog = Catalog::open(path).unwrap();
         let again = catalog.lease(&[("ping", 3), ("kv", 3)]).unwrap();
         assert_eq!(again[0].0, first[2].0);
         assert_eq!(again[0].1.next, first[2].1.end);
@@ -336,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_not_closed_goes_on_under_other_names() {
+    fn every_start_writes_under_new_actors() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("catalog.toml");
         let mut actors = std::collections::BTreeSet::new();
@@ -346,9 +319,6 @@ mod tests {
             for (place, lease) in leases {
                 assert!(actors.insert(lease.actor), "{place:?}");
             }
-            // What was closed once and used again counts as not closed.
-            catalog.close().unwrap();
-            catalog.lease(&[("kv", 3)]).unwrap();
         }
     }
 }

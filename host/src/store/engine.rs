@@ -98,7 +98,7 @@ enum Backend {
     Memory(Memory),
     Disk(Disk),
     #[cfg(feature = "sim")]
-    Simulated(super::Simulated),
+    Simulated(super::Simulated, Option<PathBuf>),
 }
 
 #[derive(Debug)]
@@ -149,7 +149,25 @@ impl Engine {
     #[cfg(feature = "sim")]
     pub fn simulated(simulated: super::Simulated) -> Self {
         Self {
-            backend: Backend::Simulated(simulated),
+            backend: Backend::Simulated(simulated, None),
+        }
+    }
+
+    /// The same, with a directory for the files that describe the rows.
+    #[cfg(feature = "sim")]
+    pub(crate) fn simulated_in(simulated: super::Simulated, directory: PathBuf) -> Self {
+        Self {
+            backend: Backend::Simulated(simulated, Some(directory)),
+        }
+    }
+
+    /// Where files belong that must last exactly as long as the rows.
+    pub(crate) fn directory(&self) -> Option<&Path> {
+        match &self.backend {
+            Backend::Memory(..) => None,
+            Backend::Disk(disk) => Some(&disk.shared.path),
+            #[cfg(feature = "sim")]
+            Backend::Simulated(_, directory) => directory.as_deref(),
         }
     }
 
@@ -168,7 +186,7 @@ impl Engine {
                 .collect(),
             Backend::Disk(disk) => disk.open_all(wanted),
             #[cfg(feature = "sim")]
-            Backend::Simulated(disk) => {
+            Backend::Simulated(disk, _) => {
                 let open = |(service, partition): &(&str, u16)| (disk.open)(service, *partition);
                 Ok(wanted.iter().map(open).collect())
             }
@@ -186,7 +204,7 @@ impl Engine {
                 .map(|(service, partition)| (service.to_owned(), partition))
                 .collect(),
             #[cfg(feature = "sim")]
-            Backend::Simulated(disk) => (disk.partitions)(),
+            Backend::Simulated(disk, _) => (disk.partitions)(),
         }
     }
 
@@ -197,7 +215,7 @@ impl Engine {
             Backend::Memory(_) => Ok(()),
             Backend::Disk(disk) => disk.forget(service, partition),
             #[cfg(feature = "sim")]
-            Backend::Simulated(disk) => {
+            Backend::Simulated(disk, _) => {
                 (disk.forget)(service, partition);
                 Ok(())
             }
@@ -210,7 +228,7 @@ impl Engine {
             Backend::Memory(memory) => memory.progress.subscribe(),
             Backend::Disk(disk) => disk.shared.journal.progress(),
             #[cfg(feature = "sim")]
-            Backend::Simulated(disk) => disk.durable.clone(),
+            Backend::Simulated(disk, _) => disk.durable.clone(),
         }
     }
 
@@ -221,7 +239,7 @@ impl Engine {
             Backend::Memory(_) => Durability::Never,
             Backend::Disk(disk) => disk.shared.journal.durability,
             #[cfg(feature = "sim")]
-            Backend::Simulated(_) => Durability::Always,
+            Backend::Simulated(..) => Durability::Always,
         };
         Acknowledge::new(
             (durability == Durability::Always).then(|| self.durable()),
@@ -266,7 +284,7 @@ impl Engine {
         match &self.backend {
             Backend::Memory(_) => 0,
             #[cfg(feature = "sim")]
-            Backend::Simulated(_) => 0,
+            Backend::Simulated(..) => 0,
             Backend::Disk(disk) => {
                 disk.shared.tables.disk_bytes()
                     + disk.shared.journal.file_bytes.load(Ordering::Relaxed)
@@ -281,7 +299,7 @@ impl Engine {
             Backend::Memory(_) => Ok(()),
             Backend::Disk(disk) => disk.close(),
             #[cfg(feature = "sim")]
-            Backend::Simulated(_) => Ok(()),
+            Backend::Simulated(..) => Ok(()),
         }
     }
 }
@@ -458,7 +476,7 @@ impl Disk {
                 "a thread of the store failed, see the log".into(),
             )
         } else {
-            return self.shared.catalog().close();
+            return Ok(());
         };
         Err(StoreError::Failed { path, why })
     }

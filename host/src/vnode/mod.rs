@@ -16,6 +16,7 @@
 
 mod batch;
 pub mod call;
+mod cleanup;
 pub mod comparison;
 pub mod edition;
 pub mod failure;

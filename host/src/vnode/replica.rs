@@ -35,6 +35,9 @@ const SAME: u32 = u32::MAX;
 const FETCHED_BYTES: usize = 128;
 /// What a replica answers that has done what it was asked; whatever else it says comes after.
 pub const DONE: &[u8] = b"+";
+/// Replaces [`DONE`] when an incomplete replica answers a [`Work::Fetch`]. Releases that do not
+/// know it count the answer as failed, which is safe.
+pub(crate) const INCOMPLETE: &[u8] = b"?";
 
 /// What another replica answered to a [`Work::Fetch`] about one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,17 +120,28 @@ pub fn page_checksum(rows: &[u8]) -> u64 {
 
 /// What follows if a replica did what it was asked; `None` when it failed.
 pub fn is_done(answer: &[u8]) -> Option<&[u8]> {
-    answer.strip_prefix(DONE)
+    answer
+        .strip_prefix(DONE)
+        .or_else(|| answer.strip_prefix(INCOMPLETE))
 }
 
 /// What a replica of that version answers to one who traces that it has done what it was asked; [`DONE`] alone without one.
 pub fn done(version: Option<&str>) -> Cow<'static, [u8]> {
+    marked(version, DONE)
+}
+
+/// How the answer to a [`Work::Fetch`] begins.
+pub(crate) fn fetch_header(version: Option<&str>, incomplete: bool) -> Cow<'static, [u8]> {
+    marked(version, if incomplete { INCOMPLETE } else { DONE })
+}
+
+fn marked(version: Option<&str>, mark: &'static [u8]) -> Cow<'static, [u8]> {
     let Some(version) = version else {
-        return DONE.into();
+        return mark.into();
     };
     let mut out = Vec::new();
     sign(version, &mut out);
-    out.extend_from_slice(DONE);
+    out.extend_from_slice(mark);
     out.into()
 }
 
@@ -238,7 +252,9 @@ impl Vnode {
 
     /// Answers with its objects, one after the other, each behind its length (u32, little-endian); see [`fetched`].
     fn fetch(&mut self, request: Box<Request>, replies: &mut Replies) {
-        let mut out = SmallVec::from_slice(&self.done(request.trace.is_some()));
+        let version = request.trace.as_ref().map(|_| &**self.edition.version());
+        let incomplete = self.service.gaps.contains(self.partition, request.range);
+        let mut out = SmallVec::from_slice(&fetch_header(version, incomplete));
         let fetched = match self.state() {
             None => Err(Failure::Draining),
             Some(state) => fetch(state, &request, &mut out).map_err(Failure::from),

@@ -14,6 +14,7 @@ use self::traffic::Traffic;
 use super::edition::{Counters, Edition};
 use crate::config::Replication;
 use crate::descriptor::CommandSpec;
+use crate::replica_state::Gaps;
 use crate::wasm::{Guest, Placement, Schemas};
 
 /// A service that this node serves. Shared by all its vnodes.
@@ -28,6 +29,8 @@ pub struct Service {
     pub schemas: Arc<Schemas>,
     /// What the clients of this node got from it.
     pub(crate) traffic: Traffic,
+    /// Its replicas on this node that may lack rows.
+    pub(crate) gaps: Gaps,
     /// Time of a command that wishes no other.
     within: Duration,
     /// Executors that count what commands do.
@@ -64,6 +67,7 @@ impl Service {
             placement,
             replication,
             schemas: Arc::default(),
+            gaps: Gaps::default(),
             traffic: Traffic::new(first.guest.limits().value_bytes_max),
             within,
             executors,

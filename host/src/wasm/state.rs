@@ -7,6 +7,7 @@
 mod changed;
 mod rehearsal;
 mod replica;
+mod surplus;
 #[cfg(test)]
 mod tests;
 
@@ -110,6 +111,8 @@ pub struct VnodeState {
     last_seq: Option<u64>,
     /// Nothing that the guest does is kept.
     rehearses: bool,
+    /// It may hold rows of ranges that it does not replicate.
+    surplus: bool,
     pub(super) memory: super::imports::Allowance,
     pub(super) said: super::imports::Said,
 }
@@ -125,7 +128,7 @@ impl VnodeState {
     ) -> Result<VnodeState, StoreError> {
         let dot = store.next_dot()?;
         let memory = super::imports::Allowance::new(values.guest().limits());
-        Ok(VnodeState {
+        let mut state = VnodeState {
             values,
             placement,
             ring_size,
@@ -154,9 +157,12 @@ impl VnodeState {
             scratch: Vec::new(),
             last_seq: Some(dot.seq),
             rehearses: false,
+            surplus: false,
             memory,
             said: super::imports::Said::new(),
-        })
+        };
+        state.check_surplus();
+        Ok(state)
     }
 
     pub(super) fn guest(&self) -> &Arc<Guest> {
@@ -424,7 +430,8 @@ impl VnodeState {
     /// Live rows of the command's range.
     pub(super) fn count(&mut self) -> Result<u64, Refusal> {
         // With one replica of each key a vnode keeps no rows of other ranges.
-        let committed = match self.placement.n == 1 && self.scope.range == self.partition {
+        let one_range = self.placement.n == 1 && !self.surplus;
+        let committed = match one_range && self.scope.range == self.partition {
             true => Some(self.store.stats().live),
             false => self.live_of(self.scope.range),
         };

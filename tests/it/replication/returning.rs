@@ -114,8 +114,8 @@ fn a_node_that_comes_back_is_ready_when_it_has_looked_for_the_others() {
     let third = cluster.node(3);
     eventually("the node to be ready", || {
         let (status, text) = third.get("/readyz");
-        let looks = "[-]peers failed\nnot ready\n";
-        assert!(status == 200 || text == looks, "{status} {text}");
+        let looks = |line| ["[-]peers failed", "[-]replicas failed", "not ready"].contains(&line);
+        assert!(status == 200 || text.lines().all(looks), "{status} {text}");
         (status == 200).then_some(())
     });
     let view = third.json("/v1/cluster");

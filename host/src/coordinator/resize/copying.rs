@@ -183,7 +183,7 @@ impl Coordinator {
     }
 
     /// Does something with a vnode out of turn, as soon as it is in its seat.
-    pub(super) async fn with_vnode<T>(
+    pub(in crate::coordinator) async fn with_vnode<T>(
         &self,
         number: usize,
         mut act: impl FnMut(&mut Vnode) -> T,

@@ -99,7 +99,7 @@ impl Coordinator {
     }
 
     /// The ring has flipped: whoever has commands for the old partitions finds the seats of the new ones, where they wait.
-    pub(in crate::coordinator) fn flip(&self, old: RingSize, view: View) {
+    pub(in crate::coordinator) fn flip(&self, old: RingSize, view: Arc<View>) {
         let size = view.ring().size();
         if let Err(error) = self.open_seats(size) {
             tracing::error!(%error, "no commands are served");
@@ -114,7 +114,7 @@ impl Coordinator {
             }
         }
         let map = Arc::clone(view.map());
-        self.views.send_replace(Arc::new(view));
+        self.views.send_replace(view);
         self.renew_front(&map);
         for number in old.partitions().flat_map(|one| self.seats_of(one)) {
             if let Some(mut seat) = self.seats.lock(number) {

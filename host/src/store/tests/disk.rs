@@ -33,8 +33,7 @@ fn rows_names_and_counts_survive_a_restart() {
         Some([7; 100].as_slice())
     );
     let later = store.next_dot().unwrap();
-    assert_eq!(later.actor, dot.actor);
-    assert!(later.seq > dot.seq);
+    assert_ne!(later.actor, dot.actor, "the directory may be an older copy");
 }
 
 #[test]

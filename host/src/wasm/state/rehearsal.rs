@@ -45,6 +45,7 @@ impl VnodeState {
         std::mem::swap(&mut self.trees, &mut other.trees);
         if self.rehearses {
             self.clock = other.clock;
+            self.surplus = other.surplus;
             self.actor = other.actor;
             self.last_seq = other.last_seq;
         }

@@ -152,10 +152,11 @@ impl VnodeState {
         self.expect_leaf(row.hash);
         let theirs = ObjectRef::parse(object)?;
         self.values.came(&theirs);
+        self.surplus |= self.is_surplus(row.hash);
         // What is written here from now on is later, whatever the clocks of nodes say.
         self.clock = self.clock.max(theirs.hlc());
         if theirs.seq(Actor(self.actor)) > self.last_seq {
-            // Others know of writes under this vnode's name that it knows nothing of: its disk was put back from a copy, or somebody has
+            // Others know of writes under this vnode's name that it knows nothing of: somebody has
             // made a context up. They would take its next writes for those.
             self.change_actor()?;
         }

@@ -1,0 +1,232 @@
+//! Detects that a node's store went back in time, as after a restore from a copy. Pure state.
+//!
+//! A store cannot tell this by itself, so its peers remember how far it got. Each start of a node
+//! is a *run* with a random id, and a [`Checkpoint`] is a point in a run. A store whose own history
+//! lacks a checkpoint that a peer remembers of it has lost that part of its past. This is the idea
+//! of Redis's replication id and offset.
+//!
+//! All members take a checkpoint before tombstones are removed, so a copy that may hold keys whose
+//! tombstones are gone is always detected.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+/// Runs in a history. A peer that was away for more of them causes one needless refill.
+const RUNS_MAX: usize = 256;
+
+/// A point in the history of one store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Checkpoint {
+    run: u64,
+    step: u64,
+}
+
+impl Checkpoint {
+    fn includes(self, other: Checkpoint) -> bool {
+        self.run == other.run && self.step >= other.step
+    }
+}
+
+/// What a store has lost, by the word of a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Loss {
+    /// Writes, which other replicas can supply.
+    Writes,
+    /// Also deletes up to this time whose tombstones no longer exist.
+    Deletes { before_ms: u64 },
+}
+
+/// The history of one store, and what it remembers of the others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Lineage {
+    /// The last checkpoint of each run, the current run last.
+    history: VecDeque<Checkpoint>,
+    /// The latest known checkpoint of each other member, by its member number.
+    peers: BTreeMap<u64, Checkpoint>,
+    /// Tombstones older than this may have been removed, milliseconds since 1970.
+    reaped_before_ms: u64,
+}
+
+impl Lineage {
+    /// Begins a run. `run` must be random.
+    pub(crate) fn start(&mut self, run: u64) {
+        self.history
+            .drain(..self.history.len().saturating_sub(RUNS_MAX - 1));
+        self.history.push_back(Checkpoint { run, step: 0 });
+    }
+
+    /// Takes a checkpoint that no existing copy of the store has.
+    pub(crate) fn checkpoint(&mut self) {
+        if let Some(current) = self.history.back_mut() {
+            current.step += 1;
+        }
+    }
+
+    /// Notes that tombstones older than this are about to go. The time always rises, so that a
+    /// copy can tell that it missed a round.
+    pub(crate) fn reap_before(&mut self, ms: u64) {
+        self.reaped_before_ms = ms.max(self.reaped_before_ms.saturating_add(1));
+    }
+
+    pub(crate) fn reaped_before_ms(&self) -> u64 {
+        self.reaped_before_ms
+    }
+
+    /// Whether this store remembers the latest checkpoint in a member's lineage.
+    pub(crate) fn knows(&self, member: u64, theirs: &Lineage) -> bool {
+        theirs.history.back().is_none_or(|latest| {
+            self.peers
+                .get(&member)
+                .is_some_and(|known| known.includes(*latest))
+        })
+    }
+
+    /// Compares the lineage of member `me` with that of member `peer`, and learns from it. Each
+    /// loss is reported once.
+    pub(crate) fn merge(&mut self, me: u64, peer: u64, theirs: &Lineage) -> Option<Loss> {
+        let missed_reaping = theirs.reaped_before_ms > self.reaped_before_ms;
+        self.reaped_before_ms = self.reaped_before_ms.max(theirs.reaped_before_ms);
+        // A checkpoint that the peer has lost stays here until the peer has noticed.
+        if self.peers.get(&peer).is_none_or(|known| theirs.has(*known))
+            && let Some(latest) = theirs.history.back()
+        {
+            self.peers.insert(peer, *latest);
+        }
+        for (&member, &reported) in theirs.peers.iter().filter(|(member, _)| **member != me) {
+            let known = self.peers.entry(member).or_insert(reported);
+            if reported.includes(*known) || missed_reaping && !known.includes(reported) {
+                *known = reported;
+            }
+        }
+        let lost = theirs.peers.get(&me).filter(|mine| !self.has(**mine))?;
+        self.history
+            .insert(self.history.len().saturating_sub(1), *lost);
+        Some(match missed_reaping {
+            true => Loss::Deletes {
+                before_ms: theirs.reaped_before_ms,
+            },
+            false => Loss::Writes,
+        })
+    }
+
+    /// This lineage with only the history that is on disk. A peer must not remember a checkpoint
+    /// that a crash can take back.
+    pub(crate) fn with_history_of(&self, saved: &Lineage) -> Lineage {
+        Lineage {
+            history: saved.history.clone(),
+            peers: self.peers.clone(),
+            ..*self
+        }
+    }
+
+    /// Forgets former members.
+    pub(crate) fn retain_peers(&mut self, is_member: impl Fn(u64) -> bool) {
+        self.peers.retain(|member, _| is_member(*member));
+    }
+
+    fn has(&self, checkpoint: Checkpoint) -> bool {
+        self.history.iter().any(|run| run.includes(checkpoint))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const NODES: usize = 4;
+
+    /// Members numbered by their index.
+    #[derive(Default)]
+    struct Cluster {
+        nodes: [Lineage; NODES],
+        runs: u64,
+    }
+
+    impl Cluster {
+        fn new() -> Cluster {
+            let mut cluster = Cluster::default();
+            (0..NODES).for_each(|node| cluster.restart(node));
+            cluster
+        }
+
+        fn restart(&mut self, node: usize) {
+            self.runs += 1;
+            self.nodes[node].start(self.runs);
+        }
+
+        /// One message. Its reply may be lost.
+        fn tell(&mut self, from: usize, to: usize) -> Option<Loss> {
+            let said = self.nodes[from].clone();
+            (from != to).then(|| self.nodes[to].merge(to as u64, from as u64, &said))?
+        }
+
+        fn reap(&mut self, reaper: usize) {
+            for node in 0..NODES {
+                self.nodes[node].checkpoint();
+                assert_eq!(self.tell(node, reaper), None);
+            }
+            self.nodes[reaper].reap_before(0);
+            for node in 0..NODES {
+                assert_eq!(self.tell(reaper, node), None);
+            }
+        }
+
+        /// Ordinary operation, in which nobody may report a loss.
+        fn operate(&mut self, steps: &[(u8, usize, usize)]) {
+            for &(action, node, other) in steps {
+                match action {
+                    0 => self.restart(node),
+                    1 => self.reap(node),
+                    2 => self.nodes[node].checkpoint(),
+                    _ => assert_eq!(self.tell(node, other), None),
+                }
+            }
+        }
+    }
+
+    fn steps() -> impl Strategy<Value = Vec<(u8, usize, usize)>> {
+        prop::collection::vec((0..6_u8, 0..NODES, 0..NODES), 0..30)
+    }
+
+    proptest! {
+        #[test]
+        fn any_peer_exposes_a_copy_from_before_a_reap(
+            before in steps(),
+            after in steps(),
+            reaper in 0..NODES,
+            witness in 1..NODES,
+            restarts in 1..5,
+        ) {
+            let mut cluster = Cluster::new();
+            cluster.operate(&before);
+            let copy = cluster.nodes[0].clone();
+            cluster.reap(reaper);
+            cluster.operate(&after);
+            cluster.nodes[0] = copy;
+            for _ in 0..restarts {
+                cluster.restart(0);
+                prop_assert_eq!(cluster.tell(0, witness), None);
+            }
+            let before_ms = cluster.nodes[witness].reaped_before_ms;
+            prop_assert_eq!(cluster.tell(witness, 0), Some(Loss::Deletes { before_ms }));
+            prop_assert_eq!(cluster.tell(witness, 0), None);
+            cluster.tell(0, witness);
+            prop_assert!(cluster.nodes[witness].knows(0, &cluster.nodes[0]));
+        }
+    }
+
+    #[test]
+    fn a_copy_that_missed_no_reap_has_only_lost_writes() {
+        let mut cluster = Cluster::new();
+        cluster.reap(1);
+        let copy = cluster.nodes[0].clone();
+        cluster.restart(0);
+        cluster.tell(0, 1);
+        cluster.nodes[0] = copy;
+        cluster.restart(0);
+        assert_eq!(cluster.tell(1, 0), Some(Loss::Writes));
+    }
+}

@@ -1,0 +1,159 @@
+use vnode_ring::{Card, ClusterId, ClusterMap, HashId, MapEvent, RingSize};
+
+use super::completeness::Completeness;
+use super::*;
+
+const KV: &[(&str, u16)] = &[("kv", 3)];
+
+fn name(text: &str) -> NodeName {
+    NodeName::new(text).unwrap()
+}
+
+/// A settled cluster of these nodes.
+fn cluster(id: u8, size: RingSize, nodes: &[&str]) -> ClusterMap {
+    let card = |number| Card {
+        number,
+        addresses: Default::default(),
+        guests: BTreeMap::new(),
+    };
+    let (id, hash) = (ClusterId([id; 16]), HashId::V1);
+    let mut map = ClusterMap::new(id, 3, size, hash, name(nodes[0]), card(0), None);
+    for (number, node) in (1..).zip(&nodes[1..]) {
+        let (node, card) = (name(node), card(number));
+        map.apply(&MapEvent::JoinStaged {
+            node,
+            card,
+            size,
+            hash,
+            location: None,
+        })
+        .unwrap();
+    }
+    if let Ok(plan) = map.plan() {
+        map.apply(&plan.commit()).unwrap();
+        let tries = map
+            .transfers()
+            .iter()
+            .map(|(partition, one)| (*partition, one.attempt));
+        map.apply(&MapEvent::HandedOver(tries.collect())).unwrap();
+    }
+    map
+}
+
+fn eight() -> RingSize {
+    RingSize::new(8).unwrap()
+}
+
+fn view(map: &ClusterMap, me: &NodeName) -> View {
+    View::new(me.clone(), Arc::new(map.clone()), &BTreeSet::new(), None)
+}
+
+fn all_complete(view: &View, n: u16) -> Completeness {
+    let mut record = Completeness::default();
+    record.follow(view, &[("kv", n)]);
+    for partition in view.ring().partitions_of(view.me()) {
+        record.add("kv", partition, Positions::all(n));
+    }
+    record
+}
+
+#[test]
+fn a_replica_that_missed_writes_is_incomplete_when_it_returns() {
+    let of = |id, size, nodes: &[&str]| view(&cluster(id, size, nodes), &name("a"));
+    let alone = of(1, eight(), &["a"]);
+    for (what, between, services, gaps) in [
+        ("nothing", alone.clone(), KV, 0),
+        ("a smaller n", alone.clone(), &[("kv", 1)], 16),
+        ("no such service", alone.clone(), &[], 24),
+        ("half the ring", of(1, eight(), &["a", "b"]), KV, 12),
+        ("another cluster", of(2, eight(), &["a"]), KV, 24),
+    ] {
+        let mut record = all_complete(&alone, 3);
+        record.follow(&between, services);
+        record.follow(&alone, KV);
+        assert_eq!(record.gaps(&alone, "kv", 3).count(), gaps, "{what}");
+    }
+}
+
+#[test]
+fn a_resize_keeps_only_partitions_that_were_wholly_complete() {
+    let of = |size| view(&cluster(1, size, &["a"]), &name("a"));
+    let (small, large) = (of(eight()), of(eight().next_generation(16).unwrap()));
+    let mut record = all_complete(&small, 1);
+    record.add("kv", eight().at(5), Positions::all(3));
+    record.follow(&large, KV);
+    assert_eq!(record.gaps(&large, "kv", 3).count(), 14 * 3);
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Peer {
+    Complete,
+    Partial,
+    Empty,
+    OldRelease,
+    WithoutGuest,
+    Away,
+    MarkedDown,
+}
+
+/// How many sources the first replica of a range has when the other two are like this.
+fn sources(peers: [Peer; 2]) -> Option<usize> {
+    let mut map = cluster(1, eight(), &["a", "b", "c", "d"]);
+    let owners = map.ring().owners().to_vec();
+    let mut reports = BTreeMap::from([(owners[0].clone(), Some(Report::default()))]);
+    for (number, peer) in (1..).zip(peers) {
+        let node = &owners[usize::from(number)];
+        let occupied = (peer != Peer::Empty)
+            .then(|| eight().at(number))
+            .into_iter()
+            .collect();
+        let services = [("kv".into(), ServiceReport { n: 3, occupied })].into();
+        let mut report = Report {
+            services,
+            ..Report::default()
+        };
+        match peer {
+            Peer::Complete => report.complete = all_complete(&view(&map, node), 3),
+            Peer::WithoutGuest => {
+                report.unserved = std::mem::take(&mut report.services).into_keys().collect();
+            }
+            Peer::MarkedDown => {
+                map.apply(&MapEvent::MarkedDown(node.clone())).unwrap();
+                continue;
+            }
+            Peer::Away => continue,
+            Peer::Partial | Peer::Empty | Peer::OldRelease => {}
+        }
+        reports.insert(node.clone(), (peer != Peer::OldRelease).then_some(report));
+    }
+    let survey = Survey {
+        view: Arc::new(view(&map, &owners[0])),
+        reports,
+    };
+    let (partition, range) = (eight().at(0), eight().at(0));
+    Some(
+        survey
+            .sources("kv", 3, ReplicaId { partition, range })
+            .ok()?
+            .len(),
+    )
+}
+
+#[test]
+fn a_refill_needs_one_complete_replica_or_all_of_them() {
+    use Peer::*;
+    for (peers, expected) in [
+        ([Complete, Complete], Some(2)),
+        ([Complete, Partial], Some(2)),
+        ([Complete, Away], Some(1)),
+        ([OldRelease, Away], Some(1)),
+        ([Partial, Empty], Some(1)),
+        ([Empty, Empty], Some(0)),
+        ([Partial, MarkedDown], Some(1)),
+        ([Partial, Away], None),
+        ([Empty, WithoutGuest], None),
+        ([Away, Away], None),
+    ] {
+        assert_eq!(sources(peers), expected, "{peers:?}");
+    }
+}

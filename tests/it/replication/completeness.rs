@@ -1,0 +1,162 @@
+//! A replica that may lack rows says so, until it has been refilled.
+
+use tests::resp::Reply;
+use tests::{Cluster, eventually};
+
+use super::operator::{await_ready, await_settled, expect, for_each, problem, stop, stored};
+use super::{MEMORY, hints, seen_down};
+
+const KEYS: usize = 300;
+
+fn filled(args: &[&str], keys: usize) -> Cluster {
+    let cluster = Cluster::of(3, args);
+    expect(
+        cluster.node(1),
+        "VNODE.WITH W 3 -- SET k# v",
+        0..keys,
+        Reply::ok(),
+    );
+    cluster
+}
+
+fn pause_transfers(cluster: &Cluster) {
+    cluster.node(1).must(&["transfers", "pause"]);
+    cluster.agree();
+}
+
+#[test]
+fn a_rolling_restart_by_readiness_keeps_every_key_of_a_memory_store() {
+    let mut cluster = filled(MEMORY, 3000);
+    for number in 1..=3 {
+        stop(&mut cluster, number);
+        cluster.restart(number);
+        await_ready(cluster.node(number));
+    }
+    assert_eq!(stored(&cluster, "kv"), 3 * 3000);
+    expect(cluster.node(1), "GET k#", 0..3000, "v");
+}
+
+#[test]
+fn an_interrupted_refill_shows_in_readiness_status_and_settled() {
+    let mut cluster = filled(&[], KEYS);
+    pause_transfers(&cluster);
+    stop(&mut cluster, 3);
+    std::fs::remove_dir_all(cluster.node(3).data.join("store")).unwrap();
+    cluster.restart(3);
+    cluster.agree();
+    // Now the store has rows, though not the old ones.
+    expect(
+        cluster.node(3),
+        "VNODE.WITH DW 3 -- SET new# v",
+        0..KEYS,
+        Reply::ok(),
+    );
+    cluster.kill(3);
+    cluster.restart(3);
+    cluster.agree();
+    let (first, third) = (cluster.node(1), cluster.node(3));
+    eventually("the reason", || {
+        problem(third, "replicas_incomplete").filter(|hint| hint.contains("paused"))
+    });
+    eventually("the others to hear", || problem(first, "member_degraded"));
+    assert_eq!(
+        third.get("/readyz"),
+        (503, "[-]replicas failed\nnot ready\n".into())
+    );
+    assert_eq!(third.metric("vnode_ready"), Some(0.0));
+    assert!(third.metric("vnode_incomplete_partitions") > Some(0.0));
+    first.refuses(&["cluster", "wait", "--timeout", "1s"], &["not settled"]);
+
+    first.must(&["transfers", "resume"]);
+    await_settled(&cluster);
+    await_ready(third);
+    assert_eq!(problem(third, "replicas_incomplete"), None);
+    assert_eq!(stored(&cluster, "kv"), 3 * 2 * KEYS);
+}
+
+#[test]
+fn two_empty_replicas_do_not_outvote_the_complete_one() {
+    let mut cluster = filled(MEMORY, KEYS);
+    let lists = for_each(cluster.node(1), "VNODE.PREFLIST k#", 0..KEYS);
+    let on_first = |list: Reply| {
+        list.items()
+            .into_iter()
+            .any(|one| one.items()[1].text() == "node1@test")
+    };
+    let survives: Vec<bool> = lists.into_iter().map(on_first).collect();
+    pause_transfers(&cluster);
+    [2, 3].into_iter().for_each(|number| cluster.kill(number));
+    [2, 3]
+        .into_iter()
+        .for_each(|number| cluster.restart(number));
+    cluster.agree();
+    let half = KEYS / 2;
+    let mut replies = for_each(cluster.node(2), "GET k#", 0..half);
+    replies.extend(for_each(
+        cluster.node(3),
+        "VNODE.WITH R 1 -- GET k#",
+        half..KEYS,
+    ));
+    for (n, (reply, survives)) in replies.iter().zip(&survives).enumerate() {
+        assert!(!survives || *reply == "v".into(), "k{n}: {reply:?}");
+    }
+    let count = survives.iter().filter(|survives| **survives).count();
+    assert_eq!(cluster.node(2).client().run("KEYS *").items().len(), count);
+}
+
+#[test]
+fn an_empty_replica_alone_refuses_to_call_a_key_absent() {
+    let mut cluster = Cluster::of(2, &[]);
+    expect(
+        cluster.node(1),
+        "VNODE.WITH W 3 -- SET k# v",
+        0..KEYS,
+        Reply::ok(),
+    );
+    (1..=2).for_each(|number| stop(&mut cluster, number));
+    std::fs::remove_dir_all(cluster.node(2).data.join("store")).unwrap();
+    cluster.restart(2);
+    seen_down(&cluster, &[1]);
+    let second = cluster.node(2);
+    eventually("the reason", || {
+        problem(second, "replicas_incomplete").filter(|hint| hint.contains("node1@test may have"))
+    });
+    for reply in for_each(second, "GET k#", 0..KEYS) {
+        assert!(reply.is_error("NOREPLICAS"), "{reply:?}");
+    }
+    assert_eq!(second.get("/readyz").0, 503);
+    cluster.restart(1);
+    await_ready(cluster.node(2));
+    expect(cluster.node(2), "GET k#", 0..KEYS, "v");
+}
+
+#[test]
+fn a_whole_cluster_that_starts_cold_becomes_ready() {
+    let mut cluster = filled(MEMORY, KEYS);
+    (1..=3).for_each(|number| cluster.kill(number));
+    (1..=3).for_each(|number| cluster.restart(number));
+    cluster.nodes().for_each(await_ready);
+    expect(cluster.node(2), "GET k#", 0..KEYS, Reply::Nil);
+}
+
+#[test]
+fn a_node_that_kept_its_disk_is_ready_once_it_has_the_writes_that_it_missed() {
+    let mut cluster = Cluster::of(3, &[]);
+    pause_transfers(&cluster);
+    stop(&mut cluster, 3);
+    seen_down(&cluster, &[3]);
+    expect(cluster.node(1), "SET k# v", 0..KEYS, Reply::ok());
+    cluster.restart(3);
+    cluster.agree();
+    eventually("the reason", || {
+        problem(cluster.node(3), "replicas_incomplete")
+    });
+    assert_eq!(cluster.node(3).get("/readyz").0, 503);
+    assert_eq!(
+        cluster.node(3).metric("vnode_incomplete_partitions"),
+        Some(0.0)
+    );
+    cluster.node(1).must(&["transfers", "resume"]);
+    await_ready(cluster.node(3));
+    assert!(cluster.nodes().all(|node| hints(node).is_empty()));
+}

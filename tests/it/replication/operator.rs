@@ -1,0 +1,96 @@
+//! What an operator does to the nodes of a cluster, and bulk commands to check the outcome.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use tests::resp::{Reply, encode};
+use tests::{Cluster, Node, copy, eventually};
+
+/// Stops a node with SIGTERM.
+pub(super) fn stop(cluster: &mut Cluster, number: usize) {
+    cluster.node(number).ask_to_end();
+    eventually("the node to stop", || {
+        cluster.node_mut(number).has_ended().then_some(())
+    });
+}
+
+pub(super) fn await_ready(node: &Node) {
+    node.must(&["cluster", "wait", "--for", "ready", "--timeout", "90s"]);
+}
+
+pub(super) fn await_settled(cluster: &Cluster) {
+    cluster.agree();
+    cluster
+        .node(1)
+        .must(&["cluster", "wait", "--timeout", "90s"]);
+}
+
+/// Copies the data directory of a stopped node.
+pub(super) fn back_up(node: &Node) -> PathBuf {
+    let backup = node.data.with_extension("backup");
+    replace(&backup, &node.data);
+    backup
+}
+
+/// Makes `directory` a copy of `source`.
+pub(super) fn replace(directory: &Path, source: &Path) {
+    if directory.exists() {
+        std::fs::remove_dir_all(directory).unwrap();
+    }
+    copy(source, directory);
+}
+
+/// The hint of the problem with this code in a node's status.
+pub(super) fn problem(node: &Node, code: &str) -> Option<String> {
+    let status = node.json("/v1/status");
+    let found = status["problems"]
+        .as_array()?
+        .iter()
+        .find(|one| one["code"] == code)?;
+    Some(found["hint"].as_str()?.to_owned())
+}
+
+/// Runs a command once for each number, which replaces `#`.
+pub(super) fn for_each(node: &Node, command: &str, numbers: Range<usize>) -> Vec<Reply> {
+    let request = |number: usize| {
+        let line = command.replace('#', &number.to_string());
+        encode(&line.split(' ').collect::<Vec<_>>())
+    };
+    let (requests, mut client): (Vec<_>, _) = (numbers.map(request).collect(), node.client());
+    requests
+        .chunks(100)
+        .flat_map(|some| client.pipeline(some))
+        .collect()
+}
+
+/// The same, and every reply must be `expected`.
+#[track_caller]
+pub(super) fn expect(
+    node: &Node,
+    command: &str,
+    numbers: Range<usize>,
+    expected: impl Into<Reply>,
+) {
+    let (expected, mut replies) = (expected.into(), for_each(node, command, numbers));
+    replies.retain(|reply| *reply != expected);
+    let (count, first) = (replies.len(), replies.first());
+    assert!(
+        first.is_none(),
+        "{command} on {}: {count} are like {first:?}",
+        node.name
+    );
+}
+
+/// The live rows of a service in all replicas together.
+pub(super) fn stored(cluster: &Cluster, service: &str) -> usize {
+    let vnodes = cluster.nodes().flat_map(|node| {
+        node.json("/v1/vnodes")["vnodes"]
+            .as_array()
+            .unwrap()
+            .clone()
+    });
+    let objects = vnodes
+        .filter(|one| one["service"] == service)
+        .map(|one| one["objects"].as_u64().unwrap());
+    objects.sum::<u64>().try_into().unwrap()
+}

@@ -1,0 +1,90 @@
+//! Changes of `--n` and `--vnode` account for every row.
+
+use tests::resp::Reply;
+use tests::{Cluster, Starter, eventually};
+
+use super::operator::{await_settled, expect, problem, stop, stored};
+use super::seen_down;
+
+const KEYS: usize = 300;
+const ONE_COPY: &[&str] = &["--n", "1", "--r", "1", "--w", "1"];
+
+fn restart_all(cluster: &mut Cluster, flags: &[&str]) {
+    let numbers = 1..=cluster.nodes().count();
+    numbers.clone().for_each(|number| stop(cluster, number));
+    numbers.for_each(|number| cluster.restart_with(number, flags));
+    await_settled(cluster);
+}
+
+#[test]
+fn replicas_are_filled_and_trimmed_before_settled() {
+    for nodes in [1, 3] {
+        let mut cluster = Cluster::apart(0, &[]);
+        cluster.add(ONE_COPY);
+        for _ in 1..nodes {
+            let number = cluster.add(ONE_COPY);
+            cluster.join(number);
+        }
+        if nodes > 1 {
+            cluster.commit();
+        }
+        expect(cluster.node(1), "SET k# v", 0..KEYS, Reply::ok());
+        for (round, (flags, copies)) in (1..).zip([(&[][..], 3), (ONE_COPY, 1), (&[], 3)]) {
+            restart_all(&mut cluster, flags);
+            assert_eq!(stored(&cluster, "kv"), copies * KEYS, "{nodes} nodes");
+            let first = cluster.node(1);
+            assert_eq!(first.client().run("DBSIZE").int(), KEYS as i64);
+            expect(first, "GET k#", 0..KEYS, "v");
+            expect(first, "INCR c#", 0..KEYS, round);
+        }
+    }
+}
+
+#[test]
+fn a_trim_keeps_writes_that_the_remaining_replica_had_missed() {
+    let mut cluster = Cluster::of(3, &[]);
+    stop(&mut cluster, 3);
+    seen_down(&cluster, &[3]);
+    expect(cluster.node(1), "SET k# v", 0..KEYS, Reply::ok());
+    (1..=2).for_each(|number| stop(&mut cluster, number));
+    std::fs::remove_dir_all(cluster.node(1).data.join("store")).unwrap();
+    (1..=3).for_each(|number| cluster.restart_with(number, ONE_COPY));
+    await_settled(&cluster);
+    expect(cluster.node(1), "GET k#", 0..KEYS, "v");
+    assert_eq!(stored(&cluster, "kv"), KEYS);
+}
+
+#[test]
+fn a_node_that_stores_rows_of_a_service_it_does_not_run_cannot_leave() {
+    let mut cluster = Cluster::of(2, ONE_COPY);
+    expect(cluster.node(1), "INCR c#", 0..KEYS, 1);
+    stop(&mut cluster, 2);
+    let (first, second) = (cluster.node(1), cluster.node(2));
+    let port = second.resp.port().to_string();
+    let flags = [&["--vnode", "kv", "--port", &port], ONE_COPY].concat();
+    let without = Starter::new(&flags)
+        .own_ports()
+        .named(&second.name)
+        .data(&second.data)
+        .start();
+    tests::agree(&[first, &without]);
+    eventually("the others to know its guests", || {
+        problem(first, "service_missing")
+    });
+    first.must(&["cluster", "leave", "node2@test"]);
+    let reason = "node2@test stores rows of counter but does not run it";
+    let plan = first.must(&["cluster", "plan"]);
+    assert!(plan.contains(reason), "{plan}");
+    first.refuses(&["cluster", "commit"], &[reason]);
+    without.terminate();
+
+    cluster.restart(2);
+    eventually("the service to be back", || {
+        problem(cluster.node(1), "service_missing")
+            .is_none()
+            .then_some(())
+    });
+    cluster.agree();
+    cluster.commit_on(1);
+    expect(cluster.node(1), "COUNT c#", 0..KEYS, 1);
+}
