@@ -20,6 +20,7 @@ mod restored;
 mod returning;
 mod sessions;
 mod tombstones;
+mod upgrade;
 
 const MEMORY: &[&str] = &["--storage", "memory"];
 
