@@ -20,6 +20,7 @@ mod kit;
 mod languages;
 mod looping;
 mod misdeeds;
+mod random;
 mod replies;
 mod roles;
 mod start;

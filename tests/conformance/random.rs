@@ -1,0 +1,105 @@
+//! The randomness that a guest gets.
+
+use std::collections::BTreeSet;
+
+use tests::resp::{Reply, line};
+use tests::{Cluster, arg, eventually};
+
+use crate::guests::{Made, beside_kv, rust};
+
+fn numbers<const N: usize>(reply: &Reply) -> [u64; N] {
+    let text = reply.text();
+    let numbers: Vec<u64> = text
+        .split(' ')
+        .map(|word| word.parse().expect(&text))
+        .collect();
+    numbers.try_into().unwrap()
+}
+
+/// The seed that host 0.1.0 derived from a request id.
+fn unkeyed_seed(id: u64) -> u64 {
+    let z = (id ^ (id >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
+    let z = (z ^ (z >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
+    z ^ (z >> 33)
+}
+
+#[test]
+fn no_value_repeats_across_commands_instances_or_processes() {
+    let mut seen = BTreeSet::new();
+    for _process in 0..2 {
+        let node = beside_kv(&rust("dice"), &[]);
+        let mut client = node.client();
+        let draws: Vec<_> = (0..200).map(|n| line(&format!("DRAW k{n}"))).collect();
+        let mut replies = client.pipeline(&draws);
+        // A traced command is not batched.
+        replies.push(client.run("VNODE.TRACE DRAW k").items().remove(0));
+        for [id, seed, first, second] in replies.iter().map(numbers) {
+            assert_ne!(seed, unkeyed_seed(id));
+            assert!(
+                [seed, first, second]
+                    .into_iter()
+                    .all(|value| seen.insert(value))
+            );
+        }
+        for _instance in 0..2 {
+            let [drawn] = numbers(&client.run("INIT k"));
+            assert!(seen.insert(drawn), "two instances drew the same in init");
+            assert!(client.run("TRAP k").is_error("GUESTTRAP"));
+        }
+    }
+}
+
+#[test]
+fn replicas_that_each_run_a_command_get_the_same_seed() {
+    let dice = rust("dice");
+    let flags = [
+        "--vnode",
+        arg(&dice),
+        "--storage",
+        "memory",
+        "--ring-size",
+        "8",
+    ];
+    let cluster = Cluster::of(2, &flags);
+    let mut client = cluster.node(1).client();
+    let [id, seed] = numbers(&client.run("VNODE.WITH W 3 -- KEEP k"));
+    for replica in client.run("VNODE.REPLICAS k SERVICE dice").items() {
+        let values = replica.items().remove(3).items();
+        let values: BTreeSet<_> = values.iter().map(numbers).collect();
+        assert_eq!(values, [[seed]].into());
+    }
+    // This seed follows from the id, so the id must not be a counter.
+    let [next_id, _] = numbers(&client.run("KEEP k"));
+    assert!(next_id.abs_diff(id) > 1 << 20);
+}
+
+#[test]
+fn a_shadow_draws_what_the_serving_version_draws() {
+    let dice = rust("dice");
+    let node = beside_kv(&dice, &[]);
+    // An empty custom section makes it another component.
+    let other = Made::new(&[std::fs::read(dice).unwrap(), b"\0\x02\x01x".into()].concat());
+    let total = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            node.cli(&[
+                "guest",
+                "shadow",
+                other.arg(),
+                "--share",
+                "100%",
+                "--for",
+                "3m",
+            ])
+        });
+        let mut client = node.client();
+        let total = eventually("draws to be compared", || {
+            client.pipeline(&["DRAW k", "DRAW k", "VNODE.TRACE DRAW k"].map(line));
+            let (_, report) = node.get("/v1/services/dice/shadow");
+            let total = serde_json::from_str::<serde_json::Value>(&report).ok()?["total"].take();
+            (total["compared"].as_u64()? >= 30).then_some(total)
+        });
+        node.cli(&["guest", "shadow", "--stop", "--service", "dice"]);
+        total
+    });
+    assert_eq!(total["differ"], 0, "{total}");
+}
