@@ -207,7 +207,7 @@ impl Connections {
         let held = state.buffered();
         let held_max = self.coordinator.limits().output_buffer_bytes_max;
         let excess = held.saturating_sub(held_max.saturating_mul(OVERSHOOT_MAX));
-        if excess > 0 && excess > service.first().guest.limits().reply_bytes_max {
+        if excess > reply.len() && excess > service.first().guest.limits().reply_bytes_max {
             tracing::warn!(
                 client = state.session.client.id,
                 held,

@@ -11,6 +11,7 @@ use super::bindings::vnode::host::log::Level;
 use super::bindings::vnode::host::store::{Error, Object, Page, Projection, Row};
 use super::engine::{Engine, Limits};
 use super::refusal::Refusal;
+use super::siblings::SiblingsTooBig;
 use super::state::VnodeState;
 use super::wasi::Stderr;
 
@@ -35,6 +36,15 @@ impl From<Refusal> for Error {
         Error {
             code: refusal.code().to_owned(),
             message: super::one_line(&refusal.to_string()),
+        }
+    }
+}
+
+impl From<SiblingsTooBig> for Error {
+    fn from(too_big: SiblingsTooBig) -> Error {
+        Error {
+            code: "TOOBIG".into(),
+            message: too_big.to_string(),
         }
     }
 }
@@ -108,14 +118,15 @@ impl contract::store::Host for VnodeState {
     }
 
     fn put_object(&mut self, key: Vec<u8>, value: Vec<u8>, context: Vec<u8>) -> Answer<Vec<u8>> {
-        self.answer(|state| {
+        let written = self.answer(|state| {
             let seen = if context.is_empty() {
                 ClientContext::default()
             } else {
                 ClientContext::from_token(&context, &key)?
             };
-            Ok(state.put_object(&key, &value, &seen)?.to_token(&key))
-        })
+            state.put_object(&key, &value, &seen)
+        })?;
+        Ok(written.and_then(|seen| Ok(seen?.to_token(&key))))
     }
 }
 

@@ -257,7 +257,7 @@ impl Instance {
             Err(error) => return refused(error),
         };
         let start = out.len();
-        reply::encode(&nodes, Some(1), state.limits().reply_bytes_max, out)?;
+        reply::encode(&nodes, Some(1), state.reply_bytes_max(), out)?;
         let begun = Instant::now();
         let committed = state.commit();
         state.has_waited(begun.elapsed());

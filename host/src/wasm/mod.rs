@@ -17,6 +17,7 @@ pub(crate) mod random;
 mod refusal;
 mod reply;
 mod scan;
+mod siblings;
 mod state;
 mod values;
 mod wasi;

@@ -30,6 +30,7 @@ use super::guest::Guest;
 use super::random::Random;
 use super::refusal::Refusal;
 use super::scan::{Rows, position};
+use super::siblings::{self, SiblingsTooBig};
 use super::values::Values;
 use crate::descriptor::MergePolicy;
 use crate::store::{Batch, Commit, KEY_BYTES_MAX, Liveness, Mark, Page, RowKey, Store, StoreError};
@@ -94,6 +95,8 @@ pub struct VnodeState {
     shared: bool,
     pub(super) random: Random,
     calls: u32,
+    /// Size of the largest set of siblings that the running command has read.
+    sibling_bytes: usize,
     /// By position, so that they lie in the order of a scan.
     writes: BTreeMap<Vec<u8>, Write>,
     /// Keys and objects put there by the running command, the replaced ones too.
@@ -147,6 +150,7 @@ impl VnodeState {
             shared: false,
             random: Random::new(dot),
             calls: 0,
+            sibling_bytes: 0,
             writes: BTreeMap::new(),
             written_bytes: 0,
             batch: Batch::default(),
@@ -256,6 +260,7 @@ impl VnodeState {
         self.scope = scope;
         self.random.begin_command();
         self.calls = 0;
+        self.sibling_bytes = 0;
         self.roll_back();
     }
 
@@ -345,8 +350,17 @@ impl VnodeState {
     /// All live values of `key` as the running command sees them, latest first, and the context that covers them.
     pub(super) fn get_object(&mut self, key: &[u8]) -> Result<(Context, Vec<Vec<u8>>), Refusal> {
         let object = self.object(key)?;
+        self.sibling_bytes = self.sibling_bytes.max(siblings::bytes(&object));
         let values = self.values.read_all(key, &object)?;
         Ok((object.context().clone(), values))
+    }
+
+    /// Limit of the running command's reply. Siblings come on top, since replicas that were apart may
+    /// together have accepted more than `reply_bytes_max`.
+    pub(super) fn reply_bytes_max(&self) -> usize {
+        self.limits()
+            .reply_bytes_max
+            .saturating_add(self.sibling_bytes)
     }
 
     fn object(&mut self, key: &[u8]) -> Result<Object, Refusal> {
@@ -368,7 +382,7 @@ impl VnodeState {
         key: &[u8],
         value: &[u8],
         seen: &ClientContext,
-    ) -> Result<ClientContext, Refusal> {
+    ) -> Result<Result<ClientContext, SiblingsTooBig>, Refusal> {
         self.check_sizes(key, Some(value))?;
         let hash = self.placement.hash_of(key);
         self.check_place(hash, key)?;
@@ -389,10 +403,13 @@ impl VnodeState {
         if self.guest().descriptor().merge == MergePolicy::LastWrite {
             object.keep_latest();
         }
+        if let Err(too_big) = siblings::check(&object, self.limits()) {
+            return Ok(Err(too_big));
+        }
         let mut bytes = Vec::new();
         object.encode(&mut bytes);
         self.write(hash, key, bytes, was_live, true)?;
-        Ok(seen_now(&object, &seen.context, dot))
+        Ok(Ok(seen_now(&object, &seen.context, dot)))
     }
 
     /// Live rows of the command's range in ring order, from `cursor` on; `visit` gets key and, if `values`, value.

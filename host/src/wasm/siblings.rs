@@ -1,0 +1,35 @@
+//! Keeps the siblings of a key small enough to be read, and so resolved, in one command.
+
+use vnode_ring::Object;
+
+use super::Limits;
+
+/// Siblings may fill one part in this many of a guest's memory: replying copies them several times.
+const MEMORY_SHARE: usize = 8;
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the key would have {bytes} bytes of siblings, the limit is {max} (reply_bytes_max, \
+     memory_per_vnode); read it and write one value back with its context"
+)]
+pub(super) struct SiblingsTooBig {
+    bytes: usize,
+    max: usize,
+}
+
+/// The total size of an object's values if it has several, and otherwise 0.
+pub(super) fn bytes(object: &Object) -> usize {
+    match object.live().nth(1) {
+        Some(_) => object.live().map(<[u8]>::len).sum(),
+        None => 0,
+    }
+}
+
+/// Checks the result of a client's write. What replicas merge is never refused.
+pub(super) fn check(object: &Object, limits: &Limits) -> Result<(), SiblingsTooBig> {
+    let max = (limits.memory_bytes_max / MEMORY_SHARE).min(limits.reply_bytes_max);
+    match bytes(object) {
+        bytes if bytes > max => Err(SiblingsTooBig { bytes, max }),
+        _ => Ok(()),
+    }
+}
