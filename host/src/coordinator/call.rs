@@ -72,6 +72,15 @@ impl Coordinator {
         }
     }
 
+    /// Counts the failure that ends a stream, and returns it as the client is to see it.
+    pub(super) fn stream_failed(&self, target: GuestCommand, failure: Failure) -> Failure {
+        let error = reply::encode(&failure);
+        let kind = self.front().spec(target).map(|spec| spec.kind);
+        let corrected = kind.and_then(|kind| retry::correct(kind, &error));
+        self.count_answer(target, outcome_of(corrected.as_ref().unwrap_or(&error)));
+        corrected.map_or(failure, |error| Failure::of_answer(&error))
+    }
+
     async fn run(&self, target: GuestCommand, words: Words, call: &Call) -> Result<Reply, Failure> {
         let front = self.front();
         let (Some(service), Some(spec)) = (self.services.get(target.service), front.spec(target))
@@ -121,7 +130,7 @@ impl Running<'_> {
     async fn on_ring(&self, words: &Words) -> Reply {
         let (coordinator, begun) = (self.coordinator, Instant::now());
         let answer = coordinator.cover(self.target, self.spec, words, self.call);
-        let answer = answer.await.map(Reply::Whole);
+        let answer = answer.await;
         coordinator.count_coverage(self.target, answer.as_ref().err(), begun);
         answer.unwrap_or_else(|failure| Reply::Whole(self.corrected(reply::encode(&failure))))
     }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use vnode_ring::{Holder, NodeName, PartitionId, View};
 
 use super::distant::{self, Distant, PageAsk};
+use super::reply::Reply;
 use super::{Call, Coordinator, Joined, UnderWay, join_all};
 use crate::descriptor::{Aggregate, CommandSpec};
 use crate::executor::slow::PageRequest;
@@ -81,18 +82,19 @@ impl Coordinator {
         spec: &CommandSpec,
         words: &Words,
         call: &Call,
-    ) -> Result<Vec<u8>, Failure> {
-        call.wishes.over(self.consistency(&self.front(), target))?;
+    ) -> Result<Reply, Failure> {
         let wished = call.wishes.timeout_ms.map(u64::from);
-        let within = wished.map_or(Duration::MAX, Duration::from_millis);
-        let within = within.min(self.limits.coverage_timeout);
+        let within = wished.map_or(self.limits.coverage_timeout, Duration::from_millis);
         let begun = Instant::now();
         let until = begun + within;
         let joined = async {
             loop {
                 let size = self.ring_size();
                 let joined = match spec.aggregate {
-                    Aggregate::Cursor => self.scan_page(target, spec, words, (call, until)).await,
+                    Aggregate::Cursor => self
+                        .scan_page(target, spec, words, (call, until))
+                        .await
+                        .map(Reply::Whole),
                     _ => {
                         let timed = (call, begun, until);
                         self.join_parts(target, spec, words, timed).await
@@ -121,7 +123,7 @@ impl Coordinator {
         spec: &CommandSpec,
         words: &Words,
         (call, begun, until): (&Call, Instant, Instant),
-    ) -> Result<Vec<u8>, Failure> {
+    ) -> Result<Reply, Failure> {
         let mut joined = Joined::new(spec.aggregate, &self.limits);
         let plan = self.plan(target, call.wishes.partial)?;
         self.bring_together(target, &plan).await;
@@ -136,7 +138,7 @@ impl Coordinator {
                 window.push_back(self.pages(target, part, command, whole));
             }
             let Some(mut pages) = window.pop_front() else {
-                return Ok(joined.finish());
+                return Ok(joined.into_reply());
             };
             let (mut part, mut part_of) = ((Vec::new(), 0), None);
             while let Some(page) = pages.recv().await {
@@ -182,7 +184,7 @@ impl Coordinator {
                     .map_or(0, |hash| u64::from_be_bytes(*hash));
                 let range = size.range_of(from);
                 let covered = self.covered(target, range);
-                let covered = covered.ok_or_else(|| uncovered(&[range]))?;
+                let covered = covered.ok_or(Failure::NobodyUp { partition: range })?;
                 self.bring_together(target, std::slice::from_ref(&covered))
                     .await;
                 let last = size.hash_range(range).1;
@@ -221,9 +223,10 @@ impl Coordinator {
         };
         let ended = sent.await;
         self.count_coverage(target, ended.as_ref().err(), begun);
-        if let Err(failure) = ended {
-            drop(parts.send(Err(failure)).await);
-        }
+        let Err(failure) = ended else {
+            return self.count_answer(target, Ended::Ok);
+        };
+        drop(parts.send(Err(self.stream_failed(target, failure))).await);
     }
 
     /// Counts a coverage command that began then and has ended.
@@ -483,7 +486,7 @@ impl Coordinator {
         let mut out = Vec::new();
         write::array(&mut out, 2);
         write::bulk(&mut out, next.to_string().as_bytes());
-        out.extend_from_slice(&joined.finish());
+        out.extend_from_slice(&joined.into_reply().into_bytes());
         Ok(out)
     }
 }

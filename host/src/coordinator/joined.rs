@@ -132,10 +132,6 @@ impl<'a> Joined<'a> {
         Ok(())
     }
 
-    pub(super) fn finish(self) -> Vec<u8> {
-        self.into_reply().into_bytes()
-    }
-
     pub(super) fn into_reply(self) -> Reply {
         let mut out = Vec::new();
         match self.aggregate {
