@@ -10,6 +10,7 @@
 
 mod bench;
 mod cli;
+mod clients;
 mod cluster;
 mod config;
 mod counter;

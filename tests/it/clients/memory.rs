@@ -1,0 +1,167 @@
+//! Limits apply before memory is taken. The cap is on the kernel's record of peak resident memory,
+//! so a short spike fails a test too.
+#![cfg(target_os = "linux")]
+
+use serde_json::json;
+use tests::resp::{Client, Reply, line};
+use tests::{Cluster, Node, eventually};
+
+use super::{MEMORY, key_on, kv_route};
+
+fn peak_mib(node: &Node) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    let (_, peak) = status.split_once("VmHWM:").unwrap();
+    let kib: usize = peak.split_whitespace().next().unwrap().parse().unwrap();
+    kib / 1024
+}
+
+/// Fails if any node grows by more than `cap_mib` at any moment of `work`.
+fn capped(cluster: &Cluster, what: &str, cap_mib: usize, work: impl FnOnce()) {
+    let reset_peak = |node: &Node| {
+        std::fs::write(format!("/proc/{}/clear_refs", node.pid()), "5").unwrap();
+        peak_mib(node)
+    };
+    let before: Vec<usize> = cluster.nodes().map(reset_peak).collect();
+    work();
+    for (node, before) in cluster.nodes().zip(before) {
+        let grown = peak_mib(node).saturating_sub(before);
+        println!("{what}: {} grew by {grown} MiB", node.name);
+        assert!(grown <= cap_mib, "the cap is {cap_mib} MiB");
+    }
+}
+
+/// Allowance for what a node allocates whatever the size of the values.
+const SLACK_MIB: usize = 16;
+/// The quick tests divide values, limits and caps by this.
+const SMALL: usize = 8;
+
+/// A cluster with a large value on its last node, and a client of the first.
+struct Scene {
+    cluster: Cluster,
+    client: Client,
+    key: String,
+    value: String,
+}
+
+impl Scene {
+    /// With a value of 1 MB and the default limits, all divided by `scale`.
+    fn new(nodes: usize, scale: usize) -> Scene {
+        let [value, output, joined] = [1, 32, 256].map(|mib| mib * 1024 / scale);
+        let flags = format!(
+            "--storage memory --n 1 --r 1 --w 1 --ring-size 8 --value-bytes-max {value}KiB \
+             --output-buffer-bytes-max {output}KiB --coverage-bytes-max {joined}KiB"
+        );
+        let flags: Vec<&str> = flags.split(' ').collect();
+        let cluster = match nodes {
+            1 => Cluster::apart(1, &flags),
+            _ => Cluster::of(nodes, &flags),
+        };
+        let mut client = cluster.node(1).client();
+        let key = key_on(&mut client, "kv", |owners| owners == [nodes]);
+        let value = "v".repeat(1_000_000 / scale);
+        assert_eq!(client.call(&["SET", &key, &value]), Reply::ok());
+        Scene {
+            cluster,
+            client,
+            key,
+            value,
+        }
+    }
+}
+
+#[test]
+fn a_json_body_takes_little_more_than_its_size() {
+    let cluster = Cluster::apart(1, MEMORY);
+    let ones = "1,".repeat(7 << 20);
+    for (route, start, end, status) in [
+        (kv_route("mget"), r#"{"args":["#, "1]}", 413),
+        (kv_route("get"), r#"{"args":[["#, "1]]}", 422),
+        (kv_route("get"), r#"{"args":[{"x":["#, "1]}]}", 422),
+        ("/v1/changes".into(), r#"{"x":["#, "1]}", 413),
+    ] {
+        let body = [start, &ones, end].concat();
+        capped(&cluster, start, 48, || {
+            assert_eq!(cluster.node(1).post(&route, &body).0, status);
+        });
+    }
+}
+
+fn unread_replies(nodes: usize, scale: usize) {
+    let Scene {
+        cluster,
+        mut client,
+        key,
+        value,
+    } = Scene::new(nodes, scale);
+    // Small replies first, so that the connection's own history misleads.
+    client.pipeline(&vec![line("GET missing"); 1000]);
+    capped(&cluster, "unread replies", 80 / scale + SLACK_MIB, || {
+        client.send(&line(&format!("GET {key}")).repeat(400));
+        let answered = r#"vnode_commands_total{service="kv",command="GET",outcome="ok"}"#;
+        let mut counts = Vec::new();
+        eventually("the node to stop answering", || {
+            let count = cluster.node(1).metric(answered)?;
+            counts.push(count);
+            (count >= 1032.0 && counts.ends_with(&[count; 10])).then_some(())
+        });
+        for _ in 0..400 {
+            assert!(client.reply() == value.as_str().into());
+        }
+    });
+}
+
+fn oversized_mget(nodes: usize, scale: usize) {
+    let Scene {
+        cluster,
+        mut client,
+        key,
+        ..
+    } = Scene::new(nodes, scale);
+    let keys = [key.as_str(); 1000];
+    capped(&cluster, "oversized MGET", 128 / scale + SLACK_MIB, || {
+        let reply = client.call(&[&["MGET"][..], &keys].concat());
+        assert!(reply.is_error("TOOBIG"));
+        let body = json!({ "args": keys[..] }).to_string();
+        assert_eq!(cluster.node(1).post(&kv_route("mget"), &body).0, 413);
+    });
+}
+
+fn long_reply(scale: usize) {
+    let Scene {
+        cluster,
+        mut client,
+        key,
+        value,
+    } = Scene::new(1, scale);
+    capped(&cluster, "MGET of 200", 320 / scale + SLACK_MIB, || {
+        let reply = client.call(&[vec!["MGET"], vec![&key; 200]].concat());
+        assert!(reply == [value.as_str(); 200].into());
+    });
+}
+
+#[test]
+fn a_client_that_stops_reading_is_paused_at_its_limit_and_loses_no_reply() {
+    unread_replies(1, SMALL);
+    unread_replies(2, SMALL);
+}
+
+#[test]
+fn an_oversized_mget_is_refused_without_being_gathered() {
+    oversized_mget(1, SMALL);
+    oversized_mget(2, SMALL);
+}
+
+#[test]
+fn a_long_reply_is_not_copied() {
+    long_reply(SMALL);
+}
+
+#[test]
+#[ignore = "soak"]
+fn the_default_limits_hold_with_values_of_a_megabyte() {
+    long_reply(1);
+    for nodes in [1, 2] {
+        unread_replies(nodes, 1);
+        oversized_mget(nodes, 1);
+    }
+}

@@ -1,0 +1,79 @@
+//! `WAIT` counts the replicas that really have a connection's writes.
+
+use std::time::{Duration, Instant};
+
+use tests::resp::{Reply, line};
+use tests::{Cluster, Node, eventually};
+
+use super::{MEMORY, key_on, led_by, send_signal, take_down};
+
+#[test]
+fn wait_blocks_until_stopped_replicas_have_the_write() {
+    let cluster = Cluster::of(3, MEMORY);
+    let mut client = cluster.node(1).client();
+    let key = key_on(&mut client, "kv", led_by(1));
+    send_signal("STOP", cluster.node(2));
+    send_signal("STOP", cluster.node(3));
+    let write = format!("VNODE.WITH R 1 W 1 -- SET {key} v");
+    assert_eq!(client.run(&write), Reply::ok());
+    let begun = Instant::now();
+    assert_eq!(client.run("WAIT 1 300"), Reply::Int(0));
+    assert!(begun.elapsed() >= Duration::from_millis(300));
+
+    client.send(&line("WAIT 1 0"));
+    send_signal("CONT", cluster.node(2));
+    assert_eq!(client.reply(), Reply::Int(1));
+    assert_eq!(client.run("WAIT 2 100"), Reply::Int(1));
+
+    client.send(&line("WAIT 2 0"));
+    send_signal("CONT", cluster.node(3));
+    assert_eq!(client.reply(), Reply::Int(2));
+    for replica in client.call(&["VNODE.REPLICAS", &key]).items() {
+        assert_eq!(replica.items()[3], ["v"].into());
+    }
+}
+
+#[test]
+fn wait_finds_a_write_whose_coordinator_is_gone() {
+    let mut cluster = Cluster::of(3, MEMORY);
+    let mut client = cluster.node(1).client();
+    let key = key_on(&mut client, "kv", led_by(3));
+    assert_eq!(client.call(&["SET", &key, "v"]), Reply::ok());
+    take_down(&mut cluster, 3);
+    assert_eq!(client.run("WAIT 1 0"), Reply::Int(1));
+    assert_eq!(client.run("WAIT 2 100"), Reply::Int(1), "no fallback");
+
+    client.send(&line("WAIT 2 0"));
+    drop(client);
+    eventually("the blocked connection to be closed", || {
+        (cluster.node(1).metric("vnode_resp_connections")? < 1.0).then_some(())
+    });
+}
+
+#[test]
+fn wait_ends_while_others_keep_writing_the_same_key() {
+    let cluster = Cluster::of(3, MEMORY);
+    let (mut client, mut other) = (cluster.node(1).client(), cluster.node(2).client());
+    let key = key_on(&mut client, "kv", led_by(3));
+    let write = line(&format!("SET {key} v"));
+    let rounds = [write.clone(), line("WAIT 2 0")];
+    let waiting = std::thread::spawn(move || {
+        for _ in 0..20 {
+            assert_eq!(client.pipeline(&rounds), [Reply::ok(), Reply::Int(2)]);
+        }
+        assert_eq!(client.run("CLEAR"), Reply::ok());
+        assert!(client.run("WAIT 1 0").int() >= 1);
+    });
+    while !waiting.is_finished() {
+        other.pipeline(&vec![write.clone(); 10]);
+    }
+    waiting.join().unwrap();
+}
+
+#[test]
+fn wait_does_not_block_forever_for_replicas_that_do_not_exist() {
+    let node = Node::in_memory();
+    let mut client = node.client();
+    assert_eq!(client.run("SET k v"), Reply::ok());
+    assert_eq!(client.run("WAIT 1 0"), Reply::Int(0));
+}
