@@ -24,7 +24,7 @@ use crate::config::Config;
 use crate::node::Shared;
 
 const HINT: &str = "the node keeps trying; check that the nodes behind --join are running and \
-                    reachable: a new cluster needs all of them";
+                    reachable (a new cluster needs all of them), or omit --join to serve alone";
 
 /// The HTTP server of a node.
 pub(crate) struct Server {
