@@ -494,6 +494,15 @@ impl Config {
     }
 }
 
+impl Limits {
+    /// Stack size for a thread that runs guests. A command may call the host, which runs `merge`
+    /// or `migrate` in a second instance with a stack allowance of its own.
+    pub(crate) fn thread_stack_bytes(&self) -> usize {
+        const HOST_STACK_BYTES: usize = 2 << 20;
+        2 * self.stack_bytes_max + HOST_STACK_BYTES
+    }
+}
+
 impl Replication {
     /// This with the numbers of `over` where it has any. An inherited r or w that exceeds a smaller n becomes n, so
     /// that a guest may say `n=1` and nothing else.

@@ -4,6 +4,7 @@
 //! directory) is asked in an order that leaves nothing written when the answer is no.
 
 mod banner;
+pub(crate) mod capacity;
 mod frontends;
 mod guests;
 mod joining;
@@ -208,6 +209,8 @@ impl Node {
         let control = Builder::new_multi_thread()
             .worker_threads(2)
             .thread_name("control")
+            // Rollouts and shadows start guests on this runtime's blocking threads.
+            .thread_stack_size(config.limits.thread_stack_bytes())
             .enable_all()
             .build()
             .map_err(system("start the control threads"))?;
@@ -265,7 +268,13 @@ impl Node {
         };
         let (shared, about) = parts.assemble(&membership, stamps);
         let greeter = Arc::new(membership.greeter());
-        let executors = threads::start(&shared.coordinator, &about, &engine, &greeter)?;
+        let executors = threads::start(
+            &shared.config,
+            &shared.coordinator,
+            &about,
+            &engine,
+            &greeter,
+        )?;
         startup.enter_cluster(membership, &shared, &data_dir)?;
         control.block_on(async { tasks::start_statistics(&shared) });
         frontends.serve(Arc::clone(&shared), about);
@@ -451,6 +460,7 @@ impl Parts {
             settings: crate::config::SETTINGS
                 .iter()
                 .map(|setting| (setting.key.to_owned(), (setting.show)(&config)))
+                .chain(storage::redis_maxmemory(&self.engine))
                 .collect(),
             clients_max: config.limits.connections_max,
             clients: AtomicU64::new(0),

@@ -290,3 +290,12 @@ fn a_client_is_not_late_while_its_own_command_runs() {
     client.send(b"NG\r\n");
     assert_eq!(client.reply(), Reply::Simple("PONG".into()));
 }
+
+#[test]
+fn endless_recursion_traps_at_every_accepted_stack_size() {
+    for size in ["64KiB", "2MiB", "16MiB"] {
+        let flags = ["--stack-bytes-max", size, "--command-budget", "30s"];
+        let node = beside_kv(&rust("hostile"), &flags);
+        misdeed(&mut node.client(), "DESCEND k", "GUESTTRAP", &["stack"]);
+    }
+}

@@ -75,7 +75,12 @@ pub(crate) fn parse_operation(text: &str) -> Result<Vec<Row>, String> {
 fn row(line: &str) -> Option<Row> {
     let numbers: Vec<f64> = line
         .split(',')
-        .map(|cell| cell.trim().parse().ok())
+        .map(|cell| {
+            cell.trim()
+                .parse()
+                .ok()
+                .filter(|number: &f64| number.is_finite())
+        })
         .collect::<Option<_>>()?;
     let &[
         elapsed_seconds,
@@ -156,6 +161,12 @@ mod tests {
 
     proptest! {
         #[test]
+    fn a_number_that_is_not_finite_is_refused() {
+        assert!(row("1,1,5,0,1,1,1,1,1,1,1").is_some());
+        assert!(row("NaN,1,5,0,1,1,1,1,1,1,1").is_none());
+    }
+
+    #[test]
         fn what_is_written_is_read_again(windows in prop::collection::vec(row(), 0..9)) {
             let operation = Operation {
                 name: "put".into(), command: "PUT {key} {value}".into(), weight: 1, successful: 0, failed: 0,

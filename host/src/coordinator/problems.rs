@@ -6,7 +6,7 @@ use std::sync::PoisonError;
 use vnode_ring::{ClusterMap, MemberStatus, View};
 
 use super::Coordinator;
-use crate::store::Health;
+use crate::store::{Health, MemoryBudget};
 use crate::supervisor::Supervisor;
 
 /// Something that somebody should look at.
@@ -64,9 +64,13 @@ pub fn verdict(problems: &[Problem]) -> &'static str {
 pub(super) type Known = BTreeMap<(&'static str, String), u64>;
 
 impl Coordinator {
-    /// Whether the store refuses what is written: its disk is full, or failed.
+    /// Whether the store refuses what is written: its disk or memory is full, or its disk failed.
     pub(crate) fn is_read_only(&self) -> bool {
         matches!(self.engine.health(), Health::ReadOnly { .. })
+            || self
+                .engine
+                .memory_budget()
+                .is_some_and(MemoryBudget::is_exhausted)
     }
 
     /// What is wrong as this node sees it, the worst first. Nothing while all is well.
@@ -143,6 +147,17 @@ impl Coordinator {
     /// What is wrong with this node itself. The others hear of it, too.
     pub(super) fn ailments(&self, view: &View) -> Vec<Problem> {
         let mut problems: Vec<_> = failed_tasks(&self.supervisor).collect();
+        if let Some(budget) = self
+            .engine
+            .memory_budget()
+            .filter(|budget| budget.is_full())
+        {
+            problems.push(Problem::new(
+                "memory_full",
+                budget.refusal().to_string(),
+                "delete keys, add nodes or raise --memory-max; tombstones take room until --tombstone-grace has passed",
+            ));
+        }
         if let Health::ReadOnly { path, why } = self.engine.health() {
             problems.push(Problem::new(
                 "storage_read_only",

@@ -133,8 +133,16 @@ impl Queues {
 
 impl Pool {
     /// Starts two threads or more; none in the simulator.
-    #[allow(clippy::disallowed_methods, reason = "the simulator asks for none")]
     pub fn start(threads: usize) -> std::io::Result<Pool> {
+        Pool::with_stack(
+            threads,
+            crate::config::Limits::default().thread_stack_bytes(),
+        )
+    }
+
+    /// The same with that much stack for each thread.
+    #[allow(clippy::disallowed_methods, reason = "the simulator asks for none")]
+    pub(crate) fn with_stack(threads: usize, stack_bytes: usize) -> std::io::Result<Pool> {
         let threads = threads.max(2);
         let shared = Arc::new(Shared {
             queues: Mutex::default(),
@@ -146,6 +154,7 @@ impl Pool {
             let shared = Arc::clone(&shared);
             std::thread::Builder::new()
                 .name(format!("slow-{number}"))
+                .stack_size(stack_bytes)
                 .spawn(move || work(&shared))?;
         }
         Ok(Pool {

@@ -24,6 +24,7 @@ use super::body::Sent;
 use super::problem::Problem;
 use super::{Node, join, transfers, views};
 use crate::node::Shared;
+use crate::node::capacity::Capacity;
 use vnode_cluster::join::JoinError;
 use vnode_cluster::{FeatureLevel, ProposeError};
 
@@ -254,6 +255,28 @@ pub(super) struct Wish {
     ring_size: Option<u16>,
 }
 
+/// Returns a requested ring size if this node has the resources for the resize.
+fn affordable(node: &Shared, partitions: u16) -> Result<u16, Problem> {
+    let view = node.coordinator.view();
+    let present = view.ring().size().get();
+    let refuse = |detail: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail);
+    if partitions > present {
+        // The old vnodes run until both of their successors have taken over.
+        let at_once = 3 * view.ring().partitions_of(view.me()).count();
+        Capacity::of_process()
+            .check(&node.config, at_once)
+            .map_err(|shortage| refuse(shortage.to_string()).hint(shortage.hint()))?;
+    }
+    if partitions != present
+        && let Some(budget) = node.engine.memory_budget()
+        && budget.max().is_some_and(|max| budget.used() > max / 2)
+    {
+        let detail = "a resize copies every row, and rows take more than half of memory_max";
+        return Err(refuse(detail.into()).hint("delete keys, add nodes or raise --memory-max"));
+    }
+    Ok(partitions)
+}
+
 /// `POST /v1/changes`.
 pub(super) async fn stage(
     State(node): Node,
@@ -313,7 +336,7 @@ pub(super) async fn stage(
         "location" => Change::Location(wish.location.clone()),
         "weight" => Change::Weight(wish.weight.ok_or_else(|| missing("weight"))?),
         "resize" => Change::Resize {
-            partitions: wish.ring_size.ok_or_else(|| missing("ring_size"))?,
+            partitions: affordable(&node, wish.ring_size.ok_or_else(|| missing("ring_size"))?)?,
             n: replicas_of_all(&node)?,
         },
         "down" => return mark_down(&node, about).await,

@@ -13,6 +13,7 @@ use crate::coordinator::problems::verdict;
 use crate::metrics::CommandTotals;
 use crate::node::Shared;
 use crate::stats::{EVERY, Sample};
+use crate::store::MemoryBudget;
 use crate::vnode::service::Service;
 
 /// `GET /v1/status`.
@@ -32,6 +33,8 @@ pub(super) fn status(node: &Shared) -> Value {
         "version": env!("CARGO_PKG_VERSION"),
         "uptime_seconds": node.started.elapsed().as_secs(),
         "storage": storage(&node.config),
+        "storage_used_bytes": node.engine.used_bytes(),
+        "storage_max_bytes": node.engine.memory_budget().and_then(MemoryBudget::max),
     })
 }
 

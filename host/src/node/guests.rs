@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::capacity::Capacity;
 use crate::config::{Config, GuestSource};
 use crate::data_dir::DataDir;
 use crate::library::Library;
@@ -103,13 +104,15 @@ pub(super) fn load(
     if path.join("node.toml").exists() {
         let data_dir = DataDir::open(path, name)?;
         let library = library_in(config, engine, &data_dir)?;
-        let guests = load_all(&library, &sources)?;
+        let guests = load_all(config, &library, &sources)?;
         keep(&library, &sources, &guests);
         return Ok((data_dir, library, guests));
     }
+    // A new node owns the whole ring, and its directory would fix the ring's size.
+    Capacity::of_process().check(config, config.ring_size as usize)?;
     let brought = DataDir::brought_cache(path);
     let first = library(config, engine.clone(), PathBuf::new(), brought)?;
-    let guests = load_all(&first, &sources)?;
+    let guests = load_all(config, &first, &sources)?;
     let data_dir = DataDir::open(path, name)?;
     let library = library_in(config, engine, &data_dir)?;
     keep(&library, &sources, &guests);
@@ -120,7 +123,9 @@ pub(super) fn load(
 pub fn inspect(config: &Config, source: &GuestSource) -> Result<Arc<Guest>, GuestError> {
     let sources = read(std::slice::from_ref(source))?;
     let library = library(config, engine(config)?, PathBuf::new(), None)?;
-    load_all(&library, &sources)?.pop().ok_or(GuestError::None)
+    load_all(config, &library, &sources)?
+        .pop()
+        .ok_or(GuestError::None)
 }
 
 fn read(sources: &[GuestSource]) -> Result<Vec<(String, Vec<u8>)>, GuestError> {
@@ -164,12 +169,33 @@ fn engine(config: &Config) -> Result<Engine, GuestError> {
         key_bytes_max: limits.key_bytes_max,
         value_bytes_max: limits.value_bytes_max,
     };
-    // The ring may be resized while the node runs.
-    let instances_max = config.vnodes.len() * RingSize::MAX as usize;
+    let instances_max = match Capacity::of_process().limits_address_space() {
+        // Makes each instance reserve only the memory that it may use.
+        true => usize::MAX,
+        // The ring may be resized while the node runs.
+        false => config.vnodes.len() * RingSize::MAX as usize,
+    };
     Engine::new(limits, instances_max).map_err(|error| GuestError::Engine(format!("{error:#}")))
 }
 
+/// Loading runs each guest's `describe`, for which the caller's stack may be too small.
 fn load_all(
+    config: &Config,
+    library: &Library,
+    sources: &[(String, Vec<u8>)],
+) -> Result<Vec<Arc<Guest>>, GuestError> {
+    std::thread::scope(|scope| {
+        std::thread::Builder::new()
+            .name("load-guests".into())
+            .stack_size(config.limits.thread_stack_bytes())
+            .spawn_scoped(scope, || load_each(library, sources))
+            .map_err(|error| GuestError::Engine(error.to_string()))?
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+fn load_each(
     library: &Library,
     sources: &[(String, Vec<u8>)],
 ) -> Result<Vec<Arc<Guest>>, GuestError> {

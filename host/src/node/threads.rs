@@ -7,8 +7,10 @@ use std::thread::JoinHandle;
 use tokio::runtime::Builder;
 use vnode_ring::PartitionId;
 
+use super::capacity::Capacity;
 use super::turns::take_short_turns;
 use super::{NodeError, system};
+use crate::config::Config;
 use crate::coordinator::Coordinator;
 use crate::executor::Executor;
 use crate::executor::about::About;
@@ -21,13 +23,18 @@ use vnode_cluster::Greeter;
 /// Starts the executors' threads. Each makes its own vnodes, so that they start in parallel.
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
 pub(super) fn start(
+    config: &Config,
     coordinator: &Arc<Coordinator>,
     about: &Arc<About>,
     engine: &Arc<Engine>,
     greeter: &Arc<Greeter>,
 ) -> Result<Vec<JoinHandle<()>>, NodeError> {
+    let view = coordinator.view();
+    Capacity::of_process().check(config, view.ring().partitions_of(view.me()).count())?;
+    let stack_bytes = config.limits.thread_stack_bytes();
     let threads = coordinator.inboxes().len();
-    let pool = Pool::start(threads + 1).map_err(system("start the slow threads"))?;
+    let pool =
+        Pool::with_stack(threads + 1, stack_bytes).map_err(system("start the slow threads"))?;
     let places = places(coordinator);
     let wanted: Vec<(&str, u16)> = places
         .iter()
@@ -51,6 +58,7 @@ pub(super) fn start(
         let greeter = Arc::clone(greeter);
         let thread = std::thread::Builder::new()
             .name(format!("data-{index}"))
+            .stack_size(stack_bytes)
             .spawn(move || {
                 let _vital = Vital("data");
                 take_short_turns();

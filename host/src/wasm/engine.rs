@@ -59,6 +59,8 @@ impl Engine {
         config
             .epoch_interruption(true)
             .max_wasm_stack(limits.stack_bytes_max)
+            // No call is async, but wasmtime refuses a guest stack larger than this.
+            .async_stack_size(limits.stack_bytes_max)
             .memory_reservation(address_space)
             .memory_guard_size(64 * 1024)
             .memory_may_move(false)

@@ -6,6 +6,7 @@ mod damage;
 mod disk;
 mod golden;
 mod model;
+mod reclaim;
 
 use super::*;
 use std::collections::BTreeMap;

@@ -25,6 +25,7 @@ impl Vnode for Hostile {
         write("SET").arity(3).key(1).syntax("key value").summary("Set a value"),
         write("PANIC").arity(2).key(1).syntax("key").summary("Panic"),
         write("LOOP").arity(2).key(1).syntax("key").summary("Never return"),
+        write("DESCEND").arity(2).key(1).syntax("key").summary("Exhaust the native stack"),
         write("RECURSE").arity(2).key(1).syntax("key").summary("Call itself without end"),
         write("ALLOC").arity(2).key(1).syntax("key").summary("Take memory without end"),
         write("OOB").arity(2).key(1).syntax("key").summary("Write outside its memory"),
@@ -101,6 +102,7 @@ impl Vnode for Hostile {
         match command.name() {
             "PANIC" => panic!("hostile on purpose"),
             "LOOP" => spin(),
+            "DESCEND" => return Ok(Reply::int(descend(black_box(1)))),
             "RECURSE" => return Ok(Reply::int(recurse(1))),
             "ALLOC" => hoard(),
             "OOB" => out_of_bounds(),
@@ -154,6 +156,11 @@ fn recurse(depth: i64) -> i64 {
     } else {
         recurse(depth + 1) + black_box(frame)[63]
     }
+}
+
+/// Unlike `recurse`, this keeps nothing in linear memory, so the native stack runs out first.
+fn descend(depth: i64) -> i64 {
+    if depth == i64::MAX { 0 } else { descend(depth + 1).rotate_left(1) ^ depth }
 }
 
 fn hoard() {

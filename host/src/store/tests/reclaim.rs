@@ -1,0 +1,85 @@
+//! kill -9 while space is being reclaimed loses no row and brings no removed row back.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+use std::process::Command;
+
+use super::*;
+
+const DIRECTORY: &str = "STORE_RECLAIM_DIRECTORY";
+/// Each batch adds one row and removes the one that is so much older.
+const WINDOW: u64 = 20;
+
+/// Buffers so large that only reclamation flushes.
+fn open(directory: &Path) -> (Engine, Box<dyn Store>) {
+    let settings = DiskSettings {
+        durability: Durability::Always,
+        table_bytes: 16 * 1024,
+        ..DiskSettings::default()
+    };
+    let engine = Engine::disk(&directory.join("store"), settings).unwrap();
+    let store = engine.open("kv", 0).unwrap();
+    (engine, store)
+}
+
+/// The number of batches so far, after checking that exactly the last ones are stored.
+fn check(store: &mut dyn Store) -> u64 {
+    let found: Vec<u64> = read_all(store, 100)
+        .unwrap()
+        .keys()
+        .map(|(hash, _)| *hash)
+        .collect();
+    let count = found.last().map_or(0, |last| last + 1);
+    assert_eq!(found, Vec::from_iter(count.saturating_sub(WINDOW)..count));
+    count
+}
+
+fn write_until_killed(directory: &Path) {
+    let (engine, mut store) = open(directory);
+    let mut acknowledged = File::create(directory.join("acknowledged")).unwrap();
+    for next in check(&mut *store).. {
+        let mut batch = Batch::new();
+        batch.put(key(next, b"k"), &[1; 5000], ADDED).unwrap();
+        if let Some(old) = next.checked_sub(WINDOW) {
+            batch.remove(key(old, b"k"), true).unwrap();
+        }
+        wait_durable(&engine, store.apply(&batch).unwrap());
+        acknowledged.write_all(b".").unwrap();
+    }
+}
+
+#[test]
+fn a_crash_at_any_step_keeps_exactly_the_live_rows() {
+    if let Some(directory) = std::env::var_os(DIRECTORY) {
+        return write_until_killed(directory.as_ref());
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let files = || -> Vec<_> {
+        let files = fs::read_dir(directory.join("store/tables/keyspaces/1/tables")).unwrap();
+        files.flatten().map(|file| file.file_name()).collect()
+    };
+    let mut count = check(&mut *open(directory).1);
+    for changes in 1..=10 {
+        fs::write(directory.join("acknowledged"), "").unwrap();
+        let mut child = Command::new(std::env::current_exe().unwrap())
+            .arg("a_crash_at_any_step_keeps_exactly_the_live_rows")
+            .env(DIRECTORY, directory)
+            .stdout(std::process::Stdio::null())
+            .spawn()
+            .unwrap();
+        let waited = std::panic::catch_unwind(|| {
+            for _ in 0..changes {
+                let before = files();
+                eventually("a table is created or deleted", || files() != before);
+            }
+        });
+        child.kill().unwrap();
+        child.wait().unwrap();
+        waited.unwrap();
+        let acknowledged = count + fs::metadata(directory.join("acknowledged")).unwrap().len();
+        count = check(&mut *open(directory).1);
+        assert!(count >= acknowledged, "{count} of {acknowledged}");
+    }
+}
