@@ -29,6 +29,7 @@ pub mod repair;
 mod replicas;
 pub(crate) mod reply;
 pub mod resize;
+pub(crate) mod restart;
 mod restore;
 pub(crate) mod retry;
 pub mod rollouts;

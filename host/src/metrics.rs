@@ -20,7 +20,7 @@ use prometheus_client::registry::{Registry, Unit};
 use crate::coordinator::swap::PAUSE_BUCKETS_US;
 use crate::coordinator::transfers::{Kind, Totals};
 use crate::coordinator::{Coordinator, now_ms, readiness};
-use crate::store::{Engine, Health};
+use crate::store::{Engine, Health, MemoryBudget};
 use crate::vnode::edition::{Counters, Edition};
 use crate::vnode::service::{DURATION_BUCKETS_US, Ended, Service};
 
@@ -324,7 +324,9 @@ impl NodeCollector {
             .iter()
             .map(|inbox| inbox.connected())
             .sum();
-        let writable = matches!(self.engine.health(), Health::Good);
+        let memory = self.engine.memory_budget();
+        let writable = matches!(self.engine.health(), Health::Good)
+            && !memory.is_some_and(MemoryBudget::is_full);
         let ready = readiness::is_ready(&self.coordinator);
         let incomplete = self.coordinator.replica_state().incomplete().len();
         let gauges = [
@@ -353,6 +355,16 @@ impl NodeCollector {
                 "storage_writable",
                 "1 while the store takes writes",
                 i64::from(writable),
+            ),
+            (
+                "storage_used_bytes",
+                "Size of the store, on disk or in memory",
+                i64::try_from(self.engine.used_bytes()).unwrap_or(i64::MAX),
+            ),
+            (
+                "storage_max_bytes",
+                "Size at which a memory store refuses writes; 0 without a limit",
+                i64::try_from(memory.and_then(MemoryBudget::max).unwrap_or(0)).unwrap_or(i64::MAX),
             ),
             (
                 "resident_memory_bytes",

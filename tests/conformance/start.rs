@@ -77,7 +77,21 @@ fn a_vnode_whose_init_fails_refuses_with_the_reason_and_the_rest_serves() {
         assert_eq!(client.run("KV.SET key value"), Reply::ok());
         assert_eq!(client.run("KV.GET key"), "value".into());
         assert_eq!(node.get("/healthz").0, 200);
+        assert_eq!(node.get("/readyz").0, 503, "{promise}");
         let ended = node.terminate();
         assert_eq!(ended.status.code(), Some(0), "{promise}");
     }
+}
+
+#[test]
+fn a_vnode_that_failed_to_start_is_retried_without_a_command() {
+    let guest = liar("init-refuse");
+    let node = beside_kv(guest.path(), &[]);
+    tests::eventually("another attempt", || {
+        let view = node.json("/v1/vnodes");
+        let mut vnodes = view["vnodes"].as_array()?.iter();
+        vnodes
+            .any(|vnode| vnode["restarts"].as_u64() > Some(0))
+            .then_some(())
+    });
 }

@@ -14,7 +14,10 @@ fn all_vnodes_start_in_a_limited_address_space_and_a_resize_beyond_it_is_refused
     let node = Starter::new(&flags).wrapped(&LIMITED).start();
     assert_eq!(node.json("/v1/status")["verdict"], "ok");
     assert_eq!(node.client().run("SET k v"), Reply::ok());
-    node.refuses(&["cluster", "resize", "512"], &["address space", "ulimit -v"]);
+    node.refuses(
+        &["cluster", "resize", "512"],
+        &["address space", "ulimit -v"],
+    );
 }
 
 #[test]
@@ -23,9 +26,22 @@ fn a_ring_that_does_not_fit_is_refused_before_anything_is_written() {
     let data = folder.path().join("data");
     let mut command = Command::new(LIMITED[0]);
     command.args(&LIMITED[1..]).arg(host());
-    command.args(["--vnode", "kv", "--ring-size", "1024", "--port", "0", "--data", arg(&data)]);
+    command.args([
+        "--vnode",
+        "kv",
+        "--ring-size",
+        "1024",
+        "--port",
+        "0",
+        "--data",
+        arg(&data),
+    ]);
     let output = finish(&mut command);
     assert_eq!(output.status.code(), Some(1));
-    assert!(text(&output).contains("1024 vnodes need"), "{}", text(&output));
+    assert!(
+        text(&output).contains("1024 vnodes need"),
+        "{}",
+        text(&output)
+    );
     assert!(!data.exists());
 }

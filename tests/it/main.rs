@@ -9,6 +9,7 @@
 )]
 
 mod bench;
+mod capacity;
 mod cli;
 mod clients;
 mod cluster;

@@ -1,7 +1,5 @@
 //! A memory store that reaches `--memory-max`.
 
-use std::ops::Range;
-
 use tests::resp::{Client, Reply, line};
 use tests::{Cluster, Node, Starter, eventually};
 
@@ -26,7 +24,7 @@ fn fill(client: &mut Client) -> usize {
     key
 }
 
-fn assert_readable(node: &Node, keys: Range<usize>) {
+fn assert_readable(node: &Node, keys: impl Iterator<Item = usize>) {
     let mut client = node.client();
     for key in keys {
         assert_eq!(client.run(&format!("GET {key}")).text(), value(key));
@@ -117,4 +115,26 @@ fn a_handoff_to_a_full_node_waits_visibly_and_resumes() {
     }
     large.must(&["cluster", "wait", "--for", "settled"]);
     assert_readable(cluster.node(small), 0..KEPT);
+}
+
+#[test]
+fn a_replica_that_is_too_small_hides_no_key_and_recovers_after_deletes() {
+    let mut cluster = Cluster::of(2, MEMORY);
+    let small = cluster.add(LIMIT);
+    cluster.join(small);
+    cluster.commit();
+    let small = cluster.node(small);
+    let mut client = small.client();
+    let acknowledged: Vec<_> = (0..300)
+        .filter(|key| set(&mut client, *key) == Reply::ok())
+        .collect();
+    assert!(acknowledged.len() > 150, "{}", acknowledged.len());
+    assert!(small.metric("vnode_storage_used_bytes") < Some(1_500_000.0));
+    assert_readable(small, acknowledged.iter().copied());
+    for key in acknowledged {
+        assert_eq!(client.run(&format!("DEL {key}")), 1.into());
+    }
+    eventually("room on the small node", || {
+        (!reports_full(small)).then_some(())
+    });
 }

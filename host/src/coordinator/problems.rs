@@ -165,6 +165,7 @@ impl Coordinator {
                 "make room on the disk or replace it; reads go on",
             ));
         }
+        problems.extend(super::readiness::replica_problem(&self.replica_state));
         let seats = self.seats().views(view.ring().size());
         let (mut down, mut runs) = (Vec::new(), false);
         for seat in seats {
@@ -183,7 +184,7 @@ impl Coordinator {
                     format!(
                         "{count} vnodes do not start, the first is {service} {partition}: {why}"
                     ),
-                    "look at the guest's init; the node tries again with each command",
+                    "look at the guest's init; the node keeps trying to start them",
                 )
                 .stopping(!runs),
             );

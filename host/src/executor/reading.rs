@@ -149,7 +149,7 @@ impl Executor {
         }
         // Only a store that takes nothing sends commands elsewhere. For any other reason this replica goes on with others on the same
         // key, and two would run them at the same time.
-        let store_refused = first_word(answer) == "ERR";
+        let store_refused = matches!(&*first_word(answer), "ERR" | "OOM");
         for Looked { mut request, .. } in commands {
             // Who traces wants to hear of this very replica.
             match store_refused && request.trace.is_none() {

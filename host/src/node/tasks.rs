@@ -8,8 +8,8 @@ use vnode_cluster::driver;
 
 use super::Shared;
 use crate::coordinator::{
-    carry, complaints, entropy, hints, lineage, reaping, refill, resize, rollouts, schemas, trim,
-    versions,
+    carry, complaints, entropy, hints, lineage, reaping, refill, resize, restart, rollouts,
+    schemas, trim, versions,
 };
 use crate::stats;
 
@@ -29,6 +29,7 @@ pub(super) fn start(shared: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("replica trim", node, trim::run);
     supervisor.spawn("store lineage", node, lineage::announce);
     supervisor.spawn("tombstone GC", node, reaping::reap);
+    supervisor.spawn("vnode restart", node, restart::restart_failed);
     supervisor.spawn("ring resize", node, resize::tend);
     for service in node.services() {
         let service = Arc::clone(service);

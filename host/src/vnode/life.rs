@@ -101,6 +101,11 @@ impl Vnode {
         })
     }
 
+    /// Starts the guest if a start is due. Returns whether it runs.
+    pub(crate) fn try_start(&mut self) -> bool {
+        self.instance().is_ok()
+    }
+
     /// Time of one command.
     pub(super) fn budget(&self) -> Duration {
         self.edition.guest.limits().command_budget
