@@ -180,6 +180,7 @@ fn a_join_is_given_up_when_the_cluster_is_gone() {
     });
     cluster.restart(2);
     assert_eq!(cluster.node(2).client().run("GET k"), "v".into());
+    cluster.node_mut(2).await_ready();
     assert_eq!(cluster.node(2).json("/v1/status")["verdict"], "ok");
 }
 
