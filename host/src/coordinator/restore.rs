@@ -34,6 +34,11 @@ pub(super) async fn purge(node: &Coordinator) -> Result<(), String> {
     let Some(before_ms) = node.replica_state.suspect_before_ms() else {
         return Ok(());
     };
+    if let Some(service) = node.unserved.services().first() {
+        return Err(format!(
+            "restart this node with the guest of {service}, whose rows it stores"
+        ));
+    }
     let survey = survey(node).await?;
     survey.check_agreement()?;
     let size = survey.view.ring().size();

@@ -114,9 +114,7 @@ impl Survey {
                 }
                 // An empty owner may receive these hints at any moment.
                 let may_have_rows = has_rows || self.has_rows_anywhere(service, partition);
-                let serves = report
-                    .as_ref()
-                    .is_none_or(|one| one.services.contains_key(service));
+                let serves = self.serves(node, service);
                 if node == owner && partition != replica.partition && may_have_rows && serves {
                     owners.push((node, partition));
                 }
@@ -142,9 +140,16 @@ impl Survey {
                 .is_some_and(|one| one.reaped_before_ms >= before_ms);
             *state == Primary::Complete && is_current && *node != self.view.me()
         });
-        match found {
-            Some((location, _)) => Ok(Some(*location)),
-            None => self.require_available(service, &primaries).map(|()| None),
+        // Even a member that is marked down may return, and would then take the deleted keys in.
+        let away = primaries
+            .iter()
+            .find(|((node, _), _)| !self.reports.contains_key(*node));
+        match (found, away) {
+            (Some((location, _)), _) => Ok(Some(*location)),
+            (None, Some(((node, _), _))) => Err(format!(
+                "only {node} can tell which keys were deleted; start it, or force-remove it"
+            )),
+            (None, None) => self.require_available(service, &primaries).map(|()| None),
         }
     }
 
@@ -158,7 +163,8 @@ impl Survey {
             let state = match self.reports.get(owner) {
                 None if given_up => Primary::Incomplete,
                 None => Primary::Unavailable,
-                Some(None) => Primary::Complete,
+                Some(None) if self.serves(owner, service) => Primary::Complete,
+                Some(None) => Primary::Incomplete,
                 Some(Some(report)) if report.unserved.contains(service) => Primary::Unavailable,
                 Some(Some(report)) if report.complete.of(service, partition).contains(position) => {
                     Primary::Complete
@@ -186,6 +192,13 @@ impl Survey {
             Some(((node, _), _)) => Err(format!(
                 "{node} may have the only copy and is not up; start it, or run `host cluster down {node}`"
             )),
+        }
+    }
+
+    fn serves(&self, node: &NodeName, service: &str) -> bool {
+        match (self.report(node), self.view.map().members().get(node)) {
+            (Some(report), _) => report.services.contains_key(service),
+            (None, member) => member.is_some_and(|one| one.card.guests.contains_key(service)),
         }
     }
 

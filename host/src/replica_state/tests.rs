@@ -1,4 +1,4 @@
-use vnode_ring::{Card, ClusterId, ClusterMap, HashId, MapEvent, RingSize};
+use vnode_ring::{Card, ClusterId, ClusterMap, GuestCard, HashId, MapEvent, RingSize};
 
 use super::completeness::Completeness;
 use super::*;
@@ -11,10 +11,14 @@ fn name(text: &str) -> NodeName {
 
 /// A settled cluster of these nodes.
 fn cluster(id: u8, size: RingSize, nodes: &[&str]) -> ClusterMap {
+    let guest = GuestCard {
+        version: String::new(),
+        digest: String::new(),
+    };
     let card = |number| Card {
         number,
         addresses: Default::default(),
-        guests: BTreeMap::new(),
+        guests: [("kv".into(), guest.clone())].into(),
     };
     let (id, hash) = (ClusterId([id; 16]), HashId::V1);
     let mut map = ClusterMap::new(id, 3, size, hash, name(nodes[0]), card(0), None);
@@ -96,8 +100,8 @@ enum Peer {
     MarkedDown,
 }
 
-/// How many sources the first replica of a range has when the other two are like this.
-fn sources(peers: [Peer; 2]) -> Option<usize> {
+/// The survey of the first owner of range 0 when the other two are like this.
+fn survey(peers: [Peer; 2]) -> Survey {
     let mut map = cluster(1, eight(), &["a", "b", "c", "d"]);
     let owners = map.ring().owners().to_vec();
     let mut reports = BTreeMap::from([(owners[0].clone(), Some(Report::default()))]);
@@ -126,17 +130,42 @@ fn sources(peers: [Peer; 2]) -> Option<usize> {
         }
         reports.insert(node.clone(), (peer != Peer::OldRelease).then_some(report));
     }
-    let survey = Survey {
+    Survey {
         view: Arc::new(view(&map, &owners[0])),
         reports,
-    };
+    }
+}
+
+/// How many sources that owner's replica has; `None` if it has to wait.
+fn sources(service: &str, peers: [Peer; 2]) -> Option<usize> {
     let (partition, range) = (eight().at(0), eight().at(0));
     Some(
-        survey
-            .sources("kv", 3, ReplicaId { partition, range })
+        survey(peers)
+            .sources(service, 3, ReplicaId { partition, range })
             .ok()?
             .len(),
     )
+}
+
+#[test]
+fn an_older_release_is_no_source_for_a_service_that_it_does_not_run() {
+    assert_eq!(sources("added", [Peer::OldRelease; 2]), Some(0));
+}
+
+#[test]
+fn a_restored_copy_waits_for_every_member_that_could_be_its_witness() {
+    use Peer::*;
+    for (peers, expected) in [
+        ([Away, Complete], Some(true)),
+        ([Partial, Empty], Some(false)),
+        ([Partial, Away], None),
+        ([Partial, MarkedDown], None),
+    ] {
+        let found = survey(peers)
+            .witness(("kv", 3), eight().at(0), 0)
+            .map(|one| one.is_some());
+        assert_eq!(found.ok(), expected, "{peers:?}");
+    }
 }
 
 #[test]
@@ -154,6 +183,6 @@ fn a_refill_needs_one_complete_replica_or_all_of_them() {
         ([Empty, WithoutGuest], None),
         ([Away, Away], None),
     ] {
-        assert_eq!(sources(peers), expected, "{peers:?}");
+        assert_eq!(sources("kv", peers), expected, "{peers:?}");
     }
 }
