@@ -382,10 +382,7 @@ impl Config {
         if config.origin("w") == Origin::Default {
             config.replication.w = config.replication.w.min(n);
         }
-        if config.origin("limits.value_bytes_max") == Origin::Default {
-            let readable = check::readable_value_bytes(&config);
-            config.limits.value_bytes_max = config.limits.value_bytes_max.min(readable);
-        }
+        check::fit_defaults(&mut config);
         check::check(&config, &layers.file)?;
         Ok(config)
     }

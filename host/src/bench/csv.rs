@@ -161,12 +161,6 @@ mod tests {
 
     proptest! {
         #[test]
-    fn a_number_that_is_not_finite_is_refused() {
-        assert!(row("1,1,5,0,1,1,1,1,1,1,1").is_some());
-        assert!(row("NaN,1,5,0,1,1,1,1,1,1,1").is_none());
-    }
-
-    #[test]
         fn what_is_written_is_read_again(windows in prop::collection::vec(row(), 0..9)) {
             let operation = Operation {
                 name: "put".into(), command: "PUT {key} {value}".into(), weight: 1, successful: 0, failed: 0,
@@ -185,6 +179,7 @@ mod tests {
         for bad in [
             "1,2",
             "1,1,x,0,1,1,1,1,1,1,1",
+            "NaN,1,1,0,1,1,1,1,1,1,1",
             "1,1,0.5,0,1,1,1,1,1,1,1",
             "1,1,-1,0,1,1,1,1,1,1,1",
         ] {

@@ -1,14 +1,31 @@
 //! What only shows once all settings are known: values that do not fit beside each other.
 
 use super::file::Contents;
-use super::{Config, ConfigError};
+use super::{Config, ConfigError, Origin};
 
 /// Room in a reply for the framing around a value and for its causal context.
 const REPLY_OVERHEAD_BYTES: usize = 256;
 
 /// The largest value that a guest can still read: it holds the value and copies of it in a reply.
-pub(super) fn readable_value_bytes(config: &Config) -> usize {
+fn readable_value_bytes(config: &Config) -> usize {
     config.memory_per_vnode / 4
+}
+
+/// Adjusts size limits that nobody set, so that the largest value can be read back.
+pub(super) fn fit_defaults(config: &mut Config) {
+    let is_default = |key| config.origin(key) == Origin::Default;
+    let (mut value, mut reply) = (config.limits.value_bytes_max, config.limits.reply_bytes_max);
+    if is_default("limits.value_bytes_max") {
+        let in_reply = reply.saturating_sub(REPLY_OVERHEAD_BYTES);
+        value = value
+            .min(in_reply)
+            .min(readable_value_bytes(config))
+            .max(config.limits.key_bytes_max);
+    }
+    if is_default("limits.reply_bytes_max") {
+        reply = reply.max(value + REPLY_OVERHEAD_BYTES);
+    }
+    (config.limits.value_bytes_max, config.limits.reply_bytes_max) = (value, reply);
 }
 
 /// Refuses the first pair of settings that cannot go together, naming the one that somebody set.
@@ -106,7 +123,7 @@ fn addresses(config: &Config) -> Result<(), ConfigError> {
 
 /// The error for several keys, on the first that is not a default.
 fn clash(config: &Config, keys: &[&str], why: &str) -> ConfigError {
-    let set = |key: &&&str| config.origin(key) != super::Origin::Default;
+    let set = |key: &&&str| config.origin(key) != Origin::Default;
     let key = keys
         .iter()
         .find(set)

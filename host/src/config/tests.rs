@@ -420,8 +420,8 @@ const WRONG: &[(&str, &str)] = &[
         "limits.args_max: \"1\" is not a whole number from 2 to 65535",
     ),
     (
-        "[limits]\nvalue_bytes_max = \"8MiB\"",
-        "limits.value_bytes_max: a reply must have room",
+        "[limits]\nvalue_bytes_max = \"8MiB\"\nreply_bytes_max = \"8MiB\"",
+        "limits.reply_bytes_max: a reply must have room",
     ),
     (
         "[service.kv]\nn = 2\nr = 3",
@@ -574,6 +574,8 @@ fn the_largest_value_fits_into_a_guest_and_a_reply() {
     assert_eq!(small.limits.value_bytes_max, 512 << 10);
     let error = refusal("memory_per_vnode = '2MiB'\nlimits.value_bytes_max = '1MiB'");
     assert!(error.contains("raise memory_per_vnode"), "{error}");
-    let error = refusal("limits.reply_bytes_max = 1048577");
-    assert!(error.contains("raise limits.reply_bytes_max"), "{error}");
+    let short = resolve(&[("limits.reply_bytes_max", "1MiB")], &[], "");
+    assert_eq!(short.limits.value_bytes_max, (1 << 20) - 256);
+    let large = resolve(&[("limits.value_bytes_max", "8MiB")], &[], "");
+    assert_eq!(large.limits.reply_bytes_max, (8 << 20) + 256);
 }

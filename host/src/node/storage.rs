@@ -4,15 +4,16 @@ mod cgroup;
 
 use crate::config::{Config, Origin, StorageKind, SyncMode};
 use crate::data_dir::DataDir;
-use crate::store::{DiskSettings, Durability, Engine, StoreError};
+use crate::store::{DiskSettings, Durability, Engine, MemoryLimits, StoreError};
 
 /// A smaller write buffer would flush tiny tables and stall on a few large values.
 const WRITE_BUFFER_BYTES_MIN: u64 = 8 << 20;
 
 pub(super) fn open_store(config: &Config, data_dir: &DataDir) -> Result<Engine, StoreError> {
-    let budget = memory_budget(config, cgroup::memory_limit());
+    let limits = memory_limits(config, cgroup::memory_limit());
+    let budget = limits.map(|limits| limits.commands);
     match config.storage {
-        StorageKind::Memory => Ok(Engine::memory_within(budget)),
+        StorageKind::Memory => Ok(Engine::memory_within(limits)),
         StorageKind::Disk => Engine::disk(&data_dir.store_path(), disk_settings(config, budget)),
     }
 }
@@ -24,12 +25,19 @@ pub(super) fn redis_maxmemory(engine: &Engine) -> Option<(String, String)> {
 }
 
 /// Bytes of memory for rows. By default half of the cgroup's limit is left to guests, connections,
-/// hash trees and the allocator.
-fn memory_budget(config: &Config, cgroup_limit: Option<u64>) -> Option<u64> {
-    match config.memory_max {
-        None => cgroup_limit.map(|limit| limit / 2),
+/// hash trees and the allocator. Replicas may then go much further, so that a node that held more
+/// without a limit can refill after a restart.
+fn memory_limits(config: &Config, cgroup_limit: Option<u64>) -> Option<MemoryLimits> {
+    match config.memory_max.map(|bytes| bytes as u64) {
+        None => cgroup_limit.map(|limit| MemoryLimits {
+            commands: limit / 2,
+            replicas: limit / 100 * 85,
+        }),
         Some(0) => None,
-        Some(bytes) => Some(bytes as u64),
+        Some(max) => Some(MemoryLimits {
+            commands: max,
+            replicas: max + max / 8,
+        }),
     }
 }
 
@@ -62,10 +70,15 @@ mod tests {
     #[test]
     fn the_setting_wins_over_the_cgroup() {
         let mut config = Config::default();
-        assert_eq!(memory_budget(&config, None), None);
-        for (setting, budget) in [(None, Some(500)), (Some(0), None), (Some(700), Some(700))] {
+        assert_eq!(memory_limits(&config, None), None);
+        let limits = |commands, replicas| Some(MemoryLimits { commands, replicas });
+        for (setting, expected) in [
+            (None, limits(500, 850)),
+            (Some(0), None),
+            (Some(80), limits(80, 90)),
+        ] {
             config.memory_max = setting;
-            assert_eq!(memory_budget(&config, Some(1000)), budget);
+            assert_eq!(memory_limits(&config, Some(1000)), expected);
         }
     }
 

@@ -1,27 +1,33 @@
 //! The limit on the rows of the `memory` backend, shared by all partitions of a node.
 //!
 //! Commands are refused at the limit, before anything is written. Rows from other replicas are
-//! accepted a little further, so that a write which one node has accepted still reaches its quorum
+//! accepted further, so that a write which one node has accepted still reaches its quorum
 //! on nodes that filled up at the same moment.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::StoreError;
 
-/// Rows from other replicas may exceed the limit by one part in so many.
-const RESERVE_DIVISOR: u64 = 8;
+/// Bytes of rows at which the store stops growing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct MemoryLimits {
+    /// For commands.
+    pub(crate) commands: u64,
+    /// For rows from other replicas.
+    pub(crate) replicas: u64,
+}
 
 /// Memory that rows use and may use.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryBudget {
     used: AtomicU64,
-    max: Option<u64>,
+    limits: Option<MemoryLimits>,
 }
 
 impl MemoryBudget {
-    pub(super) fn new(max: Option<u64>) -> Self {
+    pub(super) fn new(limits: Option<MemoryLimits>) -> Self {
         Self {
-            max,
+            limits,
             ..Self::default()
         }
     }
@@ -33,25 +39,25 @@ impl MemoryBudget {
 
     /// The limit in bytes, if there is one.
     pub(crate) fn max(&self) -> Option<u64> {
-        self.max
+        self.limits.map(|limits| limits.commands)
     }
 
     /// Whether commands that add data are refused.
     pub(crate) fn is_full(&self) -> bool {
-        self.max.is_some_and(|max| self.used() >= max)
+        self.max().is_some_and(|max| self.used() >= max)
     }
 
     /// Whether rows from other replicas are refused too.
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.max
-            .is_some_and(|max| self.used() >= max + max / RESERVE_DIVISOR)
+        self.limits
+            .is_some_and(|limits| self.used() >= limits.replicas)
     }
 
     /// The error for a write that does not fit.
     pub(crate) fn refusal(&self) -> StoreError {
         StoreError::OutOfMemory {
             used: self.used(),
-            max: self.max.unwrap_or(u64::MAX),
+            max: self.max().unwrap_or(u64::MAX),
         }
     }
 

@@ -11,7 +11,7 @@ use super::memory::MemoryStore;
 use super::overlay::Overlay;
 use super::sync::Writer;
 use super::tables::Tables;
-use super::{Acknowledge, Commit, MemoryBudget, Store, StoreError, recovery, sealed};
+use super::{Acknowledge, Commit, MemoryBudget, MemoryLimits, Store, StoreError, recovery, sealed};
 use crate::vital::Vital;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -124,9 +124,9 @@ impl Engine {
         Self::memory_within(None)
     }
 
-    /// Rows in memory only, up to a limit in bytes.
-    pub(crate) fn memory_within(max: Option<u64>) -> Self {
-        let budget = Arc::new(MemoryBudget::new(max));
+    /// Rows in memory only, within limits.
+    pub(crate) fn memory_within(limits: Option<MemoryLimits>) -> Self {
+        let budget = Arc::new(MemoryBudget::new(limits));
         let (progress, _) = watch::channel(Durable {
             commit: Commit::NONE,
             healthy: true,

@@ -38,7 +38,7 @@ mod tests;
 
 pub use ack::{Acknowledge, Verdict};
 pub use batch::{Batch, Change, Changes, Liveness, Mark};
-pub(crate) use budget::MemoryBudget;
+pub(crate) use budget::{MemoryBudget, MemoryLimits};
 pub use engine::{DiskSettings, Durability, Durable, Engine, Health};
 pub use error::StoreError;
 pub(crate) use prefetch::prefetch;

@@ -4,7 +4,10 @@ use super::*;
 
 #[test]
 fn commands_are_refused_at_the_limit_and_replicas_after_the_reserve() {
-    let engine = Engine::memory_within(Some(8000));
+    let engine = Engine::memory_within(Some(MemoryLimits {
+        commands: 8000,
+        replicas: 9000,
+    }));
     let (mut first, mut second) = (engine.open("kv", 0).unwrap(), engine.open("kv", 1).unwrap());
     put(&mut *first, 1, b"k", &[0; 8000]);
     assert!(second.check_room(key(2, b"k"), 1).is_err());
