@@ -289,8 +289,12 @@ impl Cluster {
         card.number = number;
         let (size, hash) = (ring.size(), ring.hash());
         let namesake = about.map.members().get(&self.name);
-        let replaces = namesake
-            .is_some_and(|old| old.status != MemberStatus::Joining && old.card.number != number);
+        if namesake.is_some_and(|me| me.status != MemberStatus::Joining && me.card.number == number)
+        {
+            // An earlier attempt succeeded. A new proposal would be refused during a resize.
+            return Ok(about.map.epoch());
+        }
+        let replaces = namesake.is_some_and(|old| old.status != MemberStatus::Joining);
         let request = if replaces {
             Ask::Replace(Replacement { card, size, hash })
         } else {

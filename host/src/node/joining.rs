@@ -7,6 +7,7 @@ mod seeds;
 
 use std::net::TcpListener;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -24,8 +25,9 @@ use crate::net;
 
 /// The pause between two rounds of probes.
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
-/// The longest such pause for a member, while another one stays unreachable.
-const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The longest such pause for a member, while another one stays unreachable. An emptied member
+/// must hear a probe within the quiet period before it founds a cluster.
+const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a node waits for its cluster before it warns, and between warnings.
 const WARN_AFTER: Duration = Duration::from_secs(30);
 /// How long an admitted node waits for its join to complete before it serves anyway.
@@ -149,13 +151,16 @@ impl Search {
 }
 
 /// Commits the node's join if `--auto-commit` says so, and waits until the join is complete.
-pub(super) async fn complete(node: &Shared) {
-    let commits = node.config.auto_commit;
-    if commits {
-        let (cluster, name) = (Arc::clone(&node.cluster), node.name.clone());
-        tokio::spawn(auto_commit::commit(cluster, name));
+pub(super) async fn complete(node: &Arc<Shared>) {
+    let held_back = Arc::new(AtomicBool::new(false));
+    if node.config.auto_commit {
+        tokio::spawn(auto_commit::commit(
+            Arc::clone(node),
+            Arc::clone(&held_back),
+        ));
     }
     let is_complete = || {
+        let commits = node.config.auto_commit && !held_back.load(Ordering::Relaxed);
         // Clients are answered from the view, which follows the map with a delay.
         let view = node.coordinator.view();
         !(commits && auto_commit::is_due(view.map(), &node.name)) && node.cluster.is_established()

@@ -202,3 +202,21 @@ fn ordinary_joins_log_no_warning() {
         assert!(!log.contains("WARN") && !log.contains("ERROR"), "{log}");
     }
 }
+
+#[test]
+fn auto_commit_holds_back_a_plan_that_would_leave_rows_behind() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let data = folder.path().join("data");
+    let first = Starter::three(FLAGS).data(&data).start();
+    assert_eq!(first.client().run("INCR hits"), Reply::Int(1));
+    first.terminate();
+    let first = Starter::new(&["--vnode", "kv"]).data(&data).start();
+    let flags = ["--join", &first.peer.to_string(), "--auto-commit"];
+    let second = Starter::three(&flags).named("b@test").start();
+    assert!(
+        second.banner.contains("rows of counter"),
+        "{}",
+        second.banner
+    );
+    assert_eq!(first.json("/v1/cluster")["members"][1]["status"], "joining");
+}

@@ -4,7 +4,7 @@ use serde_json::Value;
 use tests::resp::Reply;
 use tests::{Cluster, Starter};
 
-use super::discovery::{assert_loading, formed, settle};
+use super::discovery::{FLAGS, assert_loading, formed, settle};
 use super::{get_everywhere, set_and_get_everywhere};
 
 const KEYS: usize = 60;
@@ -129,6 +129,79 @@ fn the_join_command_puts_a_running_emptied_node_back() {
     assert_loading(cluster.node(3), "membership_lost", "emptied");
     super::seen_unreachable(&cluster, 3, &[1, 2]);
     cluster.join(3);
+    settle(&mut cluster);
+    get_everywhere(&cluster, "k", KEYS);
+}
+
+#[test]
+fn an_emptied_node_at_a_new_address_is_found_through_the_seeds() {
+    let (mut cluster, _) = formed(3);
+    let (before, port) = (placement(&cluster, 1), Starter::reserve_ports());
+    let seed = format!("127.0.0.1:{}", port + 2);
+    cluster.wipe(1);
+    cluster.restart_with(2, &["--join", &seed]);
+    cluster.spawn(1, port, &[]).await_banner();
+    assert_loading(cluster.node(1), "membership_lost", "emptied");
+
+    cluster.wipe(1);
+    cluster.restart_with(1, &["--join", &seed]);
+    assert_eq!(placement(&cluster, 1), before);
+}
+
+#[test]
+fn the_only_copy_is_given_up_only_by_an_operator() {
+    let mut cluster = Cluster::of(2, &[FLAGS, &["--n", "1"]].concat());
+    cluster.seated();
+    set_and_get_everywhere(&cluster, "k", KEYS);
+    let (seed, port) = (
+        cluster.node(1).peer.to_string(),
+        cluster.node(2).resp.port(),
+    );
+    let start_empty = |cluster: &mut Cluster| {
+        let node = cluster.spawn(2, port, &["--join", &seed]);
+        assert_loading(node, "joining", "host cluster down node2@test");
+    };
+    let (data, unmounted) = (
+        cluster.node(2).data.clone(),
+        cluster.folder().join("volume"),
+    );
+    cluster.kill(2);
+    std::fs::rename(&data, &unmounted).expect("a directory");
+    start_empty(&mut cluster);
+    cluster.wipe(2);
+    std::fs::rename(&unmounted, &data).expect("a directory");
+    cluster.restart(2);
+    settle(&mut cluster);
+    get_everywhere(&cluster, "k", KEYS);
+
+    cluster.wipe(2);
+    start_empty(&mut cluster);
+    cluster.node(1).must(&["cluster", "down", "node2@test"]);
+    settle(&mut cluster);
+}
+
+#[test]
+fn an_interrupted_replacement_resumes_during_a_resize() {
+    let mut cluster = Cluster::faulty(3, FLAGS);
+    cluster.join(2);
+    cluster.join(3);
+    cluster.commit();
+    cluster.seated();
+    set_and_get_everywhere(&cluster, "k", KEYS);
+    let first = cluster.node(1);
+    first.must(&["transfers", "pause"]);
+    first.must(&["cluster", "resize", "16"]);
+    first.must(&["cluster", "plan"]);
+    first.must(&["cluster", "commit"]);
+    let (seed, port) = (first.peer.to_string(), cluster.node(3).resp.port());
+    cluster.wipe(3);
+    cluster.end_at(3, "let-in", 0);
+    cluster.spawn(3, port, &["--join", &seed]);
+    assert!(!cluster.take(3).ended().status.success());
+
+    cluster.spawn(3, port, &["--join", &seed]).await_banner();
+    assert!(cluster.node(3).json("/v1/cluster")["resize"].is_object());
+    cluster.node(1).must(&["transfers", "resume"]);
     settle(&mut cluster);
     get_everywhere(&cluster, "k", KEYS);
 }

@@ -27,8 +27,9 @@ use crate::net::TcpListener;
 use crate::peers::{Doors, Peers};
 use crate::tls::Tls;
 
-/// How long nothing may speak against founding. A cluster that misses this node dials it sooner.
-const QUIET_PERIOD: Duration = BACKOFF_MAX.saturating_mul(2);
+/// How long nothing may speak against founding. A cluster that misses this node dials or probes
+/// it sooner, even if each attempt first waits for a dead address.
+const QUIET_PERIOD: Duration = BACKOFF_MAX.saturating_mul(3);
 /// A caller that has stopped probing is forgotten after this time, so that it cannot block forever.
 const CALLER_EXPIRY: Duration = Duration::from_secs(30);
 

@@ -93,13 +93,18 @@ impl Prober {
     /// # Errors
     /// When no node answers there, or the node is in the middle of joining or founding a cluster.
     pub async fn probe(&self, address: &str) -> Result<Reply, JoinError> {
-        let door = Door::find(address, self.me.name(), self.me.tls()).await?;
+        let is_starting = |node: &Introduction| matches!(node.role, Role::Starting { .. });
+        let (name, tls) = (self.me.name(), self.me.tls());
+        // Diagnosing a failure takes time, and only a starting node reports it.
+        let door = match is_starting(&self.introduction) {
+            true => Door::find(address, name, tls).await?,
+            false => Door::open(address, name, tls).await?,
+        };
         let request = Ask::Introduce(self.introduction.clone());
         let introduction = match door.ask(&request, ABOUT_WITHIN).await? {
             Answer::Introduced(introduction) => Some(introduction),
             _ => None,
         };
-        let is_starting = |node: &Introduction| matches!(node.role, Role::Starting { .. });
         let needs_map =
             is_starting(&self.introduction) && !introduction.as_ref().is_some_and(is_starting);
         let map = match needs_map {

@@ -80,6 +80,13 @@ impl Cluster {
             Role::Member {
                 cluster, missing, ..
             } if *cluster == map.cluster() => missing,
+            Role::Member {
+                cluster, missing, ..
+            } if missing.contains(&self.name) => {
+                // That cluster cannot dial this node by name if its address has changed.
+                *self.me.missed_by() = Some(*cluster);
+                &BTreeSet::new()
+            }
             _ => &BTreeSet::new(),
         };
         Answer::Introduced(self.introduction(&map, wanted))

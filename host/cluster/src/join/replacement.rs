@@ -11,7 +11,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use vnode_ring::{Card, HashId, MapError, MapEvent, Member, NodeName, RingSize, View};
+use vnode_ring::{
+    Card, HashId, MapError, MapEvent, Member, MemberStatus, NodeName, RingSize, View,
+};
 
 use crate::ask::Answer;
 use crate::cluster::{Cluster, ProposeError};
@@ -68,6 +70,13 @@ impl Cluster {
         }
         if self.is_only_survivor(old.card.number) {
             *self.lost_voter.slot() = Some(old.card.number);
+        }
+        // After the step above, without which a cluster of two could not mark the member down.
+        if view.map().n() == 1 && old.status != MemberStatus::Down {
+            return Answer::Failed(format!(
+                "with n=1 its old data directory has the only copy of its keys; restart it on that \
+                 directory, or give the keys up with `host cluster down {node}`"
+            ));
         }
         let event = MapEvent::Replaced {
             node: node.clone(),

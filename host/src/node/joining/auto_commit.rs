@@ -1,13 +1,17 @@
 //! `--auto-commit`: a node commits its own join.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::time::timeout;
-use vnode_cluster::{Cluster, ProposeError};
+use vnode_cluster::ProposeError;
 use vnode_ring::{Change, ClusterMap, MemberStatus, NodeName};
 
-/// The pause between attempts while the map does not change.
+use crate::coordinator::unserved::objection;
+use crate::node::Shared;
+
+/// The pause between attempts while the view does not change.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether the node's join is staged and it may commit it. Changes that an operator has staged are
@@ -25,25 +29,32 @@ fn is_staged(map: &ClusterMap, node: &NodeName) -> bool {
     member.is_some_and(|member| member.status == MemberStatus::Joining)
 }
 
-/// Runs until the node's join has been committed or withdrawn.
-pub(super) async fn commit(cluster: Arc<Cluster>, node: NodeName) {
-    let mut maps = cluster.maps();
+/// Runs until the node's join has been committed or withdrawn. Sets `held_back` when the plan would
+/// leave rows behind, which takes an operator to fix.
+pub(super) async fn commit(node: Arc<Shared>, held_back: Arc<AtomicBool>) {
+    let mut views = node.coordinator.views();
     loop {
-        let map = maps.borrow_and_update().clone();
-        let Some(map) = map.filter(|map| is_staged(map, &node)) else {
+        let view = Arc::clone(&views.borrow_and_update());
+        if !is_staged(view.map(), &node.name) {
             return;
-        };
-        if is_due(&map, &node)
-            && let Ok(plan) = map.plan()
+        }
+        // Only members that are known to be up are asked for objections.
+        if is_due(view.map(), &node.name)
+            && view.unheard().is_empty()
+            && let Ok(plan) = view.map().plan()
         {
-            match cluster.propose(plan.commit()).await {
-                // Refused if another node has joined or committed in the meantime.
-                Ok(_) | Err(ProposeError::Refused(_)) => {}
-                Err(error) => {
-                    tracing::warn!(%error, "this node's join is not committed yet; retrying")
+            if let Some(why) = objection(&node.coordinator, &plan).await {
+                if !held_back.load(Ordering::Relaxed) {
+                    tracing::warn!(%why, "this node's join stays staged");
+                    held_back.store(true, Ordering::Relaxed);
                 }
+            } else if let Err(error) = node.cluster.propose(plan.commit()).await
+                // Refused if another node has joined or committed in the meantime.
+                && !matches!(error, ProposeError::Refused(_))
+            {
+                tracing::warn!(%error, "this node's join is not committed yet; retrying");
             }
         }
-        drop(timeout(RETRY_AFTER, maps.changed()).await);
+        drop(timeout(RETRY_AFTER, views.changed()).await);
     }
 }
