@@ -1,12 +1,13 @@
 //! Limits apply before memory is taken. The cap is on the kernel's record of peak resident memory,
-//! so a short spike fails a test too.
+//! so a short spike fails a test too. The nodes store on disk: with memory storage they use huge
+//! pages, which blur that figure by tens of megabytes.
 #![cfg(target_os = "linux")]
 
 use serde_json::json;
 use tests::resp::{Client, Reply, line};
 use tests::{Cluster, Node, eventually};
 
-use super::{MEMORY, key_on, kv_route};
+use super::{key_on, kv_route};
 
 fn peak_mib(node: &Node) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
@@ -48,7 +49,7 @@ impl Scene {
     fn new(nodes: usize, scale: usize) -> Scene {
         let [value, output, joined] = [1, 32, 256].map(|mib| mib * 1024 / scale);
         let flags = format!(
-            "--storage memory --n 1 --r 1 --w 1 --ring-size 8 --value-bytes-max {value}KiB \
+            "--n 1 --r 1 --w 1 --ring-size 8 --value-bytes-max {value}KiB \
              --output-buffer-bytes-max {output}KiB --coverage-bytes-max {joined}KiB"
         );
         let flags: Vec<&str> = flags.split(' ').collect();
@@ -71,7 +72,7 @@ impl Scene {
 
 #[test]
 fn a_json_body_takes_little_more_than_its_size() {
-    let cluster = Cluster::apart(1, MEMORY);
+    let cluster = Cluster::apart(1, &[]);
     let ones = "1,".repeat(7 << 20);
     for (route, start, end, status) in [
         (kv_route("mget"), r#"{"args":["#, "1]}", 413),
