@@ -48,7 +48,7 @@ lint: guests tools
 	@echo "== format and lints"
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path tests/guests/Cargo.toml --all --check
-	@$(CARGO) clippy --locked --release --workspace --all-targets --features nodes -- -D warnings
+	@$(CARGO) clippy $(TESTED) --all-targets --features nodes -- -D warnings
 	@$(CARGO) clippy --locked --profile guest --target $(WASM) $(addprefix -p ,$(GUESTS)) -- -D warnings
 	@shellcheck $(wildcard tests/*.sh tests/upgrade/*.sh)
 
