@@ -293,9 +293,19 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// Twenty nodes come and go, one after the other, and no client of the two that stay sees an error or a wrong answer.
 #[test]
+fn nodes_come_and_go_and_no_client_notices() {
+    come_and_go(3);
+}
+
+#[test]
+#[ignore = "soak"]
 fn twenty_nodes_come_and_go_and_no_client_notices() {
+    come_and_go(20);
+}
+
+/// Nodes join and leave in turn, and no client of the two that stay sees an error or a wrong answer.
+fn come_and_go(nodes: usize) {
     let mut cluster = Cluster::of(2, &[MEMORY, &["--transfers-retention", "1s"]].concat());
     fill(&mut cluster.node(1).client(), 300);
     let clients = [1, 2].map(|number| cluster.node(number).client());
@@ -321,7 +331,7 @@ fn twenty_nodes_come_and_go_and_no_client_notices() {
             })
         });
         let clients: Vec<_> = clients.collect();
-        for _ in 0..20 {
+        for _ in 0..nodes {
             let number = cluster.add(&[]);
             cluster.join(number);
             cluster.commit_on(1);

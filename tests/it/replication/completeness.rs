@@ -3,7 +3,9 @@
 use tests::resp::Reply;
 use tests::{Cluster, eventually};
 
-use super::operator::{await_ready, await_settled, expect, for_each, problem, stop, stored};
+use super::operator::{
+    await_ready, await_settled, expect, for_each, problem, retrying, stop, stored,
+};
 use super::{MEMORY, hints, seen_down};
 
 const KEYS: usize = 300;
@@ -91,8 +93,8 @@ fn two_empty_replicas_do_not_outvote_the_complete_one() {
         .for_each(|number| cluster.restart(number));
     cluster.agree();
     let half = KEYS / 2;
-    let mut replies = for_each(cluster.node(2), "GET k#", 0..half);
-    replies.extend(for_each(
+    let mut replies = retrying(cluster.node(2), "GET k#", 0..half);
+    replies.extend(retrying(
         cluster.node(3),
         "VNODE.WITH R 1 -- GET k#",
         half..KEYS,

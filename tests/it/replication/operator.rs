@@ -63,6 +63,26 @@ pub(super) fn for_each(node: &Node, command: &str, numbers: Range<usize>) -> Vec
         .collect()
 }
 
+/// The same, repeating what is safe to repeat: a link to a node that has just returned may pause.
+pub(super) fn retrying(node: &Node, command: &str, numbers: Range<usize>) -> Vec<Reply> {
+    let is_final = |reply: &Reply| {
+        let refused = reply.is_error("NOREPLICAS") || reply.is_error("TRYAGAIN");
+        !(refused || reply.is_error("TIMEOUT") && command.contains("SET "))
+    };
+    let replies = for_each(node, command, numbers.clone())
+        .into_iter()
+        .zip(numbers);
+    let settle = |(reply, number): (Reply, usize)| match is_final(&reply) {
+        true => reply,
+        false => eventually(&format!("{command} for {number}, after {reply:?}"), || {
+            for_each(node, command, number..number + 1)
+                .pop()
+                .filter(is_final)
+        }),
+    };
+    replies.map(settle).collect()
+}
+
 /// The same, and every reply must be `expected`.
 #[track_caller]
 pub(super) fn expect(
@@ -71,7 +91,7 @@ pub(super) fn expect(
     numbers: Range<usize>,
     expected: impl Into<Reply>,
 ) {
-    let (expected, mut replies) = (expected.into(), for_each(node, command, numbers));
+    let (expected, mut replies) = (expected.into(), retrying(node, command, numbers));
     replies.retain(|reply| *reply != expected);
     let (count, first) = (replies.len(), replies.first());
     assert!(

@@ -6,7 +6,7 @@ use tests::resp::Reply;
 use tests::{Cluster, eventually};
 
 use super::operator::{
-    await_ready, await_settled, back_up, expect, for_each, replace, stop, stored,
+    await_ready, await_settled, back_up, expect, for_each, replace, retrying, stop, stored,
 };
 use super::seen_down;
 
@@ -137,7 +137,7 @@ fn a_copy_brings_no_reaped_key_back() {
         let third = cluster.node(3);
         expect(third, "VNODE.WITH R 3 -- GET gone#", 0..KEYS, Reply::Nil);
         expect(third, "VNODE.WITH R 1 -- GET kept#", 0..KEYS, "old");
-        for reply in for_each(third, "VNODE.WITH R 3 -- VGET reused#", 0..KEYS) {
+        for reply in retrying(third, "VNODE.WITH R 3 -- VGET reused#", 0..KEYS) {
             assert_eq!(reply.items().remove(1).items(), ["new".into()]);
         }
     }
