@@ -55,7 +55,7 @@ fn start_logging(config: &Config, invocation: &Invocation) -> anyhow::Result<()>
     // is in the setting stands after it and wins.
     // A setting that only names modules must not hide the warnings of all others.
     let filter = format!(
-        "warn,openraft=error,openraft::replication=off,{}",
+        "warn,openraft=error,openraft::replication=off,openraft::core::raft_core=off,{}",
         config.log
     );
     let filter = EnvFilter::try_new(filter).context("log: not a filter of log lines")?;

@@ -27,6 +27,8 @@ pub(super) struct Change {
     withdrawn: bool,
     /// It ends, whether or not the cluster knows.
     gives_up: bool,
+    /// It has joined as the member that it was before, which needs no plan.
+    returned: bool,
 }
 
 impl fmt::Display for Change {
@@ -115,6 +117,10 @@ pub(super) fn stage(session: &mut Session<'_>, wish: &Value) -> anyhow::Result<E
             )
         }
         _ if change.withdrawn => format!("{} does not join any more; it ends\n", change.node),
+        "join" if change.returned => format!(
+            "{} is a member again and refills its partitions\nWait for it with:  host cluster wait\n",
+            change.node
+        ),
         "join" => format!(
             "staged: {change}\nWhat it holds is on its way into that cluster, and can be read again once it is there (`host cluster wait`)\n\
              Look at it with:  host cluster plan\n"

@@ -301,10 +301,16 @@ pub(super) async fn stage(
         let cluster = Arc::clone(&node.cluster);
         let joined = to_its_end(async move { cluster.join(&peer, has_rows).await }).await?;
         joined.map_err(not_joined)?;
+        // An emptied member is back in its old place, and nothing is staged.
+        let returned = node.cluster.map().is_some_and(|map| {
+            let status = map.members().get(&node.name).map(|member| member.status);
+            map.members().len() > 1 && status.is_some_and(|now| now != MemberStatus::Joining)
+        });
         return Ok(Json(json!({
             "action": "join",
             "node": node.name,
             "address": address,
+            "returned": returned,
         })));
     }
     let about = match &wish.node {

@@ -72,6 +72,19 @@ fn an_emptied_node_that_is_its_own_only_seed_is_found_by_the_others() {
 }
 
 #[test]
+fn cluster_join_puts_an_emptied_member_back_without_a_plan() {
+    let mut cluster = Cluster::of(3, &["--ring-size", "8"]);
+    set_and_get_everywhere(&cluster, "k", KEYS);
+    cluster.wipe(3);
+    cluster.restart(3);
+    let first = cluster.node(1).http.to_string();
+    let said = cluster.node(3).must(&["cluster", "join", &first]);
+    assert!(said.contains("node3@test is a member again"), "{said}");
+    settle(&mut cluster);
+    get_everywhere(&cluster, "k", KEYS);
+}
+
+#[test]
 fn a_member_is_replaced_at_another_address_only_once_it_has_stopped() {
     let (mut cluster, seeds) = formed(3);
     let twin = || Starter::three(&["--join", &seeds]).named("node3@test");
