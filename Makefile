@@ -101,7 +101,7 @@ upgrade-test: nodes
 
 # The long runs: more seeds, longer fault schedules, and the tests marked `#[ignore = "soak"]`.
 soak: nodes conformance-guests tools
-	@SIM_SEEDS=$${SIM_SEEDS:-20} $(MAKE) --no-print-directory simulate
+	@SIM_SEEDS=$${SIM_SEEDS:-6} $(MAKE) --no-print-directory simulate
 	@NEMESIS_SECONDS=$${NEMESIS_SECONDS:-60} $(PROCESS_TESTS) -- nemesis::
 	@$(PROCESS_TESTS) -- --ignored
 

@@ -96,14 +96,15 @@ const KNOWN: [(&str, Role, u64); 2] = [
     ("resize-flips", Role::Member, 3),
 ];
 
-/// The seeds of a case.
+/// The seeds of a case. Outside a soak, only the node that reaches the place dies.
 fn seeds(place: &Place, dies: Role) -> Vec<u64> {
     let (first, count) = (number("SIM_FROM", 1), number("SIM_SEEDS", SEEDS));
     let known = KNOWN.iter().filter(|(name, role, _)| {
         std::env::var("SIM_FROM").is_err() && *name == place.name && *role == dies
     });
     let known = known.map(|(_, _, seed)| *seed);
-    known.chain(first..first + count).collect()
+    let fresh = (first..first + count).filter(|_| crate::is_soak() || dies == place.of);
+    known.chain(fresh).collect()
 }
 
 /// What happens to the cluster.

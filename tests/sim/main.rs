@@ -48,6 +48,11 @@ impl FormatTime for SimulatedTime {
     }
 }
 
+/// Whether to run every case rather than a selection, as `make soak` does by setting `SIM_SEEDS`.
+fn is_soak() -> bool {
+    std::env::var_os("SIM_SEEDS").is_some()
+}
+
 /// A number from the environment.
 fn number(variable: &str, otherwise: u64) -> u64 {
     let set = std::env::var(variable).ok();

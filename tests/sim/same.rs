@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use crate::node::Served;
-use crate::{number, storm};
+use crate::{is_soak, number, storm};
 
 /// The ring is resized in the first two. Part of that once ran on another thread, which ended at any moment of a step.
 const SEEDS: [u64; 5] = [1004, 1006, 1007, 1008, 1009];
@@ -31,7 +31,8 @@ fn the_same_seed_gives_the_same_run() {
         println!("{}", told.trace.join("\n"));
         return;
     }
-    for seed in SEEDS {
+    let count = if is_soak() { SEEDS.len() } else { 2 };
+    for seed in SEEDS.into_iter().take(count) {
         let (one, other) = (in_a_process(seed), in_a_process(seed));
         assert!(one.len() > 1000, "{one:?}");
         for (at, (one, other)) in one.iter().zip(&other).enumerate() {

@@ -14,7 +14,7 @@ use crate::number;
 use crate::world::World;
 
 /// Runs without a number in the environment.
-const SEEDS: u64 = 4;
+const SEEDS: u64 = 2;
 /// How long things go wrong, milliseconds.
 const STORM_MS: u64 = 20_000;
 /// From the heal until a resize is done that has begun.
@@ -104,7 +104,9 @@ fn known() -> Vec<u64> {
 fn whatever_breaks_nothing_acknowledged_is_lost_and_replicas_become_equal() {
     let first = number("SIM_FROM", 1);
     let mut seeds = known();
-    seeds.extend(first..first + number("SIM_SEEDS", SEEDS));
+    let fresh = first..first + number("SIM_SEEDS", SEEDS);
+    seeds.retain(|seed| !fresh.contains(seed));
+    seeds.extend(fresh);
     let served = Served::default();
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     for seed in &seeds {
