@@ -160,7 +160,11 @@ fn recurse(depth: i64) -> i64 {
 
 /// Unlike `recurse`, this keeps nothing in linear memory, so the native stack runs out first.
 fn descend(depth: i64) -> i64 {
-    if depth == i64::MAX { 0 } else { descend(depth + 1).rotate_left(1) ^ depth }
+    if depth == i64::MAX {
+        0
+    } else {
+        descend(depth + 1).rotate_left(1) ^ depth
+    }
 }
 
 fn hoard() {
