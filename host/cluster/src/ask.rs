@@ -54,6 +54,8 @@ pub(crate) enum Answer {
     Version(Report),
     /// The reply to a probe.
     Introduced(Introduction),
+    /// A replacement is held up by something that resolves without an operator, and why.
+    NotYet(String),
 }
 
 /// A cluster, for nodes outside of it.

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use vnode_ring::{Change, ClusterId, MapError, MapEvent, MemberStatus, NodeName, Staged};
 
 pub use self::discovery::{Decision, Discovery, Target};
@@ -44,6 +44,9 @@ const MAP_WITHIN: Duration = Duration::from_secs(3);
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 /// Time for a node that gives up joining to find a member that takes it off its list.
 const GIVE_UP_WITHIN: Duration = Duration::from_secs(8);
+/// How long `host cluster join` waits for the cluster to notice that this node's previous run has
+/// stopped, and to elect another leader. It is less than the command's default timeout.
+const REPLACE_WITHIN: Duration = Duration::from_secs(8);
 /// Pause between two rounds of asking.
 const ASK_PAUSE: Duration = Duration::from_millis(200);
 
@@ -155,7 +158,7 @@ impl Cluster {
     pub async fn join(self: &Arc<Self>, address: &str, has_rows: bool) -> Result<(), JoinError> {
         // One after the other, and nobody is let in meanwhile.
         let _one = self.joining.write().await;
-        let cluster = self.enter(address, has_rows).await?;
+        let cluster = self.enter(address, has_rows, REPLACE_WITHIN).await?;
         // Whoever asked for this goes on with the cluster, and would find the one that this node has left.
         let mut maps = self.maps();
         let here = maps.wait_for(|map| map.as_ref().is_some_and(|map| map.cluster() == cluster));
@@ -174,17 +177,20 @@ impl Cluster {
         has_rows: bool,
     ) -> Result<(), JoinError> {
         let _one = self.joining.write().await;
-        self.enter(address, has_rows).await?;
+        // The caller retries, and tells clients what the node is waiting for.
+        self.enter(address, has_rows, Duration::ZERO).await?;
         let mut contacts = vec![address.to_owned()];
         contacts.extend(self.awaits());
         Ok(self.ask_for_map(&contacts).await?)
     }
 
     /// Gets this node admitted and switches to the cluster's log. The caller holds `joining`.
+    /// A replacement that is not possible yet is retried for `patience`.
     async fn enter(
         self: &Arc<Self>,
         address: &str,
         has_rows: bool,
+        patience: Duration,
     ) -> Result<ClusterId, JoinError> {
         let map = self.map();
         let others = self.consensus().others();
@@ -210,7 +216,7 @@ impl Cluster {
         self.compare_replicas(&about)?;
         let cluster = about.map.cluster();
         let number = self.number_in(cluster);
-        let since = self.ask_to_join(&door, &about, number).await?;
+        let since = self.ask_to_join(&door, &about, number, patience).await?;
         failpoint("let-in");
         // A replacement may have begun a new era.
         let about = door.about().await?;
@@ -280,7 +286,13 @@ impl Cluster {
     }
 
     /// Returns the epoch since which this node is a member.
-    async fn ask_to_join(&self, door: &Door, about: &About, number: u64) -> Result<u64, JoinError> {
+    async fn ask_to_join(
+        &self,
+        door: &Door,
+        about: &About,
+        number: u64,
+        patience: Duration,
+    ) -> Result<u64, JoinError> {
         let ring = self.maps.borrow().as_ref().map(|map| map.ring().clone());
         let Some(ring) = ring else {
             return Err(door.failed("this node does not know its own ring yet".into()));
@@ -314,10 +326,17 @@ impl Cluster {
                 location: self.location.clone(),
             })))
         };
-        match door.ask(&request, JOIN_WITHIN).await? {
+        let deadline = Instant::now() + patience;
+        let answer = loop {
+            match door.ask(&request, JOIN_WITHIN).await? {
+                Answer::NotYet(_) if Instant::now() < deadline => sleep(ASK_PAUSE).await,
+                answer => break answer,
+            }
+        };
+        match answer {
             Answer::Proposed(Ok(epoch)) => Ok(epoch),
             Answer::Proposed(Err(error)) => Err(JoinError::Refused(error)),
-            Answer::Failed(why) if replaces => Err(door.failed(format!(
+            Answer::Failed(why) | Answer::NotYet(why) if replaces => Err(door.failed(format!(
                 "{} is a member already and cannot be replaced now: {why}",
                 self.name
             ))),
@@ -459,7 +478,7 @@ impl Cluster {
                     }
                 }
             }
-            tokio::time::sleep(ASK_PAUSE).await;
+            sleep(ASK_PAUSE).await;
         }
         Err(ClusterError::NobodyAnswers {
             contacts: contacts.to_vec(),

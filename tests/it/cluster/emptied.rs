@@ -71,17 +71,36 @@ fn an_emptied_node_that_is_its_own_only_seed_is_found_by_the_others() {
     assert_eq!(placement(&cluster, 1), before);
 }
 
-#[test]
-fn cluster_join_puts_an_emptied_member_back_without_a_plan() {
-    let mut cluster = Cluster::of(3, &["--ring-size", "8"]);
+/// Empties a node and joins it at once, before the others can have noticed that it stopped.
+fn empty_and_join(count: usize, emptied: usize) {
+    let mut cluster = Cluster::of(count, &["--ring-size", "8"]);
+    cluster.seated();
     set_and_get_everywhere(&cluster, "k", KEYS);
-    cluster.wipe(3);
-    cluster.restart(3);
-    let first = cluster.node(1).http.to_string();
-    let said = cluster.node(3).must(&["cluster", "join", &first]);
-    assert!(said.contains("node3@test is a member again"), "{said}");
+    let member = cluster.node(emptied % count + 1).http.to_string();
+    cluster.wipe(emptied);
+    cluster.restart(emptied);
+    let said = cluster.node(emptied).must(&["cluster", "join", &member]);
+    assert!(
+        said.contains(&format!("node{emptied}@test is a member again")),
+        "{said}"
+    );
     settle(&mut cluster);
     get_everywhere(&cluster, "k", KEYS);
+}
+
+#[test]
+fn cluster_join_puts_an_emptied_member_back_without_a_plan() {
+    empty_and_join(3, 3);
+}
+
+#[test]
+fn cluster_join_waits_for_the_successor_of_an_emptied_leader() {
+    empty_and_join(3, 1);
+}
+
+#[test]
+fn cluster_join_waits_for_the_survivor_of_two_voters() {
+    empty_and_join(2, 2);
 }
 
 #[test]

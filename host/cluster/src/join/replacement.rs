@@ -41,7 +41,7 @@ impl LostVoter {
 }
 
 impl Cluster {
-    /// Handles a request for replacement. After `Answer::Failed` the node may try again.
+    /// Handles a request for replacement. After `Answer::NotYet` the node should ask again.
     pub(crate) async fn answer_replacement(
         &self,
         node: &NodeName,
@@ -49,7 +49,7 @@ impl Cluster {
         view: &View,
     ) -> Answer {
         let Some(old) = view.map().members().get(node) else {
-            return Answer::Failed(format!("{node} is no longer a member; try again"));
+            return Answer::NotYet(format!("{node} is no longer a member; try again"));
         };
         if self.is_running(node, old).await {
             return Answer::Proposed(Err(MapError::NameTaken { node: node.clone() }));
@@ -58,7 +58,7 @@ impl Cluster {
             return Answer::Proposed(Err(error));
         }
         if view.is_up(node) {
-            return Answer::Failed(format!(
+            return Answer::NotYet(format!(
                 "the previous {node} is not yet known to be down; try again"
             ));
         }
@@ -86,8 +86,8 @@ impl Cluster {
         match self.propose(event).await {
             Ok(epoch) => Answer::Proposed(Ok(epoch)),
             Err(ProposeError::Unknown) => Answer::Unknown,
-            // A refusal means that `view` was out of date.
-            Err(error) => Answer::Failed(error.to_string()),
+            // There is no leader yet, or `view` was out of date.
+            Err(error) => Answer::NotYet(error.to_string()),
         }
     }
 
