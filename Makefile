@@ -11,7 +11,8 @@ TESTED := --locked --release --workspace --config .cargo/tested.toml
 # Tests of whole nodes wait more than they compute: half as many again as there are cores.
 WAITING := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) * 3 / 2)))
 # The nodes of process tests get some optimisation: several of them share each core.
-NODES  := $(TESTED) $(foreach crate,host vnode-cluster,--config profile.release.package.$(crate).opt-level=1)
+CRATES := host vnode $(addprefix vnode-,bench cluster config handoff protocol replica rollout runtime server store wasm)
+NODES  := $(TESTED) $(foreach crate,$(CRATES),--config profile.release.package.$(crate).opt-level=1)
 PROCESS_TESTS := RUST_TEST_THREADS=$(WAITING) $(CARGO) test $(TESTED) --features nodes --test it --test conformance
 RUN    ?= --vnode kv --vnode ping --vnode counter
 

@@ -19,8 +19,7 @@ mod tests;
 use std::sync::Arc;
 
 use serde::Serialize;
-
-use crate::wasm::Guest;
+use vnode_wasm::Guest;
 
 /// One check of the conformance run.
 #[derive(Clone, Debug, Serialize)]

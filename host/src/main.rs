@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use tracing_subscriber::EnvFilter;
+use vnode_config::{Config, LogFormat};
 use vnode_host::cli::{self, Exit, Invocation};
-use vnode_host::config::{Config, LogFormat};
 
 /// Buffers are freed on other threads than they were made on, which the system's allocator is slow at.
 #[global_allocator]
@@ -45,7 +45,7 @@ fn run(invocation: &Invocation, output: &mut Output) -> anyhow::Result<Exit> {
     for warning in config.warnings() {
         tracing::warn!("{warning}");
     }
-    vnode_host::node::run(*config)?;
+    vnode_server::node::run(*config)?;
     Ok(Exit::Ok)
 }
 

@@ -4,6 +4,8 @@
 //! A vector is one line: `kind hex [json]`. Released vectors never change; see
 //! host/docs/upgrading.md for how to extend a format.
 
+#![allow(dead_code, reason = "each crate uses a part")]
+
 use std::path::Path;
 
 /// The vectors of one file.

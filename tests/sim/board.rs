@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use tokio::runtime::Id;
-use vnode_host::node::Shared as Live;
 use vnode_ring::{ClusterId, ClusterMap, PartitionId};
+use vnode_server::node::Shared as Live;
 
 pub(crate) type Shared = Arc<Mutex<Board>>;
 
@@ -94,8 +94,8 @@ impl Board {
     pub(crate) fn one_serves(&self) {
         let mut served: BTreeMap<(ClusterId, PartitionId), &str> = BTreeMap::new();
         for (node, live) in &self.live {
-            let view = live.coordinator.view();
-            let serves = |partition: &PartitionId| live.coordinator.serves(*partition);
+            let view = live.runtime().view();
+            let serves = |partition: &PartitionId| live.runtime().scheduler.serves(*partition);
             for partition in view.ring().size().partitions().filter(serves) {
                 if let Some(other) = served.insert((view.map().cluster(), partition), node) {
                     panic!("{node} and {other} both serve {partition}");

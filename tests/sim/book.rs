@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 
 use tests::checkers::{Ledger, Row};
 use tests::workload::commands::{BAG, CAUSAL};
-use vnode_host::store::Batch;
 use vnode_ring::{Dot, ObjectRef};
+use vnode_store::Batch;
 
 pub(crate) type Shared = Arc<Mutex<Book>>;
 

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
-use vnode_host::store::{
+use vnode_store::{
     Ahead, Batch, Commit, Dot, Durable, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
 };
 

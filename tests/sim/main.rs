@@ -2,7 +2,7 @@
 //!
 //! Whatever breaks, nothing that was acknowledged is lost, no command runs twice, and replicas become equal again. Each run is a
 //! function of its seed: `SIM_SEEDS` says how many there are, `SIM_FROM` the first one. Seeds that once failed are in `seeds.txt`
-//! and run first, without `SIM_FROM`. `SIM_LOG=vnode_host=debug` shows what the nodes log.
+//! and run first, without `SIM_FROM`. `SIM_LOG=vnode_runtime=debug` shows what the nodes log.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,

@@ -11,11 +11,12 @@ use rand::{RngExt, SeedableRng};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 use vnode_cluster::join::JoinError;
-use vnode_host::config::{Config, GuestSource, ServiceSettings};
-use vnode_host::node::{Addresses, Shared, inspect, simulated};
-use vnode_host::store::Simulated;
-use vnode_host::wasm::Guest;
+use vnode_config::{Config, GuestSource, ServiceSettings};
+use vnode_handoff::partition_sizes::has_rows;
 use vnode_ring::{Change, ClusterMap, MapEvent, MemberStatus, NodeName, Staged};
+use vnode_server::node::{Addresses, Shared, inspect, simulated};
+use vnode_store::Simulated;
+use vnode_wasm::Guest;
 
 use crate::board;
 use crate::disk::{self, DiskStore};
@@ -180,7 +181,7 @@ async fn join(name: &str, shared: &Shared, wish: &Wish) {
     let Some(first) = first.filter(|_| wish.members.contains(name)) else {
         return;
     };
-    let (address, has_rows) = (format!("{first}:{PEER}"), shared.coordinator.has_rows());
+    let (address, has_rows) = (format!("{first}:{PEER}"), has_rows(shared.runtime())());
     match shared.cluster.join(&address, has_rows).await {
         // The map comes in a moment.
         Ok(()) | Err(JoinError::AlreadyMember) => {

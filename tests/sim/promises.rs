@@ -2,7 +2,7 @@
 
 use tests::checkers::{History, Judgement, Linearizable, Sessions, Verdict, require};
 use tests::workload::{Kind, Plan};
-use vnode_host::config::{Demands, ServiceSettings};
+use vnode_config::{Demands, ServiceSettings};
 
 use crate::client::kept;
 use crate::node::Served;

@@ -215,7 +215,7 @@ impl World {
         let wish = self.wish.lock().unwrap().clone();
         let members = &wish.members;
         let whole = |node: &&'static str| {
-            let view = board.live.get(node).map(|live| live.coordinator.view());
+            let view = board.live.get(node).map(|live| live.runtime().view());
             view.is_some_and(|view| {
                 let (map, ring) = (view.map(), view.ring());
                 let owns = |node: &&str| ring.owners().iter().any(|owner| owner.as_str() == *node);

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use divan::{Bencher, black_box};
-use vnode_host::ring::{Claimer, NodeName, WEIGHT, claim, safety};
+use vnode_ring::{Claimer, NodeName, WEIGHT, claim, safety};
 
 const N: u16 = 3;
 /// Nodes and partitions: the tutorials' ring, and up to the largest that the claim is made for.

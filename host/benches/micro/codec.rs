@@ -2,9 +2,9 @@
 
 use divan::counter::{BytesCount, ItemsCount};
 use divan::{Bencher, black_box};
-use vnode_host::resp::Protocol;
-use vnode_host::resp::codec::{Args, Limits, Progress, parse};
-use vnode_host::resp::wire::{ReplyLimits, check, transcode};
+use vnode_protocol::resp::Protocol;
+use vnode_protocol::resp::codec::{Args, Limits, Progress, parse};
+use vnode_protocol::resp::wire::{ReplyLimits, check, transcode};
 
 use crate::rig::{VALUE, key};
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use divan::Bencher;
 use divan::counter::ItemsCount;
-use vnode_host::vnode::request::Replies;
-use vnode_host::vnode::{Call, Vnode};
+use vnode::request::Replies;
+use vnode::{Call, Vnode};
 
 use crate::native::{Guested, Native};
 use crate::rig::{Backend, Load, Runner, Storage, kv, state};

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use vnode_host::resp::write;
-use vnode_host::vnode::request::{Replies, Request};
-use vnode_host::vnode::service::{CommandStats, Ended, Service};
-use vnode_host::vnode::{Call, Ran, Vnode};
-use vnode_host::wasm::{Scope, VnodeState};
+use vnode::request::{Replies, Request};
+use vnode::service::{CommandStats, Ended, Service};
+use vnode::{Call, Ran, Vnode};
+use vnode_protocol::resp::write;
+use vnode_wasm::{Scope, VnodeState};
 
 use crate::rig::{BUDGET, Runner};
 

@@ -1,7 +1,7 @@
 //! Hashing a key, its preference list, a coverage plan.
 
 use divan::{Bencher, black_box};
-use vnode_host::ring::{HashId, NodeName, Ring, RingSize, coverage_plan, preflist, primaries};
+use vnode_ring::{HashId, NodeName, Ring, RingSize, coverage_plan, preflist, primaries};
 
 use crate::rig::key;
 

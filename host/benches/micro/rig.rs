@@ -7,14 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tempfile::TempDir;
 use tokio::time::Instant;
-use vnode_host::config::{Demands, Replication};
-use vnode_host::node::BUILT_IN;
-use vnode_host::ring::{HashId, PartitionId, RingSize};
-use vnode_host::store::{DiskSettings, Engine, Store};
-use vnode_host::vnode::request::{Consistency, Replies, ReplyTo, Request, Work};
-use vnode_host::vnode::service::{CommandStats, Service};
-use vnode_host::vnode::words::Words;
-use vnode_host::wasm::{self, Guest, Placement, Values, VnodeState};
+use vnode::args::CommandArgs;
+use vnode::request::{Consistency, Replies, ReplyTo, Request, Work};
+use vnode::service::{CommandStats, Service};
+use vnode_config::{Demands, Replication};
+use vnode_ring::{HashId, PartitionId, RingSize};
+use vnode_server::node::BUILT_IN;
+use vnode_store::{DiskSettings, Engine, Store};
+use vnode_wasm::{Guest, Placement, Values, VnodeState};
 
 /// Keys in the one vnode that is measured: as many as do not fit the processor's caches.
 pub(crate) const KEYS: usize = 100_000;
@@ -68,8 +68,8 @@ impl Storage {
 /// The service kv on a ring so small that one vnode holds many keys.
 pub(crate) fn kv() -> Arc<Service> {
     let (_, component) = BUILT_IN.iter().find(|(name, _)| *name == "kv").unwrap();
-    let engine = wasm::Engine::new(
-        wasm::Limits {
+    let engine = vnode_wasm::Engine::new(
+        vnode_wasm::Limits {
             memory_bytes_max: 64 << 20,
             table_elements_max: 10_000,
             stack_bytes_max: 512 << 10,
@@ -194,7 +194,7 @@ impl Load {
                 partition: PARTITION,
                 range: PARTITION,
                 hash,
-                words: Words::new(buffer.clone(), &ranges),
+                words: CommandArgs::new(buffer.clone(), &ranges),
                 now_ms: 1_700_000_000_000,
                 id: u64::from(seq),
                 alone: false,

@@ -2,8 +2,8 @@
 
 use divan::Bencher;
 use divan::counter::ItemsCount;
-use vnode_host::ring::{Actor, Dot, FIRST_SCHEMA, HashId, Hlc, VersionRef, encode_successor};
-use vnode_host::store::{Batch, DiskSettings, Engine, Liveness, RowKey, Store};
+use vnode_ring::{Actor, Dot, FIRST_SCHEMA, HashId, Hlc, VersionRef, encode_successor};
+use vnode_store::{Batch, DiskSettings, Engine, Liveness, RowKey, Store};
 
 use crate::rig::{Backend, KEYS, Storage, VALUE, key};
 

@@ -28,8 +28,8 @@ pub(crate) use self::store::FeatureStore;
 use crate::Cluster;
 use crate::ask::{Answer, Ask};
 
-/// The version of the `host` crate; a process test checks that the two agree.
-pub(crate) const VERSION: &str = "0.1.1";
+/// The version of the host, which all its crates share.
+pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The only release that cannot report its version.
 const FIRST_VERSION: &str = "0.1.0";
 

@@ -80,10 +80,10 @@ pub struct Global {
 
 /// Parses the value of an option that takes a duration.
 pub(super) fn duration(text: &str) -> Result<Duration, humantime::DurationError> {
-    if let Some(warning) = crate::config::duration::months_warning(text) {
+    if let Some(warning) = vnode_config::duration::months_warning(text) {
         super::output::warn(&warning);
     }
-    crate::config::duration::parse(text)
+    vnode_config::duration::parse(text)
 }
 
 /// Form of the output.

@@ -9,18 +9,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
+use reports::Folder;
 use serde::Deserialize;
 use serde_json::Value;
+use vnode_bench::figures::{grouped, latency, rate};
+use vnode_bench::report::{ClusterView, Report};
+use vnode_bench::{Fault, Progress, Settings, Window, Workload};
 
 use super::bench_args::{Bench, BenchRun};
 use super::client::{Client, ClientError};
 use super::output::{ANSWER, Session};
 use super::report::{Exit, Failure};
 use super::table::{Table, count};
-use crate::bench::figures::{grouped, latency, rate};
-use crate::bench::report::{ClusterView, Report};
-use crate::bench::{self, Fault, Progress, Settings, Window, Workload};
-use reports::Folder;
 
 /// Does what was asked for.
 pub(super) fn run(session: &mut Session<'_>, command: &Bench) -> anyhow::Result<Exit> {
@@ -62,7 +62,7 @@ fn measure(session: &mut Session<'_>, args: &BenchRun) -> anyhow::Result<Exit> {
         drawn: false,
     };
     let mut printed = Ok(());
-    let outcome = bench::run(&settings, &stop, |progress| {
+    let outcome = vnode_bench::run(&settings, &stop, |progress| {
         // The run goes on when nobody reads any more; the report is what counts.
         if printed.is_ok() {
             printed = lines.show(session, &settings, &progress);

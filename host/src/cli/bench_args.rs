@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-
-use crate::bench::Fault;
+use vnode_bench::Fault;
 
 /// Commands about measuring.
 #[derive(Debug, Subcommand)]

@@ -14,17 +14,16 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{SignalKind, signal};
+use vnode_wasm::digest_of;
 
 use self::fleet::{Fleet, Started};
 use self::watch::{Source, Watch};
 use super::args::{Dev, Global, Goal, Terms};
-use super::build;
 use super::client::Client;
 use super::guest::{self, Inspection};
 use super::output::{ANSWER, Session};
 use super::report::{Exit, Failure, render};
-use super::{rollout, services, wait};
-use crate::wasm::digest_of;
+use super::{build, rollout, services, wait};
 
 /// How often the sources are looked at. Two looks in a row have to see the same, so a save is noticed within twice that.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

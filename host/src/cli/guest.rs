@@ -6,16 +6,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde::Serialize;
+use vnode_config::{Config, GuestSource};
+use vnode_protocol::descriptor::Descriptor;
+use vnode_server::node;
+use vnode_wasm::{Guest, interface};
 
 use super::output::Session;
 use super::report::{Exit, Failure};
 use super::services::{CommandView, commands};
 use super::table::size;
-use crate::config::{Config, GuestSource};
 use crate::conformance::{self, Finding, Outcome};
-use crate::descriptor::Descriptor;
-use crate::node;
-use crate::wasm::{Guest, interface};
 
 /// What a component is.
 #[derive(Clone, Debug, Serialize)]
@@ -241,7 +241,9 @@ fn views(descriptor: &Descriptor) -> Vec<CommandView> {
 mod tests {
     use super::super::args::{Color, Format, Global};
     use super::*;
-    use crate::descriptor::{Aggregate, CommandKind, CommandSpec, KeyRange, MergePolicy, Quorum};
+    use vnode_protocol::descriptor::{
+        Aggregate, CommandKind, CommandSpec, KeyRange, MergePolicy, Quorum,
+    };
 
     fn global() -> Global {
         Global {

@@ -44,13 +44,13 @@ use std::io::Write;
 
 use anyhow::Context;
 use clap::{CommandFactory, FromArgMatches};
+use vnode_config::Config;
+
+use self::client::ClientError;
 
 pub use args::{Cli, Color, Command, Format, Global};
 pub use output::Session;
 pub use report::{Exit, Failure, exit_of, render};
-
-use self::client::ClientError;
-use crate::config::Config;
 
 /// One parsed command line.
 #[derive(Debug)]

@@ -4,12 +4,12 @@
 use serde_json::json;
 use vnode_cluster::recovery::{Recovered, recover};
 use vnode_ring::NodeName;
+use vnode_runtime::clock::now_ms;
+use vnode_store::data_dir::DataDir;
 
 use super::args::Recover;
 use super::output::Session;
 use super::report::{Exit, Failure};
-use crate::coordinator::now_ms;
-use crate::data_dir::DataDir;
 
 /// What is given up.
 const WARNING: &str = "\

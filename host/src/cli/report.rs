@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use vnode_config::ConfigError;
+
 use super::client::ClientError;
-use crate::config::ConfigError;
 
 /// What the process says with its exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use vnode_config::GuestSource;
+use vnode_server::node::{self, GuestError};
 
 use super::args::{Terms, Upgrade};
 use super::client::{Client, ClientError};
@@ -12,8 +14,6 @@ use super::guest::Inspection;
 use super::output::Session;
 use super::report::{Exit, Failure};
 use super::services;
-use crate::config::GuestSource;
-use crate::node::{self, GuestError};
 
 /// Time of the node to check and compile a component.
 pub(super) const TAKE_IN: Duration = Duration::from_secs(120);

@@ -8,9 +8,8 @@ use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, value_parser};
-
-use crate::config::paths::expand_home;
-use crate::config::{Config, ConfigError, FileContents, Kind, Layers, SETTINGS, Setting};
+use vnode_config::paths::expand_home;
+use vnode_config::{Config, ConfigError, FileContents, Kind, Layers, SETTINGS, Setting};
 
 const FILE: &str = "config";
 

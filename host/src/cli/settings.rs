@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use serde_json::json;
+use vnode_config::{Config, FileContents, Kind, Layers, Origin, SETTINGS, Setting};
 
 use super::output::{Session, warn};
 use super::report::Exit;
 use super::run_args::RunArgs;
 use super::table::Table;
-use crate::config::{Config, FileContents, Kind, Layers, Origin, SETTINGS, Setting};
 
 /// A file with every setting, each as a comment.
 pub(super) fn default(session: &mut Session<'_>) -> anyhow::Result<Exit> {

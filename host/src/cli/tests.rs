@@ -5,10 +5,10 @@ use std::net::TcpListener;
 
 use clap::CommandFactory;
 use serde_json::{Value, json};
+use vnode_config::{GuestSource, Origin, SETTINGS};
 
 use super::testing::{FakeNode, execute, parse_line};
 use super::*;
-use crate::config::{GuestSource, Origin, SETTINGS};
 
 fn node_of(line: &str) -> Config {
     *parse_line(line).unwrap().node().unwrap().unwrap()

@@ -190,7 +190,7 @@ fn params(name: &str) -> anyhow::Result<CertificateParams> {
 
 /// A file's text, if it is there.
 fn found(path: &Path) -> anyhow::Result<Option<String>> {
-    match crate::text_file::read(path) {
+    match vnode_config::text_file::read(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),

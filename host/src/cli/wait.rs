@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use vnode_cluster::raft::voters::VOTERS_MAX;
 
 use super::args::Goal;
 use super::client::{Client, ClientError};
 use super::output::{ANSWER, Session};
 use super::report::{Exit, Failure};
 use super::transfers::{Transfer, Transfers};
-use vnode_cluster::raft::voters::VOTERS_MAX;
 
 /// How often the node is asked.
 const EVERY: Duration = Duration::from_millis(100);

@@ -4,11 +4,12 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use vnode_protocol::descriptor::{Aggregate, CommandKind, CommandSpec};
+use vnode_wasm::Guest;
+
 use super::Verdict;
 use super::rig::{Heard, Plan, Rig, Values};
 use super::script::{Commands, Step, preview};
-use crate::descriptor::{Aggregate, CommandKind, CommandSpec};
-use crate::wasm::Guest;
 
 /// A refusal that the host gives to a write where the descriptor says that there is none.
 const READ_ONLY: &[u8] = b"declared as one that does not write";

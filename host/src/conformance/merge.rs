@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use vnode_protocol::descriptor::MergePolicy;
+use vnode_wasm::Guest;
+
 use super::Verdict;
 use super::rig::{Plan, Rig};
 use super::script::{Commands, preview};
-use crate::descriptor::MergePolicy;
-use crate::wasm::Guest;
 
 /// Values of one key that are joined with each other.
 const VALUES_MAX: usize = 6;

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vnode::args::CommandArgs;
+use vnode::request::{Consistency, Replies, ReplyTo, Request, Work};
+use vnode::service::{CommandStats, Service};
+use vnode::{Call, Ran, Vnode, seed};
+use vnode_config::{Demands, Replication};
+use vnode_protocol::descriptor::{CommandKind, CommandSpec};
 use vnode_ring::{HashId, ObjectRef, PartitionId, RingSize, Role};
+use vnode_store::{Batch, Engine, Liveness, RowKey, Store};
+use vnode_wasm::{Guest, Placement, Scope, TypedCommand, VnodeState};
 
 use super::rows::{Rows, Stored};
 use super::script::Step;
-use crate::config::{Demands, Replication};
-use crate::descriptor::{CommandKind, CommandSpec};
-use crate::store::{Batch, Engine, Liveness, RowKey, Store};
-use crate::vnode::request::{Consistency, Replies, ReplyTo, Request, Work};
-use crate::vnode::service::{CommandStats, Service};
-use crate::vnode::words::Words;
-use crate::vnode::{Call, Ran, Vnode, seed};
-use crate::wasm::{self, Guest, Placement, Scope, TypedCommand, VnodeState};
 
 /// Partitions of the ring.
 const RING: u32 = 8;
@@ -243,7 +243,7 @@ impl Rig {
     fn start(&self, partition: PartitionId, rows: Rows) -> Result<Vnode, String> {
         let guest = Arc::clone(&self.service.first().guest);
         let state = VnodeState::new(
-            wasm::Values::new(guest, Arc::clone(&self.service.schemas)),
+            vnode_wasm::Values::new(guest, Arc::clone(&self.service.schemas)),
             self.service.placement.clone(),
             (self.size, partition),
             self.plan.node.into(),
@@ -260,7 +260,7 @@ impl Rig {
     fn request(&self, spec: &CommandSpec, step: &Step, nth: usize) -> Box<Request> {
         let words =
             std::iter::once(spec.name.as_bytes()).chain(step.args.iter().map(Vec::as_slice));
-        let words = Words::copy(words);
+        let words = CommandArgs::copy(words);
         let placement = &self.service.placement;
         let key = spec
             .key_positions(words.len())

@@ -3,9 +3,7 @@
 use std::ops::{Bound, ControlFlow};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::store::{
-    Ahead, Batch, Commit, Dot, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
-};
+use vnode_store::{Ahead, Batch, Commit, Dot, Page, RowKey, Scan, Stats, Store, StoreError, Visit};
 
 /// Hash and key of a row, and its encoded object.
 pub(super) type Stored = ((u64, Vec<u8>), Vec<u8>);

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use vnode_protocol::descriptor::{Aggregate, CommandKind, CommandSpec, Descriptor};
+use vnode_wasm::Limits;
+
 use super::rig::number;
-use crate::descriptor::{Aggregate, CommandKind, CommandSpec, Descriptor};
-use crate::wasm::Limits;
 
 /// Most steps of one script. A guest with very many commands has only some of its pairs played.
 const STEPS_MAX: usize = 6000;

@@ -1,9 +1,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use vnode_server::node::BUILT_IN;
+use vnode_wasm::{Engine, Limits};
+
 use super::*;
-use crate::node::BUILT_IN;
-use crate::wasm::{Engine, Limits};
 
 fn load(name: &str) -> Arc<Guest> {
     let limits = Limits {

@@ -2,13 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
+use vnode_bench::compare::Comparison;
+use vnode_bench::figures::{latency, rate};
+use vnode_bench::graphs;
+use vnode_bench::report::Report;
+
 use super::super::output::Session;
 use super::super::report::{Exit, Failure};
 use super::super::table::Table;
-use crate::bench::compare::Comparison;
-use crate::bench::figures::{latency, rate};
-use crate::bench::report::Report;
-use crate::bench::{self, graphs};
 
 /// The file that the others can be made from again.
 const REPORT: &str = "report.json";
@@ -61,13 +62,13 @@ pub(super) fn write_all(folder: &Path, report: &Report) -> anyhow::Result<()> {
         REPORT,
         &format!("{}\n", serde_json::to_string_pretty(report)?),
     )?;
-    write(folder, "report.md", &bench::markdown(report))?;
-    write(folder, "summary.csv", &bench::csv::summary(report))?;
+    write(folder, "report.md", &vnode_bench::markdown(report))?;
+    write(folder, "summary.csv", &vnode_bench::csv::summary(report))?;
     for operation in &report.operations {
         write(
             folder,
             &format!("{}_latencies.csv", operation.name),
-            &bench::csv::operation(operation),
+            &vnode_bench::csv::operation(operation),
         )?;
     }
     for (name, picture) in graphs::of_report(report) {
@@ -152,7 +153,7 @@ pub(super) fn plot(
         folder
     };
     let (prefix, pictures) = if file.extension().is_some_and(|extension| extension == "csv") {
-        let rows = bench::csv::parse_operation(&text(&file)?)
+        let rows = vnode_bench::csv::parse_operation(&text(&file)?)
             .map_err(|why| foreign(&file, &why, "the CSV file of an operation"))?;
         let name = file
             .file_stem()
@@ -185,7 +186,7 @@ fn read(path: &Path) -> anyhow::Result<Report> {
 }
 
 fn text(file: &Path) -> anyhow::Result<String> {
-    let read = crate::text_file::read(file);
+    let read = vnode_config::text_file::read(file);
     read.map_err(|error| {
         Failure::new(format!("cannot read: {error}"))
             .place(file.display())

@@ -1,0 +1,106 @@
+//! `host bench`: load for a cluster, and what came of it in numbers and pictures.
+//!
+//! A client, and nothing of a node: it speaks RESP over TCP and runs no guest. `run` makes the load; `report` is what is kept
+//! of it, `csv`, `markdown` and `graphs` are its other forms, `compare` puts two side by side. What is decided is decided without
+//! I/O (`workload`, `own`, `values`, `pace`, `windows`, `reply`, `worker`); `generator`, `client` and `faults` touch the world.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "not simulated"
+)]
+
+mod client;
+pub mod compare;
+pub mod csv;
+mod draw;
+mod faults;
+pub mod figures;
+mod generator;
+pub mod graphs;
+mod machine;
+pub mod markdown;
+mod own;
+mod pace;
+mod plot;
+mod reply;
+pub mod report;
+pub mod run;
+mod ticker;
+mod values;
+mod windows;
+mod worker;
+mod workload;
+
+use std::net::SocketAddr;
+
+pub use faults::Fault;
+pub use markdown::markdown;
+pub use run::Progress;
+pub use run::Settings;
+pub use run::run;
+pub use windows::Window;
+pub use workload::Workload;
+
+/// Why there is no measurement.
+#[derive(Debug, thiserror::Error)]
+pub enum BenchError {
+    /// Nobody takes the connection.
+    #[error(
+        "no node answers Redis clients\n  in: {node}\n  next: is it running? name another with --node ADDR, or the cluster's HTTP address with -e URL"
+    )]
+    Connect {
+        /// Where it was tried.
+        node: SocketAddr,
+        /// What the system says.
+        source: std::io::Error,
+    },
+    /// There are more connections than the system gives to a process.
+    #[error(
+        "this process may not open as many connections\n  next: `ulimit -n 65536` allows more in this shell; fewer --workers need fewer"
+    )]
+    Files(#[source] std::io::Error),
+    /// Somebody ended it before it began to measure.
+    #[error("ended before all keys were filled, so nothing was measured")]
+    Stopped,
+    /// It answers something else than what is needed to begin.
+    #[error(
+        "the node does not do what a run begins with: {words}\n  in: {node}\n  next: `host status` says what is wrong with a node; --timeout waits longer"
+    )]
+    Refused {
+        /// Which node.
+        node: SocketAddr,
+        /// What it says.
+        words: String,
+    },
+    /// No node to connect to.
+    #[error("there is no node to connect to\n  next: name one with --node ADDR")]
+    NoNode,
+    /// Keys cannot be drawn like that.
+    #[error("{0}\n  next: --zipf takes an exponent such as 0.99")]
+    Keys(String),
+    /// A fault that could not be done when its time comes.
+    #[error(
+        "cannot {label:?}: {why}\n  next: `host cluster status` has the names of nodes; signals reach those of this machine alone"
+    )]
+    Fault {
+        /// In a few words.
+        label: String,
+        /// What stands against it.
+        why: String,
+    },
+    /// The system does not give what a thread needs.
+    #[error("cannot wait for connections")]
+    System(#[source] std::io::Error),
+    /// A thread panicked; its message is on standard error.
+    #[error("a thread of the generator ended early")]
+    Thread,
+    /// The library refuses to make a histogram.
+    #[error("cannot keep latencies: {0}")]
+    Histogram(String),
+}
+
+impl BenchError {
+    fn histogram(error: hdrhistogram::CreationError) -> Self {
+        Self::Histogram(error.to_string())
+    }
+}

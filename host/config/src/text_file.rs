@@ -1,0 +1,56 @@
+//! Reads text files that people edit, in the encodings that editors and shells save them in.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+/// Stops a wrong path, such as a device or a data file, from filling the memory.
+const BYTES_MAX: u64 = 256 << 20;
+
+/// The contents of a file in UTF-8 or, with a byte order mark, UTF-16. The mark is removed.
+pub fn read(path: &Path) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    let length = File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)?;
+    if length as u64 == BYTES_MAX {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    decode(&bytes)
+}
+
+fn decode(bytes: &[u8]) -> io::Result<String> {
+    let (text, encoding, malformed) = encoding_rs::UTF_8.decode(bytes);
+    if !malformed {
+        return Ok(text.into_owned());
+    }
+    let is_valid = |line: &&str| !line.contains(char::REPLACEMENT_CHARACTER);
+    let line = 1 + text.lines().take_while(is_valid).count();
+    let why = format!(
+        "line {line} is not valid {}; save the file as UTF-8",
+        encoding.name()
+    );
+    Err(io::Error::new(io::ErrorKind::InvalidData, why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_byte_order_mark_selects_the_encoding() {
+        let marked = "\u{feff}Zürich";
+        let little = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let big = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        for bytes in [Vec::from("Zürich"), Vec::from(marked), little, big] {
+            assert_eq!(decode(&bytes).unwrap(), "Zürich");
+        }
+    }
+
+    #[test]
+    fn a_legacy_encoding_is_refused_with_its_line() {
+        let error = decode(b"n = 3\nlocation = 'Z\xfcrich'").unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "line 2 is not valid UTF-8; save the file as UTF-8"
+        );
+    }
+}

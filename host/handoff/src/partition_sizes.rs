@@ -1,0 +1,59 @@
+//! What the vnodes of a partition hold, here and on other nodes, for those who plan to move it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vnode_ring::{NodeName, PartitionId};
+use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::replication::transfer::Amount;
+use vnode_runtime::{Runtime, join_all};
+
+/// What a node holds of what it owns.
+pub type PartitionSizes = BTreeMap<PartitionId, Amount>;
+
+/// What these nodes hold of the partitions that they own, as they say themselves. One that does not answer is missing.
+pub async fn collect(
+    runtime: &Runtime,
+    nodes: &BTreeSet<NodeName>,
+) -> BTreeMap<NodeName, PartitionSizes> {
+    let mut asked = Vec::new();
+    for node in nodes {
+        asked.push(of_node(runtime, node));
+    }
+    let said = nodes.iter().cloned().zip(join_all(asked).await);
+    said.filter_map(|(node, said)| Some((node, said?)))
+        .collect()
+}
+
+async fn of_node(runtime: &Runtime, node: &NodeName) -> Option<PartitionSizes> {
+    if node == runtime.view().me() {
+        return Some(local(runtime));
+    }
+    rpc::query(runtime, node, &Rpc::Holdings).await
+}
+
+/// The sizes of the partitions that this node owns.
+pub fn local(runtime: &Runtime) -> PartitionSizes {
+    let view = runtime.view();
+    let mine = view.ring().partitions_of(view.me());
+    mine.map(|partition| (partition, local_size(runtime, partition)))
+        .collect()
+}
+
+/// Whether any vnode here holds something.
+pub fn has_rows(runtime: &Runtime) -> bool {
+    let mut partitions = runtime.ring_size().partitions();
+    partitions.any(|partition| local_size(runtime, partition).bytes > 0)
+}
+
+/// What the vnodes of a partition hold here.
+pub fn local_size(runtime: &Runtime, partition: PartitionId) -> Amount {
+    let mut held = Amount::default();
+    for number in runtime.scheduler.cells_of(partition) {
+        if let Some(cell) = runtime.scheduler.cells().lock(number) {
+            let store = &cell.figures().store;
+            held.objects += store.live;
+            held.bytes += store.bytes;
+        }
+    }
+    held
+}

@@ -1,0 +1,118 @@
+//! Refills incomplete replicas from the other replicas of their ranges.
+//!
+//! A round surveys the members, copies what they have, waits until that is durable, and surveys
+//! them again. Replicas are marked complete only if no member restarted in between. Copying is
+//! merging, so an interrupted round is simply repeated.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode::service::Service;
+use vnode_replica::ReplicaId;
+use vnode_ring::PartitionId;
+use vnode_runtime::replication::transfer::Kind;
+
+use crate::repair::{self, Source, repair};
+use crate::sending::Stop;
+use crate::survey::survey;
+use crate::{HandoffManager, restore};
+
+/// Delay after a round that could not finish.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// A round that has made progress starts no further partition after this long.
+const ROUND_MAX: Duration = Duration::from_millis(500);
+
+type Replicas<'a> = Vec<(&'a Arc<Service>, ReplicaId)>;
+
+/// Refills replicas for as long as the node runs.
+pub async fn fill(handoff: Arc<HandoffManager>) {
+    let state = &handoff.runtime.replica_state;
+    let mut changes = state.changes();
+    handoff.transfers().reset(Kind::Repair);
+    loop {
+        changes.mark_unchanged();
+        let outcome = match state.is_quarantined() {
+            true => restore::purge(&handoff).await,
+            false => round(&handoff).await,
+        };
+        state.set_obstacle(outcome.clone().err());
+        match outcome {
+            Ok(()) => drop(changes.changed().await),
+            Err(_) => tokio::time::sleep(RETRY_AFTER).await,
+        }
+    }
+}
+
+/// Refills some replicas. The error says why others have to wait.
+async fn round(handoff: &HandoffManager) -> Result<(), String> {
+    let era = handoff.runtime.replica_state.era();
+    let gaps = gaps(handoff);
+    if gaps.is_empty() {
+        return Ok(());
+    }
+    let before = survey(handoff).await?;
+    before.check_agreement()?;
+    let (started, mut filled, mut outcome) = (Instant::now(), Replicas::new(), Ok(()));
+    for (partition, replicas) in gaps.into_iter().filter(|(one, _)| before.view.owns(*one)) {
+        let (mut sources, mut planned) = (Vec::new(), Replicas::new());
+        for (service, replica) in replicas {
+            match before.sources(service.name(), service.n(), replica) {
+                Ok(found) => {
+                    let source = |at| Source::new(&before.view, service, replica.range, at);
+                    sources.extend(found.into_iter().map(source));
+                    planned.push((service, replica));
+                }
+                Err(why) => outcome = Err(why),
+            }
+        }
+        match copy(handoff, partition, &sources).await {
+            Ok(()) => filled.append(&mut planned),
+            Err(why) => outcome = Err(why),
+        }
+        let is_outdated = !Arc::ptr_eq(&before.view, &handoff.runtime.view());
+        if started.elapsed() > ROUND_MAX && (is_outdated || !filled.is_empty()) {
+            break;
+        }
+    }
+    if !filled.is_empty() {
+        if !before.still_holds(&survey(handoff).await?) {
+            return Err("a member stopped while its rows were copied".into());
+        }
+        handoff.runtime.replica_state.mark_complete(era, &filled);
+    }
+    outcome
+}
+
+fn gaps(handoff: &HandoffManager) -> BTreeMap<PartitionId, Replicas<'_>> {
+    let mut gaps = BTreeMap::<_, Replicas<'_>>::new();
+    for service in handoff.runtime.services() {
+        for replica in service.gaps.all() {
+            gaps.entry(replica.partition)
+                .or_default()
+                .push((service, replica));
+        }
+    }
+    gaps
+}
+
+/// Merges the sources into a partition, as a repair transfer.
+async fn copy(
+    handoff: &HandoffManager,
+    partition: PartitionId,
+    sources: &[Source],
+) -> Result<(), String> {
+    if sources.is_empty() {
+        return Ok(());
+    }
+    let which = repair(partition);
+    if handoff.transfers().all().contains_key(&which) {
+        return Err(format!("partition {partition} is being repaired"));
+    }
+    repair::pull(handoff, which, sources).await.map_err(|stop| {
+        handoff.transfers().forget(which);
+        let (Stop::Held(why) | Stop::Failed(why)) = stop;
+        why
+    })
+}

@@ -1,0 +1,100 @@
+//! The cells of the rings between which a node goes: who sits there, who waits, and when they close.
+
+use vnode::failure::Failure;
+use vnode_ring::{PartitionId, RingSize};
+use vnode_runtime::Runtime;
+use vnode_runtime::scheduler::vnodes;
+
+/// Puts a vnode into each empty cell of a ring.
+pub(crate) fn place_vnodes(runtime: &Runtime, size: RingSize) -> Result<(), Failure> {
+    open_cells(runtime, size)?;
+    let mut places = Vec::new();
+    for service in 0..runtime.services().len() {
+        let partitions = size.partitions();
+        places.extend(partitions.map(|partition| (service, partition)));
+    }
+    place_at(runtime, size, places)
+}
+
+/// Puts a vnode into the empty cells of a ring that is not the cluster's, as far as there may be rows.
+pub(crate) fn place_closed(runtime: &Runtime, size: RingSize) -> Result<(), Failure> {
+    open_cells(runtime, size)?;
+    for number in size
+        .partitions()
+        .flat_map(|one| runtime.scheduler.cells_of(one))
+    {
+        if let Some(mut cell) = runtime.scheduler.cells().lock(number) {
+            runtime.scheduler.send_all(number, cell.close());
+        }
+    }
+    let known = runtime.engine.partitions().into_iter();
+    let places = known.filter_map(|(name, partition)| {
+        let mut services = runtime.services().iter();
+        let service = services.position(|service| service.name() == name)?;
+        let partition = PartitionId::from_id(partition);
+        size.contains(partition).then_some((service, partition))
+    });
+    place_at(runtime, size, places.collect())
+}
+
+pub(crate) fn open_cells(runtime: &Runtime, size: RingSize) -> Result<(), Failure> {
+    match runtime.scheduler.cells().open(size) {
+        true => Ok(()),
+        false => Err(Failure::Usage(
+            "the ring was resized too often since this node started; start it again".into(),
+        )),
+    }
+}
+
+fn place_at(
+    runtime: &Runtime,
+    size: RingSize,
+    mut places: Vec<(usize, PartitionId)>,
+) -> Result<(), Failure> {
+    places.retain(|(service, partition)| {
+        runtime
+            .scheduler
+            .cells()
+            .is_vacant(runtime.scheduler.cell(*service, *partition))
+    });
+    let named: Vec<(&str, u16)> = places
+        .iter()
+        .filter_map(|(service, partition)| {
+            Some((runtime.services().get(*service)?.name(), partition.id()))
+        })
+        .collect();
+    let failed = |error| Failure::of_store(&error, size.at(0));
+    let stores = runtime.engine.open_all(&named).map_err(failed)?;
+    for ((service, partition), store) in places.into_iter().zip(stores) {
+        if let Some(of) = runtime.services().get(service) {
+            let vnode = vnodes::create(runtime, of, (size, partition), store).map_err(failed)?;
+            runtime
+                .scheduler
+                .cells()
+                .place(runtime.scheduler.cell(service, partition), vnode);
+        }
+    }
+    Ok(())
+}
+
+/// What the sources of a vnode only kept, because their owners have it all, it keeps as long. Their other rows go home.
+pub(crate) fn keep_on(runtime: &Runtime, successor: usize, sources: impl Iterator<Item = usize>) {
+    let sources = sources.filter_map(|number| {
+        let cell = runtime.scheduler.cells().lock(number)?;
+        (cell.figures().store.bytes > 0).then(|| cell.kept_until())
+    });
+    let until: Option<Vec<_>> = sources.collect();
+    if let (Some(until), Some(mut cell)) = (until, runtime.scheduler.cells().lock(successor))
+        && let Some(until) = until.into_iter().max()
+    {
+        cell.keep_until(until);
+    }
+}
+
+/// The vnode of a cell has what it is to have.
+pub(crate) fn let_serve(runtime: &Runtime, number: usize) {
+    if let Some(mut cell) = runtime.scheduler.cells().lock(number) {
+        cell.set_filling(false);
+    }
+    runtime.scheduler.wake(number);
+}

@@ -1,0 +1,172 @@
+//! Removes deleted keys from a data directory that was restored from an older copy.
+//!
+//! The cluster has removed tombstones since the copy was made, so nothing else would stop those
+//! keys from spreading again. The node is quarantined meanwhile: it exchanges no rows. Each row that
+//! is old enough is shown to a complete replica, the *witness*, and dropped unless the witness holds
+//! the same. The refill that follows brings the current versions.
+
+use std::sync::Arc;
+
+use vnode::service::Service;
+use vnode_ring::{ObjectRef, PartitionId};
+use vnode_runtime::peer::rpc::messages::Verify;
+use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::replication::replicas;
+use vnode_runtime::replication::state::Survey;
+use vnode_runtime::scheduler::vnodes;
+use vnode_store::{Batch, Change, Changes, RowKey};
+
+use crate::HandoffManager;
+use crate::rows::{discard, group_by_range, make_durable};
+use crate::survey::survey;
+
+/// Checks all rows of this node, hints included, and lifts the quarantine.
+pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
+    let era = handoff.runtime.replica_state.era();
+    let Some(before_ms) = handoff.runtime.replica_state.suspect_before_ms() else {
+        return Ok(());
+    };
+    if let Some(service) = handoff.unserved.services().first() {
+        return Err(format!(
+            "restart this node with the guest of {service}, whose rows it stores"
+        ));
+    }
+    let survey = survey(handoff).await?;
+    survey.check_agreement()?;
+    let size = survey.view.ring().size();
+    if handoff
+        .runtime
+        .scheduler
+        .cells()
+        .closed()
+        .any(|ring| ring != size)
+    {
+        return Err("rows are being renumbered for a resized ring".into());
+    }
+    let mut dropped = 0;
+    for service in handoff.runtime.services() {
+        let purge = Purge {
+            handoff,
+            survey: &survey,
+            service,
+            before_ms,
+        };
+        // Waiting for a witness should not cost a scan at every attempt.
+        for replica in service.gaps.all() {
+            survey.witness((service.name(), service.n()), replica.range, before_ms)?;
+        }
+        for partition in size.partitions() {
+            dropped += purge.partition(partition).await?;
+        }
+    }
+    tracing::info!(
+        dropped,
+        "removed outdated rows from the restored data directory"
+    );
+    handoff.runtime.replica_state.lift_quarantine(era);
+    Ok(())
+}
+
+/// The purge of one service.
+struct Purge<'a> {
+    handoff: &'a HandoffManager,
+    survey: &'a Survey,
+    service: &'a Arc<Service>,
+    before_ms: u64,
+}
+
+impl Purge<'_> {
+    /// Returns how many rows were dropped.
+    async fn partition(&self, partition: PartitionId) -> Result<usize, String> {
+        let Purge {
+            handoff, service, ..
+        } = *self;
+        let (mut cursor, mut dropped) = (Vec::new(), 0);
+        loop {
+            let page = replicas::local_rows(&handoff.runtime, service, partition, &cursor).await;
+            let (rows, next) = page.map_err(|failure| failure.to_string())?;
+            let is_old = |object: ObjectRef<'_>| object.hlc().millis() < self.before_ms;
+            let old = Changes::new(&rows).filter(|change| parse(change).is_some_and(is_old));
+            for (range, rows) in group_by_range(self.survey.view.ring().size(), old) {
+                let outdated = self.outdated(range, &rows).await?;
+                let done = discard(&handoff.runtime, service, partition, &outdated).await;
+                done.map_err(|failure| failure.to_string())?;
+                dropped += outdated.len();
+            }
+            if next.is_empty() {
+                let durable = make_durable(&handoff.runtime, service, partition).await;
+                return durable
+                    .map(|()| dropped)
+                    .map_err(|failure| failure.to_string());
+            }
+            cursor = next;
+        }
+    }
+
+    /// Those of these rows that a witness does not hold. Without a witness all of them stay.
+    async fn outdated(&self, range: PartitionId, rows: &Batch) -> Result<Batch, String> {
+        let (name, mut outdated) = (self.service.name(), Batch::new());
+        let witness = self
+            .survey
+            .witness((name, self.service.n()), range, self.before_ms)?;
+        let Some((witness, partition)) = witness else {
+            return Ok(outdated);
+        };
+        let digests = rows.changes().map(|change| {
+            let digest = parse(&change).map_or(0, |object| object.digest());
+            (change.row.hash, change.row.key.to_vec(), digest)
+        });
+        let request = Rpc::Verify(Verify {
+            service: name.into(),
+            partition,
+            range,
+            rows: digests.collect(),
+        });
+        let reply: Option<Option<Vec<bool>>> =
+            rpc::call_optional(&self.handoff.runtime, witness, &request).await?;
+        let held = reply.flatten();
+        let held =
+            held.ok_or_else(|| format!("{witness} cannot vouch for partition {partition}"))?;
+        for (change, held) in rows.changes().zip(held) {
+            if let (Some(object), false) = (change.object, held) {
+                outdated.pass_on(change.row, object);
+            }
+        }
+        Ok(outdated)
+    }
+}
+
+fn parse<'a>(change: &Change<'a>) -> Option<ObjectRef<'a>> {
+    ObjectRef::parse(change.object?).ok()
+}
+
+/// Answers as a witness; `None` unless the replica here is complete and readable.
+pub async fn verify(handoff: &HandoffManager, request: &Verify) -> Option<Vec<bool>> {
+    let Verify {
+        partition, range, ..
+    } = *request;
+    let service = handoff.runtime.registry.service(&request.service)?;
+    let may_vouch = || {
+        let is_complete = !service.gaps.contains(partition, range)
+            && !handoff.runtime.scheduler.is_filling(partition);
+        handoff.runtime.view().owns(partition) && is_complete
+    };
+    if !may_vouch() {
+        return None;
+    }
+    let held = vnodes::with_vnode(
+        &handoff.runtime,
+        handoff
+            .runtime
+            .scheduler
+            .cell(service.index.into(), partition),
+        |vnode| {
+            let rows = request.rows.iter();
+            rows.map(|(hash, key, digest)| {
+                Some(vnode.digest(RowKey { hash: *hash, key }).ok()? == *digest)
+            })
+            .collect::<Option<Vec<bool>>>()
+        },
+    );
+    held.await.ok()?.filter(|_| may_vouch())
+}

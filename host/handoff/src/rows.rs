@@ -1,0 +1,56 @@
+//! Operations on the rows of local vnodes that background tasks share.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode_ring::{PartitionId, RingSize};
+use vnode_runtime::Runtime;
+use vnode_runtime::replication::replicas::{self, To};
+use vnode_runtime::scheduler::vnodes;
+use vnode_store::{Batch, Change};
+
+pub(crate) fn group_by_range<'a>(
+    size: RingSize,
+    rows: impl Iterator<Item = Change<'a>>,
+) -> BTreeMap<PartitionId, Batch> {
+    let mut ranges = BTreeMap::<_, Batch>::new();
+    for Change { row, object, .. } in rows {
+        if let Some(object) = object {
+            ranges
+                .entry(size.range_of(row.hash))
+                .or_default()
+                .pass_on(row, object);
+        }
+    }
+    ranges
+}
+
+/// Removes those of these rows that have not changed since they were read.
+pub async fn discard(
+    runtime: &Runtime,
+    service: &Service,
+    partition: PartitionId,
+    rows: &Batch,
+) -> Result<(), Failure> {
+    let cell = runtime.scheduler.cell(service.index.into(), partition);
+    vnodes::with_vnode(runtime, cell, |vnode| vnode.discard(rows)).await?
+}
+
+/// Waits until everything that a vnode has written is on disk.
+pub async fn make_durable(
+    runtime: &Runtime,
+    service: &Arc<Service>,
+    partition: PartitionId,
+) -> Result<(), Failure> {
+    let confirmed = replicas::confirm(
+        runtime,
+        service,
+        partition,
+        To::Here(partition),
+        CommandArgs::default(),
+    );
+    confirmed.await.map(drop)
+}

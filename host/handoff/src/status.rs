@@ -1,0 +1,365 @@
+//! What operators see of everything that is on its way in the cluster: each transfer as the node knows it that makes it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+use vnode_ring::{NodeName, PartitionId, Resize, ResizeStage, RingSize, View};
+use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::replication::hints;
+use vnode_runtime::replication::transfer::{Amount, Kind, Which};
+use vnode_runtime::{Runtime, join_all};
+
+use crate::repair::repair;
+use crate::resize::Resizer;
+use crate::transfers::{Phase, Transfer};
+use crate::{HandoffManager, partition_sizes, trim};
+
+/// Where the ids of hints begin among those of transfers.
+const HINT_IDS: u64 = 1 << 48;
+/// Where those of repairs do.
+const REPAIR_IDS: u64 = 1 << 49;
+
+/// Everything that is on its way in the cluster.
+#[derive(Debug)]
+pub struct ClusterTransfers {
+    /// Each as the node knows it that makes it.
+    pub all: Vec<TransferStatus>,
+    /// Members that are up and did not say what they move.
+    pub silent: Vec<NodeName>,
+}
+
+/// Whether rows move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TransferState {
+    /// They do.
+    Running,
+    /// Not now; the reason says why.
+    Waiting,
+}
+
+/// One transfer, as it is shown.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TransferStatus {
+    /// Tells it apart from all others of its sender.
+    pub id: u64,
+    /// Why its rows move.
+    pub kind: Kind,
+    /// Of which service they are; none for all at once.
+    pub service: Option<String>,
+    /// None for a node that divides or joins its own rows.
+    pub partition: Option<PartitionId>,
+    /// The size of the ring before a resize.
+    pub from_size: Option<RingSize>,
+    /// The size after it.
+    pub to_size: Option<RingSize>,
+    /// Who sends.
+    pub from: NodeName,
+    /// Who receives.
+    pub to: NodeName,
+    /// Whether rows move.
+    pub state: TransferState,
+    /// How far it is.
+    pub phase: Phase,
+    /// The same from 0 to 1.
+    pub done_ratio: f64,
+    /// Rows to move, if that is known.
+    pub objects: Option<u64>,
+    /// Their bytes.
+    pub bytes: Option<u64>,
+    /// Rows that have arrived.
+    pub moved_objects: u64,
+    /// Their bytes.
+    pub moved_bytes: u64,
+    /// Of late.
+    pub rate_bytes_per_second: f64,
+    /// Until all rows are there, at that rate.
+    pub eta_seconds: Option<f64>,
+    /// Why it waits.
+    pub reason: Option<String>,
+    /// Since when it is in its phase, as RFC 3339.
+    pub since: Option<String>,
+    /// When it is tried again, as RFC 3339.
+    pub next_try: Option<String>,
+}
+
+impl TransferStatus {
+    /// One that was not tried yet.
+    fn waiting(id: u64, which: Which, (from, to): (&NodeName, &NodeName)) -> TransferStatus {
+        TransferStatus {
+            id,
+            kind: which.kind,
+            service: None,
+            partition: Some(which.partition),
+            from_size: None,
+            to_size: None,
+            from: from.clone(),
+            to: to.clone(),
+            state: TransferState::Waiting,
+            phase: Phase::Waiting,
+            done_ratio: 0.0,
+            objects: None,
+            bytes: None,
+            moved_objects: 0,
+            moved_bytes: 0,
+            rate_bytes_per_second: 0.0,
+            eta_seconds: None,
+            reason: None,
+            since: None,
+            next_try: None,
+        }
+    }
+
+    fn holding(mut self, held: Amount) -> TransferStatus {
+        (self.objects, self.bytes) = (Some(held.objects), Some(held.bytes));
+        self
+    }
+
+    fn because(mut self, reason: Option<String>) -> TransferStatus {
+        self.reason = reason;
+        self
+    }
+
+    /// With how far it is, once it was tried.
+    fn tried(self, transfer: Option<&Transfer>, now: u64) -> TransferStatus {
+        let Some(one) = transfer else {
+            return self;
+        };
+        TransferStatus {
+            state: match one.is_running() {
+                true => TransferState::Running,
+                false => TransferState::Waiting,
+            },
+            phase: one.phase,
+            done_ratio: one.done_ratio(),
+            objects: self.objects.or(Some(one.total.objects)),
+            bytes: self.bytes.or(Some(one.total.bytes)),
+            moved_objects: one.moved.objects,
+            moved_bytes: one.moved.bytes,
+            rate_bytes_per_second: one.rate(now),
+            eta_seconds: one.eta(now),
+            reason: one.reason.clone().or(self.reason),
+            since: Some(time(one.since_ms)),
+            next_try: one.next_try_ms.map(time),
+            ..self
+        }
+    }
+}
+
+/// RFC 3339.
+fn time(ms: u64) -> String {
+    let at = UNIX_EPOCH + Duration::from_millis(ms);
+    humantime::format_rfc3339_millis(at).to_string()
+}
+
+/// Describes transfers for operators.
+pub struct TransferReport<'a> {
+    runtime: &'a Runtime,
+    handoff: &'a HandoffManager,
+    resizer: &'a Resizer,
+}
+
+impl<'a> TransferReport<'a> {
+    /// A report on the node that `resizer` belongs to.
+    pub fn new(resizer: &'a Resizer) -> TransferReport<'a> {
+        TransferReport {
+            runtime: &resizer.runtime,
+            handoff: &resizer.handoff,
+            resizer,
+        }
+    }
+
+    /// Asks all nodes what they move. Of one that does not answer it is shown what the cluster has agreed on.
+    pub async fn cluster_transfers(&self) -> ClusterTransfers {
+        let view = self.runtime.view();
+        let members = view.map().members().keys();
+        let others = members.filter(|node| *node != view.me() && view.is_seen(node));
+        let others: Vec<&NodeName> = others.collect();
+        let asked = others
+            .iter()
+            .map(|node| rpc::query(self.runtime, node, &Rpc::Transfers));
+        let said: Vec<Option<Vec<TransferStatus>>> = join_all(asked.collect()).await;
+        let mut told = BTreeSet::from([view.me()]);
+        let mut found = ClusterTransfers {
+            all: self.transfers_here(),
+            silent: Vec::new(),
+        };
+        for (node, said) in others.into_iter().zip(said) {
+            match said {
+                Some(said) => {
+                    told.insert(node);
+                    found.all.extend(said);
+                }
+                None => found.silent.push(node.clone()),
+            }
+        }
+        for (partition, pending) in view.map().transfers() {
+            let from = view.ring().owner(*partition);
+            if !told.contains(from) {
+                let (which, ends) = (Which::ownership(*partition), (from, &pending.to));
+                let one = TransferStatus::waiting(pending.attempt, which, ends);
+                let reason = match view.is_seen(from) {
+                    true => format!("{from}, which owns it, does not answer"),
+                    false => format!("{from}, which owns it, is unreachable"),
+                };
+                found.all.push(one.because(Some(reason)));
+            }
+        }
+        found
+            .all
+            .sort_by_key(|one| (one.kind, one.partition, one.id));
+        found
+    }
+
+    /// What this node moves, or is to move.
+    pub fn transfers_here(&self) -> Vec<TransferStatus> {
+        let (view, now) = (self.runtime.view(), self.runtime.clock.steady_ms());
+        let hints = hints::due(self.runtime);
+        let mine = view.map().transfers().iter();
+        let mine = mine.filter(|(partition, _)| view.ring().owner(**partition) == view.me());
+        // Counted before the lock is taken.
+        let held: BTreeMap<_, _> = mine
+            .clone()
+            .map(|(one, _)| (*one, partition_sizes::local_size(self.runtime, *one)))
+            .collect();
+        let transfers = self.handoff.transfers();
+        let mut all = Vec::new();
+        for (partition, pending) in mine {
+            let which = Which::ownership(*partition);
+            let held = held.get(partition).copied().unwrap_or_default();
+            let one = TransferStatus::waiting(pending.attempt, which, (view.me(), &pending.to));
+            let reason = reason(&view, &pending.to, held.objects);
+            let one = one.holding(held).because(Some(reason));
+            all.push(one.tried(transfers.all().get(&which), now));
+        }
+        // The ring may be resized at any moment.
+        let hints = hints
+            .iter()
+            .filter(|hint| view.ring().size().contains(hint.partition));
+        all.extend(hints.map(|hint| {
+            let (which, owner) = (hint.which(), view.ring().owner(hint.partition));
+            let id = HINT_IDS + hint.seat as u64;
+            let held = Amount {
+                objects: hint.objects,
+                bytes: hint.bytes,
+            };
+            let mut one = TransferStatus::waiting(id, which, (view.me(), owner)).holding(held);
+            one.service = Some(hint.service.name().to_owned());
+            // It may not have been looked at yet.
+            let away = (!view.is_seen(owner)).then(|| format!("{owner} is not up"));
+            one.because(away).tried(transfers.all().get(&which), now)
+        }));
+        let repairs = transfers.all().iter();
+        let repairs = repairs.filter(|(which, _)| which.kind == Kind::Repair);
+        all.extend(repairs.map(|(which, repair)| {
+            let id = REPAIR_IDS + u64::from(which.partition.number());
+            let ends = (&repair.from, &repair.to);
+            TransferStatus::waiting(id, *which, ends).tried(Some(repair), now)
+        }));
+        let mut waiting = self.runtime.replica_state.incomplete();
+        waiting.retain(|partition| !transfers.all().contains_key(&repair(*partition)));
+        drop(transfers);
+        let here = (view.me(), view.me());
+        let why = self.runtime.replica_state.obstacle();
+        let why = why.unwrap_or_else(|| "it is incomplete and waits for its turn".into());
+        all.extend(waiting.into_iter().map(|partition| {
+            let id = REPAIR_IDS + u64::from(partition.number());
+            TransferStatus::waiting(id, repair(partition), here).because(Some(why.clone()))
+        }));
+        all.extend(self.trim_status(&view));
+        all.extend(self.resize_status(&view, now));
+        all
+    }
+
+    /// The vnodes here that hold more ranges than their service's `n`.
+    fn trim_status(&self, view: &View) -> impl Iterator<Item = TransferStatus> {
+        trim::pending(self.handoff)
+            .into_iter()
+            .map(|(service, partition)| {
+                let id =
+                    HINT_IDS + self.runtime.scheduler.cell(service.index.into(), partition) as u64;
+                let (which, n) = (trim::transfer(service, partition), service.n());
+                TransferStatus {
+                    service: Some(service.name().to_owned()),
+                    phase: Phase::Cleanup,
+                    reason: Some(format!(
+                        "replicas beyond n={n} are trimmed while all members are up"
+                    )),
+                    ..TransferStatus::waiting(id, which, (view.me(), view.me()))
+                }
+            })
+    }
+
+    /// How far this node is with a resize.
+    fn resize_status(&self, view: &View, now: u64) -> Option<TransferStatus> {
+        let resize = view.map().resize()?;
+        let me = view.me();
+        let (phase, reason) = resize_phase(view, resize);
+        let progress = self.resizer.resizing();
+        let (total, moved) = (progress.total, progress.moved);
+        let seconds = now.saturating_sub(progress.since_ms) as f64 / 1e3;
+        let rate = moved.bytes as f64 / seconds.max(1e-3);
+        let left = total.bytes.saturating_sub(moved.bytes) as f64;
+        let copies = phase == Phase::Copying;
+        let ratio = moved.bytes as f64 / total.bytes.max(1) as f64;
+        Some(TransferStatus {
+            id: resize.id,
+            kind: Kind::Resize,
+            service: None,
+            partition: None,
+            from_size: Some(resize.from),
+            to_size: Some(resize.to),
+            from: me.clone(),
+            to: me.clone(),
+            state: match phase {
+                Phase::Waiting => TransferState::Waiting,
+                _ => TransferState::Running,
+            },
+            phase,
+            done_ratio: if copies { ratio.min(1.0) } else { 1.0 },
+            objects: Some(total.objects),
+            bytes: Some(total.bytes),
+            moved_objects: moved.objects,
+            moved_bytes: moved.bytes,
+            rate_bytes_per_second: if copies { rate } else { 0.0 },
+            eta_seconds: (copies && rate > 0.0).then(|| left / rate),
+            reason: progress.reason.clone().or(reason),
+            since: None,
+            next_try: None,
+        })
+    }
+}
+
+/// How far this node is with a resize, and for whom it waits.
+fn resize_phase(view: &View, resize: &Resize) -> (Phase, Option<String>) {
+    let me = view.me();
+    match &resize.stage {
+        ResizeStage::Cleaning { .. } if resize.is_left(me) => (Phase::Cleanup, None),
+        ResizeStage::Cleaning { left } => {
+            let other = left.first();
+            let why = other.map(|node| format!("{node} still has rows by the old numbers"));
+            (Phase::Waiting, why)
+        }
+        ResizeStage::Filling { .. } if !view.map().transfers().is_empty() => {
+            let why = "partitions move first, so that every node has all that it is to join";
+            (Phase::Waiting, Some(why.into()))
+        }
+        ResizeStage::Filling { .. } if !resize.has_filled(me) => (Phase::Copying, None),
+        ResizeStage::Filling { filled, .. } => {
+            let mut members = view.map().members().keys();
+            let other = members.find(|node| !filled.contains(*node));
+            let why = other.map(|node| format!("{node} still copies its rows"));
+            (Phase::Dual, why)
+        }
+    }
+}
+
+/// Why a partition that was not tried yet is still here.
+fn reason(view: &View, to: &NodeName, objects: u64) -> String {
+    match objects {
+        _ if !view.is_seen(to) => format!("{to}, which is to own it, is unreachable"),
+        0 => "it is about to be handed over".into(),
+        objects => format!("{} serves it on: it holds {objects} objects", view.me()),
+    }
+}

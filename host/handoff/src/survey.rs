@@ -1,0 +1,70 @@
+//! Collects the members' reports about their replicas.
+
+use vnode_ring::{NodeName, PartitionId};
+use vnode_runtime::join_all;
+use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::replication::state::{Report, ServiceReport, Survey};
+
+use crate::HandoffManager;
+
+/// Asks every member that is up. Fails if one does not answer.
+pub async fn survey(handoff: &HandoffManager) -> Result<Survey, String> {
+    let view = handoff.runtime.view();
+    let members: Vec<_> = view
+        .nodes()
+        .iter()
+        .filter(|one| view.is_up(one))
+        .cloned()
+        .collect();
+    let reports = join_all(
+        members
+            .iter()
+            .map(|member| report_of(handoff, member))
+            .collect(),
+    )
+    .await;
+    let reports: Vec<_> = reports.into_iter().collect::<Result<_, _>>()?;
+    let reports = members.into_iter().zip(reports).collect();
+    Ok(Survey { view, reports })
+}
+
+/// The report of one member; `None` if its release has none.
+pub(crate) async fn report_of(
+    handoff: &HandoffManager,
+    member: &NodeName,
+) -> Result<Option<Report>, String> {
+    match member == handoff.runtime.view().me() {
+        true => Ok(Some(report(handoff))),
+        false => rpc::call_optional(&handoff.runtime, member, &Rpc::Report).await,
+    }
+}
+
+/// The report of this node.
+pub fn report(handoff: &HandoffManager) -> Report {
+    // Completeness is read first: a replica that is complete and then empty really has no rows.
+    let mut report = handoff.runtime.replica_state.report();
+    for service in handoff.runtime.services() {
+        let has_rows = |partition: &PartitionId| {
+            let cell = handoff.runtime.scheduler.cells().lock(
+                handoff
+                    .runtime
+                    .scheduler
+                    .cell(service.index.into(), *partition),
+            );
+            cell.is_none_or(|cell| cell.may_have_rows())
+        };
+        let occupied = handoff
+            .runtime
+            .ring_size()
+            .partitions()
+            .filter(has_rows)
+            .collect();
+        let about = ServiceReport {
+            n: service.n(),
+            occupied,
+        };
+        report.services.insert(service.name().to_owned(), about);
+    }
+    report.unserved = handoff.unserved.services().clone();
+    report
+}

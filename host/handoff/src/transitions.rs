@@ -1,0 +1,96 @@
+//! Opens and closes the cells of partitions whose owner or number changes.
+//!
+//! A partition that arrives is opened before the view says so, and one that leaves is closed after,
+//! so a request that is turned away always finds a newer view.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode_cluster::failpoint;
+use vnode_ring::{NodeName, PartitionId, RingSize, View};
+use vnode_runtime::registry;
+use vnode_runtime::replication::transfer::Which;
+
+use crate::HandoffManager;
+use crate::resize::placement;
+use crate::transfers::Phase;
+
+/// Time for a guest to be told that its partition is served elsewhere.
+const TERMINATE_WITHIN: Duration = Duration::from_millis(100);
+
+/// The ring has flipped: whoever has commands for the old partitions finds the cells of the new ones, where they wait.
+pub fn flip(handoff: &HandoffManager, old: RingSize, view: Arc<View>) {
+    let size = view.ring().size();
+    if let Err(error) = placement::open_cells(&handoff.runtime, size) {
+        tracing::error!(%error, "no commands are served");
+    }
+    for partition in size.partitions() {
+        let owned = view.owns(partition);
+        for mut cell in handoff
+            .runtime
+            .scheduler
+            .cells_of(partition)
+            .filter_map(|n| handoff.runtime.scheduler.cells().lock(n))
+        {
+            if owned {
+                cell.own();
+            }
+            cell.set_filling(true);
+        }
+    }
+    let map = Arc::clone(view.map());
+    handoff.runtime.router.publish(view);
+    registry::refresh_commands(&handoff.runtime, &map);
+    for number in old
+        .partitions()
+        .flat_map(|one| handoff.runtime.scheduler.cells_of(one))
+    {
+        if let Some(mut cell) = handoff.runtime.scheduler.cells().lock(number) {
+            handoff.runtime.scheduler.send_all(number, cell.close());
+        }
+        handoff.runtime.scheduler.wake(number);
+    }
+    handoff.transfers().forget_all_but(size);
+    failpoint("resize-flipped");
+}
+
+/// A partition comes: its commands may run.
+pub fn take_over(handoff: &HandoffManager, partition: PartitionId) {
+    for number in handoff.runtime.scheduler.cells_of(partition) {
+        if let Some(mut cell) = handoff.runtime.scheduler.cells().lock(number) {
+            cell.own();
+        }
+        handoff.runtime.scheduler.wake(number);
+    }
+    failpoint("taken-over");
+}
+
+/// A partition went to another owner. Its rows are kept for a while if that one has them all.
+pub fn give_up(handoff: &HandoffManager, partition: PartitionId, owner: &NodeName) {
+    let which = Which::ownership(partition);
+    let flips = handoff.transfers().all().get(&which).map(|one| one.phase);
+    let carried = flips == Some(Phase::Flip);
+    for number in handoff.runtime.scheduler.cells_of(partition) {
+        let Some(mut cell) = handoff.runtime.scheduler.cells().lock(number) else {
+            continue;
+        };
+        let elsewhere = cell.disown();
+        if carried {
+            cell.keep_until(Instant::now() + handoff.runtime.limits.retention);
+        }
+        drop(cell);
+        handoff.runtime.scheduler.send_all(number, elsewhere);
+        handoff
+            .runtime
+            .scheduler
+            .cells()
+            .rest(number, owner, TERMINATE_WITHIN);
+        handoff.runtime.scheduler.wake(number);
+    }
+    failpoint("given-up");
+    if handoff.transfers().all().contains_key(&which) {
+        handoff.log_event(which, "is over: the partition has its new owner");
+        handoff.transfers().finish(which);
+    }
+}

@@ -1,0 +1,81 @@
+//! Rows of services that this node stores but was started without.
+//!
+//! Only a service's vnodes can move its rows, so such a node gives no partition away, takes part in
+//! no resize and does not leave until it runs the service again.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use vnode::service::Service;
+use vnode_ring::{MemberStatus, NodeName, Plan};
+use vnode_runtime::join_all;
+use vnode_store::Engine;
+
+use crate::HandoffManager;
+use crate::survey::report_of;
+
+/// The names of those services.
+pub(crate) struct Unserved(BTreeSet<String>);
+
+impl Unserved {
+    pub(crate) fn find(engine: &Engine, served: &[Arc<Service>]) -> Unserved {
+        let stored = engine.partitions();
+        let stored = stored
+            .iter()
+            .map(|(name, partition)| (name.as_str(), *partition));
+        let is_served = |name| served.iter().any(|service| service.name() == name);
+        let mut others: Vec<_> = stored.filter(|(name, _)| !is_served(*name)).collect();
+        // A partition that does not open may have rows.
+        if !others.is_empty()
+            && let Ok(stores) = engine.open_all(&others)
+        {
+            let mut sizes = stores.iter().map(|store| store.stats().bytes);
+            others.retain(|_| sizes.next() != Some(0));
+        }
+        let services: BTreeSet<_> = others
+            .into_iter()
+            .map(|(name, _)| name.to_owned())
+            .collect();
+        for service in &services {
+            tracing::warn!(
+                service,
+                "keeping the rows of a service that no --vnode names"
+            );
+        }
+        Unserved(services)
+    }
+
+    pub(crate) fn services(&self) -> &BTreeSet<String> {
+        &self.0
+    }
+
+    /// Why `node` cannot move its rows, if it cannot.
+    pub(crate) fn obstacle(&self, node: &NodeName) -> Option<String> {
+        let service = self.0.first()?;
+        Some(format!(
+            "{node} stores rows of {service} but does not run it, so they would be left behind; \
+             restart it with the guest of {service}"
+        ))
+    }
+}
+
+/// Why a plan would leave rows behind, if a member says so. One that does not answer holds up its
+/// own transfers later.
+pub async fn objection(handoff: &HandoffManager, plan: &Plan) -> Option<String> {
+    let view = handoff.runtime.view();
+    let resizes = plan
+        .after
+        .resize()
+        .is_some_and(|resize| resize.is_filling());
+    let movers = plan.after.members().iter().filter(|(name, member)| {
+        let sends = plan
+            .moves
+            .iter()
+            .any(|one| one.from == **name && !one.lossy);
+        (sends || resizes || member.status == MemberStatus::Exiting) && view.is_seen(name)
+    });
+    let movers: Vec<_> = movers.map(|(name, _)| name).collect();
+    let reports = join_all(movers.iter().map(|name| report_of(handoff, name)).collect()).await;
+    let mut reports = movers.into_iter().zip(reports);
+    reports.find_map(|(name, report)| Unserved(report.ok()??.unserved).obstacle(name))
+}

@@ -1,0 +1,4 @@
+//! What clients and guests say to a host, without I/O: RESP and the guest's descriptor.
+
+pub mod descriptor;
+pub mod resp;

@@ -1,0 +1,125 @@
+//! Decides whether the first reply of a pipeline may be an error that clients retry.
+//!
+//! go-redis resends a whole pipeline if its first reply is such an error, including the writes
+//! that succeeded. So the error is held until the rest of the pipeline has run, and becomes
+//! `TIMEOUT` if any of it may have written. RESP does not mark pipelines: one starts when input
+//! arrives on a connection that is owed nothing.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::router::retry;
+
+/// A shorter pipeline fits in one TCP segment, so it arrives at once.
+const SEGMENT_BYTES: usize = 1024;
+/// A longer one is taken to be complete after this much silence.
+const SILENCE: Duration = Duration::from_millis(50);
+/// Longest time that the error is held.
+const HOLD_MAX: Duration = Duration::from_secs(1);
+
+/// Goes in front of the first word of an error that must not be retried.
+pub(crate) const UNSAFE_TO_RESEND: &[u8] =
+    b"TIMEOUT later writes of this pipeline may have happened; this command was refused: ";
+
+#[derive(Default)]
+pub(crate) struct Pipeline {
+    received_bytes: usize,
+    may_have_written: bool,
+    first_reply_sent: bool,
+    held_since: Option<Instant>,
+    silent_since: Option<Instant>,
+}
+
+/// What to do with the output of a connection.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Send,
+    Hold,
+    SendAsTimeout,
+}
+
+impl Pipeline {
+    pub(crate) fn received(&mut self, bytes: usize) {
+        self.received_bytes = self.received_bytes.saturating_add(bytes);
+        self.silent_since = None;
+    }
+
+    /// Notes the reply to a command that writes.
+    pub(crate) fn write_answered(&mut self, reply: &[u8]) {
+        self.may_have_written |= !retry::invites_retry(reply);
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.held_since.is_some() && !self.first_reply_sent
+    }
+
+    /// Judges the unsent `output`. `settled` says that every request received so far is answered.
+    pub(crate) fn judge(
+        &mut self,
+        output: &[u8],
+        settled: bool,
+        clock: impl FnOnce() -> Instant,
+    ) -> Verdict {
+        if self.first_reply_sent || output.is_empty() {
+            return Verdict::Send;
+        }
+        let verdict = match retry::is_retried(output) {
+            true => self.judge_error(settled, clock()),
+            false => Verdict::Send,
+        };
+        self.first_reply_sent = verdict != Verdict::Hold;
+        verdict
+    }
+
+    fn judge_error(&mut self, settled: bool, now: Instant) -> Verdict {
+        let held = now - *self.held_since.get_or_insert(now);
+        let silent = now - *self.silent_since.get_or_insert(now);
+        let complete = self.received_bytes < SEGMENT_BYTES || silent >= SILENCE;
+        if settled && complete && !self.may_have_written {
+            Verdict::Send
+        } else if self.may_have_written || held >= HOLD_MAX {
+            Verdict::SendAsTimeout
+        } else {
+            Verdict::Hold
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Verdict::{Hold, Send, SendAsTimeout};
+    use super::*;
+
+    const REFUSED: &[u8] = b"-TRYAGAIN later\r\n";
+
+    #[test]
+    fn the_first_error_depends_on_the_writes_behind_it() {
+        let now = Instant::now();
+        for (second, verdict) in [(REFUSED, Send), (b":1\r\n", SendAsTimeout)] {
+            let mut pipeline = Pipeline::default();
+            assert_eq!(pipeline.judge(REFUSED, false, || now), Hold);
+            pipeline.write_answered(second);
+            assert_eq!(pipeline.judge(REFUSED, true, || now), verdict);
+            assert_eq!(pipeline.judge(REFUSED, false, || now), Send, "a later one");
+        }
+    }
+
+    #[test]
+    fn a_long_pipeline_is_complete_only_after_a_silence() {
+        let (mut pipeline, now) = (Pipeline::default(), Instant::now());
+        for at in [now, now + SILENCE] {
+            pipeline.received(4096);
+            assert_eq!(pipeline.judge(REFUSED, true, || at), Hold);
+        }
+        assert_eq!(pipeline.judge(REFUSED, true, || now + 2 * SILENCE), Send);
+    }
+
+    #[test]
+    fn an_endless_pipeline_is_still_answered() {
+        let (mut pipeline, now) = (Pipeline::default(), Instant::now());
+        assert_eq!(pipeline.judge(REFUSED, false, || now), Hold);
+        let verdict = pipeline.judge(REFUSED, false, || now + HOLD_MAX);
+        assert_eq!(verdict, SendAsTimeout);
+    }
+}

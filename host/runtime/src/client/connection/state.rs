@@ -1,0 +1,333 @@
+//! The replies of one connection in the order of its requests, and the memory they take. No I/O.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use tokio::time::Instant;
+use vnode::service::Ended;
+use vnode::service::traffic::outcome_of;
+use vnode_protocol::descriptor::CommandKind;
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_protocol::resp::session::Session;
+use vnode_protocol::resp::{Protocol, wire, write};
+
+use crate::Limits;
+use crate::client::connection::HOLD;
+use crate::client::connection::pipeline::{Pipeline, UNSAFE_TO_RESEND, Verdict};
+use crate::client::key_order::KeyOrder;
+use crate::client::outbox::Outbox;
+use crate::replication::wait::WriteSet;
+use crate::router::reply::Reply;
+use crate::router::retry;
+
+/// More replies are not held back.
+const HELD_BYTES_MAX: usize = 16 * 1024;
+/// Bytes of requests under way on one connection; beyond, no more is read.
+const IN_FLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Memory for replies that a quiet connection keeps.
+const KEPT_BYTES_MAX: usize = 64 * 1024;
+/// What the replies of a new connection are expected to weigh, until they come.
+const FIRST_REPLY_BYTES: usize = 1024 * 1024;
+/// An early reply of this size gets a buffer of its own, which moves to the outbox uncopied.
+const LARGE_REPLY_BYTES: usize = 32 * 1024;
+
+/// A command that waits for its reply.
+#[derive(Clone, Copy)]
+pub(crate) struct Pending {
+    pub(crate) target: GuestCommand,
+    pub(crate) kind: CommandKind,
+    pub(crate) writes: bool,
+    pub(crate) request_bytes: usize,
+    /// Output buffer that is set aside for the reply.
+    pub(crate) reserved_bytes: usize,
+    /// The client does not want the reply.
+    pub(crate) silent: bool,
+}
+
+/// One place in the order of replies.
+pub(crate) struct Slot {
+    content: Content,
+    /// The commands read after it are another batch.
+    is_last: bool,
+}
+
+enum Content {
+    /// With the protocol that the client spoke when it sent the command.
+    Waiting(Pending, Protocol),
+    /// A range of `State::early`.
+    Small(Range<usize>),
+    Large(Vec<u8>),
+}
+
+pub(crate) struct State {
+    pub(crate) session: Session,
+    pub(crate) writes: WriteSet,
+    pub(crate) pipeline: Pipeline,
+    pub(crate) out: Outbox,
+    pub(crate) slots: VecDeque<Slot>,
+    /// Number of the first slot.
+    first: u32,
+    /// Replies that came before their turn.
+    early: Vec<u8>,
+    /// Bytes of the early replies that have their own buffers.
+    large_bytes: usize,
+    /// Bytes set aside for replies that have not come yet.
+    reserved_bytes: usize,
+    /// Bytes of a recent large reply.
+    usual_reply: usize,
+    in_flight_bytes: usize,
+    pub(crate) key_order: KeyOrder,
+    pub(crate) blocked_since: Option<Instant>,
+    pub(crate) partial_since: Option<Instant>,
+    /// Since then replies are held back whose batch lacks others.
+    held_since: Option<Instant>,
+    /// All replies of a batch are there.
+    has_whole_batch: bool,
+    /// Nothing more is read; the connection ends when everything is written.
+    pub(crate) closing: bool,
+    /// The connection ends now.
+    pub(crate) dead: bool,
+}
+
+impl State {
+    pub(crate) fn new(session: Session, closing: bool) -> State {
+        State {
+            session,
+            writes: WriteSet::default(),
+            pipeline: Pipeline::default(),
+            out: Outbox::default(),
+            slots: VecDeque::new(),
+            first: 0,
+            early: Vec::new(),
+            large_bytes: 0,
+            reserved_bytes: 0,
+            usual_reply: FIRST_REPLY_BYTES,
+            in_flight_bytes: 0,
+            key_order: KeyOrder::default(),
+            blocked_since: None,
+            partial_since: None,
+            held_since: None,
+            has_whole_batch: false,
+            closing,
+            dead: false,
+        }
+    }
+
+    /// Bytes of replies that wait for their turn or for the client.
+    pub(crate) fn buffered(&self) -> usize {
+        self.out.len() + self.early.len() + self.large_bytes
+    }
+
+    /// Whether the next command has to wait.
+    pub(crate) fn is_full(&self, limits: &Limits) -> bool {
+        let usual = self.slots.len().saturating_mul(self.usual_reply);
+        let expected = usual.max(self.reserved_bytes);
+        !self.dead
+            && (self.slots.len() >= limits.pipeline_commands_max
+                || self.in_flight_bytes > IN_FLIGHT_BYTES_MAX
+                || self.buffered() + expected >= limits.output_buffer_bytes_max)
+    }
+
+    /// Notes input from the client.
+    pub(crate) fn received(&mut self, bytes: usize) {
+        if self.slots.is_empty() && self.out.is_empty() && self.partial_since.is_none() {
+            self.pipeline = Pipeline::default();
+        }
+        self.pipeline.received(bytes);
+    }
+
+    /// Whether the output may be written now; see [`Pipeline`].
+    pub(crate) fn release(&mut self, dispatching: bool) -> bool {
+        let more_input = self.partial_since.is_some() && !self.closing;
+        let settled = self.slots.is_empty() && !dispatching && !more_input;
+        match self
+            .pipeline
+            .judge(self.out.command_table(), settled, Instant::now)
+        {
+            Verdict::Hold => return false,
+            Verdict::SendAsTimeout => self.out.insert(b"-".len(), UNSAFE_TO_RESEND),
+            Verdict::Send => {}
+        }
+        self.held_since = None;
+        self.has_whole_batch = false;
+        true
+    }
+
+    /// Keeps a place for the reply to a command, and returns its number.
+    pub(crate) fn expect_reply(&mut self, command: Pending) -> u32 {
+        let nth = u32::try_from(self.slots.len()).unwrap_or(u32::MAX);
+        self.in_flight_bytes += command.request_bytes;
+        self.reserved_bytes += command.reserved_bytes;
+        self.enqueue(Content::Waiting(command, self.session.protocol()));
+        self.first.wrapping_add(nth)
+    }
+
+    fn enqueue(&mut self, content: Content) {
+        self.slots.push_back(Slot {
+            content,
+            is_last: false,
+        });
+    }
+
+    /// Adds a reply that is at hand, in the client's protocol.
+    pub(crate) fn answer(&mut self, reply: Reply) {
+        let proto = self.session.protocol();
+        let pieces = match reply {
+            Reply::Whole(reply) => return self.reply(|out| wire::transcode(&reply, proto, out)),
+            Reply::Array(pieces) => pieces,
+        };
+        self.reply(|out| write::array(out, pieces.iter().map(|items| items.count).sum()));
+        for items in pieces {
+            self.reply(|out| match proto {
+                Protocol::Resp2 => wire::downgrade(&items.bytes, out),
+                Protocol::Resp3 => out.extend_from_slice(&items.bytes),
+            });
+        }
+    }
+
+    /// Room for one reply in its turn: right away, or in a slot when others come first.
+    pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        if self.slots.is_empty() {
+            write(self.out.tail());
+        } else {
+            let start = self.early.len();
+            write(&mut self.early);
+            self.enqueue(Content::Small(start..self.early.len()));
+        }
+    }
+
+    /// What was read so far is a batch: its replies go out together if they come about the same time.
+    pub(crate) fn end_batch(&mut self) {
+        if let Some(slot) = self.slots.back_mut() {
+            slot.is_last = true;
+        }
+    }
+
+    /// Whether the client had better get its replies a little later, with others that it asked for at the same time.
+    pub(crate) fn holds(&mut self, now: Instant) -> bool {
+        !self.has_whole_batch
+            && !self.slots.is_empty()
+            && (1..HELD_BYTES_MAX).contains(&self.out.len())
+            && now.saturating_duration_since(*self.held_since.get_or_insert(now)) < HOLD
+    }
+
+    /// The connection ends, and what waited for it goes.
+    pub(crate) fn drop_replies(&mut self) {
+        self.dead = true;
+        self.out = Outbox::default();
+        self.early = Vec::new();
+        // A broken socket can always be written to, and who waits for that would never stop.
+        self.blocked_since = None;
+    }
+
+    /// Puts the reply of the command with that number where it belongs. Returns the command and the
+    /// outcome that its client sees.
+    pub(crate) fn fulfil(&mut self, seq: u32, reply: &[u8]) -> Option<(GuestCommand, Ended)> {
+        let nth = seq.wrapping_sub(self.first) as usize;
+        let slot = self.slots.get_mut(nth)?;
+        let Content::Waiting(command, proto) = slot.content else {
+            return None;
+        };
+        self.in_flight_bytes -= command.request_bytes;
+        self.reserved_bytes -= command.reserved_bytes;
+        let corrected = retry::correct(command.kind, reply);
+        let reply = corrected.as_deref().unwrap_or(reply);
+        if command.writes {
+            self.pipeline.write_answered(reply);
+        }
+        let ended = outcome_of(reply);
+        let reply = if command.silent { b"" } else { reply };
+        // Falls slowly and rises at once: what is expected had better be too much than too little.
+        self.usual_reply = reply.len().max(self.usual_reply - self.usual_reply / 64);
+        if nth == 0 {
+            wire::transcode(reply, proto, self.out.tail());
+            self.advance();
+        } else if reply.len() < LARGE_REPLY_BYTES {
+            let start = self.early.len();
+            wire::transcode(reply, proto, &mut self.early);
+            slot.content = Content::Small(start..self.early.len());
+        } else {
+            let mut own = Vec::new();
+            wire::transcode(reply, proto, &mut own);
+            self.large_bytes += own.len();
+            slot.content = Content::Large(own);
+        }
+        Some((command.target, ended))
+    }
+
+    /// Removes the first slot, whose reply is in the outbox, and sends the replies that waited for it.
+    fn advance(&mut self) {
+        let is_ready = |slot: &mut Slot| !matches!(slot.content, Content::Waiting(..));
+        let mut next = self.slots.pop_front();
+        while let Some(slot) = next {
+            match slot.content {
+                Content::Waiting(..) => {}
+                Content::Small(range) => {
+                    let reply = self.early.get(range).unwrap_or_default();
+                    self.out.tail().extend_from_slice(reply);
+                }
+                Content::Large(reply) => {
+                    self.large_bytes -= reply.len();
+                    self.out.push(reply);
+                }
+            }
+            self.has_whole_batch |= slot.is_last;
+            self.first = self.first.wrapping_add(1);
+            next = self.slots.pop_front_if(is_ready);
+        }
+        if self.slots.is_empty() {
+            self.early.clear();
+            self.early.shrink_to(KEPT_BYTES_MAX);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A connection on which batches of so many commands were read.
+    fn asked(batches: &[u32]) -> State {
+        let session = Session::new(1, String::new(), String::new(), 0);
+        let mut state = State::new(session, false);
+        for commands in batches {
+            for _ in 0..*commands {
+                state.expect_reply(Pending {
+                    target: GuestCommand {
+                        service: 0,
+                        command: 0,
+                    },
+                    kind: CommandKind::Read,
+                    writes: false,
+                    request_bytes: 0,
+                    reserved_bytes: 0,
+                    silent: false,
+                });
+            }
+            state.end_batch();
+        }
+        state
+    }
+
+    #[test]
+    fn replies_of_one_batch_wait_for_each_other_but_not_for_long() {
+        let now = Instant::now();
+        let mut state = asked(&[3, 2]);
+        assert!(!state.holds(now), "there is nothing to hold back");
+        state.fulfil(1, b"+OK\r\n");
+        state.fulfil(0, b"+OK\r\n");
+        assert!(state.holds(now));
+        assert!(!state.holds(now + HOLD));
+        state.fulfil(2, b"+OK\r\n");
+        assert!(!state.holds(now), "the next batch is another matter");
+        assert_eq!(state.out.len(), 15);
+    }
+
+    #[test]
+    fn many_bytes_are_not_held_back() {
+        let now = Instant::now();
+        let mut state = asked(&[2]);
+        state.fulfil(0, &[b'+'; HELD_BYTES_MAX]);
+        assert!(!state.holds(now));
+    }
+}

@@ -1,0 +1,377 @@
+//! What becomes of a client's requests: built-ins are answered, commands of guests go to their vnodes.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::request::{ReplyTo, Request, Work};
+use vnode::trace::traced;
+use vnode_protocol::descriptor::CommandSpec;
+use vnode_protocol::resp::builtin::{self, After, Next, NodeCommand};
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_protocol::resp::codec;
+use vnode_protocol::resp::session::ClientInfo;
+use vnode_ring::Role;
+
+use crate::client::connection::Pending;
+use crate::client::{Found, Parsed, Place, Task, Time, node_commands, shows_clients};
+use crate::registry::command_table::CommandTable;
+use crate::router::call;
+use crate::router::options::{self, RequestOptions, WithOptions};
+use crate::router::reply::Reply;
+use crate::router::route::{self, Route};
+use crate::scheduler::inbox::Message;
+
+/// What became of a request.
+enum Dispatched {
+    /// It is on its way, or answered.
+    Sent,
+    /// The client said goodbye.
+    Goodbye,
+    /// It has to wait, and so has all that comes after it. Its reply may not be wanted.
+    Waits(Waits, CommandArgs, bool),
+}
+
+/// What a request waits for.
+enum Waits {
+    /// That an earlier command on its key is answered, which it might overtake.
+    Others(GuestCommand, Place),
+    /// That vnodes say what a command of the node shows.
+    Vnodes(NodeCommand),
+    /// That several vnodes run it.
+    Replies(GuestCommand),
+    /// That replicas have the writes of the connection: `WAIT`.
+    Replicas,
+}
+
+fn is_wait(words: codec::Words<'_>) -> bool {
+    let name = words.get(0);
+    name.is_some_and(|name| name.eq_ignore_ascii_case(b"wait"))
+}
+
+impl Task {
+    /// Sends requests off in order; false when the client said goodbye.
+    pub(crate) async fn dispatch_all(&self, chunk: &Bytes, found: &mut Found) -> bool {
+        let mut time = Time::now(&self.runtime);
+        for request in found.requests.drain(..) {
+            let (buffer, ranges) = match &request {
+                Parsed::Multibulk(of) => (chunk, found.ranges.get(of.clone()).unwrap_or_default()),
+                Parsed::Inline(buffer, ranges) => (buffer, ranges.as_slice()),
+            };
+            if ranges.is_empty() {
+                continue;
+            }
+            if self.connection.is_full(&self.runtime) {
+                self.wait_until(|connection| !connection.is_full(&self.runtime))
+                    .await;
+                // Time that the client itself took is not taken from its commands.
+                time = Time::now(&self.runtime);
+            }
+            if self.connection.state.borrow().dead {
+                return false;
+            }
+            let clients = match shows_clients(codec::Words::new(ranges, buffer)) {
+                true => self.clients().await,
+                false => Vec::new(),
+            };
+            match self.dispatch(buffer, ranges, &clients, time) {
+                Dispatched::Sent => {}
+                Dispatched::Goodbye => return false,
+                Dispatched::Waits(waits, words, silent) => {
+                    self.wait(waits, words, silent).await;
+                    time = Time::now(&self.runtime);
+                }
+            }
+        }
+        true
+    }
+
+    /// Sends one command off, or answers it, unless that takes a wait.
+    fn dispatch(
+        &self,
+        buffer: &Bytes,
+        ranges: &[Range<usize>],
+        clients: &[ClientInfo],
+        time: Time,
+    ) -> Dispatched {
+        let view = codec::Words::new(ranges, buffer);
+        let mut reply = Vec::new();
+        let command_table = self.executor.borrow().command_table();
+        let (next, silent) = {
+            let mut state = self.connection.state.borrow_mut();
+            let info = &self.info;
+            info.with_facts(&command_table, time.now_ms, clients, |facts| {
+                let next = builtin::dispatch(view, &mut state.session, facts, &mut reply);
+                (next, !state.session.sends_reply())
+            })
+        };
+        let words = || CommandArgs::new(buffer.clone(), ranges);
+        match next {
+            Next::Replied(_) if is_wait(view) && !reply.starts_with(b"-") => {
+                Dispatched::Waits(Waits::Replicas, words(), silent)
+            }
+            Next::Replied(after) => {
+                let mut state = self.connection.state.borrow_mut();
+                if !silent {
+                    state.reply(|out| out.extend_from_slice(&reply));
+                }
+                drop(state);
+                match self.after(after) {
+                    true => Dispatched::Sent,
+                    false => Dispatched::Goodbye,
+                }
+            }
+            Next::Node(command) if command.asks_vnodes() => {
+                Dispatched::Waits(Waits::Vnodes(command), words(), silent)
+            }
+            Next::Node(command) => {
+                let reply = node_commands::run(&self.runtime, &*self.info, command, &words());
+                self.answer(Reply::Whole(reply), silent);
+                Dispatched::Sent
+            }
+            Next::Guest(target) => {
+                let words = words();
+                match self.route(&command_table, target, &words) {
+                    Ok(Route::One { partition, hash }) => {
+                        let place = Place {
+                            partition,
+                            hash,
+                            consistency: self.runtime.registry.consistency(&command_table, target),
+                        };
+                        if self.overtakes(&command_table, target, &place, &words) {
+                            return Dispatched::Waits(Waits::Others(target, place), words, silent);
+                        }
+                        self.submit(&command_table, target, place, words, time, silent);
+                    }
+                    Ok(Route::EachKey | Route::Coverage) => {
+                        return Dispatched::Waits(Waits::Replies(target), words, silent);
+                    }
+                    Err(failure) => {
+                        self.runtime.registry.count_answer(target, failure.ended());
+                        self.answer(failure.into(), silent);
+                    }
+                }
+                Dispatched::Sent
+            }
+        }
+    }
+
+    /// Waits until all before a request is answered, and sends it off or answers it.
+    async fn wait(&self, waits: Waits, words: CommandArgs, silent: bool) {
+        self.settled().await;
+        if self.connection.state.borrow().dead {
+            return;
+        }
+        let reply = match waits {
+            Waits::Others(target, place) => {
+                let command_table = self.executor.borrow().command_table();
+                // Nothing is under way that it could overtake; those after it may overtake it.
+                self.overtakes(&command_table, target, &place, &words);
+                let time = Time::now(&self.runtime);
+                return self.submit(&command_table, target, place, words, time, silent);
+            }
+            Waits::Vnodes(NodeCommand::Replicas) => {
+                let held = self
+                    .meanwhile(node_commands::held(&self.runtime, &words))
+                    .await;
+                held.map_or_else(Reply::from, Reply::Whole)
+            }
+            Waits::Vnodes(_) => match options::parse(&self.runtime, &words) {
+                Ok(command) => self.call(command).await,
+                Err(failure) => failure.into(),
+            },
+            Waits::Replies(target) => {
+                let command = WithOptions {
+                    target,
+                    words,
+                    options: RequestOptions::default(),
+                    traced: false,
+                };
+                self.call(command).await
+            }
+            Waits::Replicas => {
+                // Boxed, or the task of every connection would have to be as large.
+                let counted = Box::pin(self.wait_for_replicas(&words));
+                Reply::Whole(self.meanwhile(counted).await)
+            }
+        };
+        self.answer(reply, silent);
+    }
+
+    /// Runs a command through the coordinator and waits for its reply.
+    async fn call(&self, command: WithOptions) -> Reply {
+        let command_table = self.executor.borrow().command_table();
+        let writes = command_table
+            .spec(command.target)
+            .is_some_and(CommandSpec::writes);
+        if writes {
+            self.note_writes(&command);
+        }
+        let wants_trace = command.traced;
+        let (reply, steps) = self.meanwhile(call::execute(&self.runtime, command)).await;
+        if writes {
+            let pipeline = &mut self.connection.state.borrow_mut().pipeline;
+            pipeline.write_answered(reply.error().unwrap_or_default());
+        }
+        match wants_trace {
+            true => Reply::Whole(traced(&reply.into_bytes(), &steps)),
+            false => reply,
+        }
+    }
+
+    /// Puts a reply that is at hand into its turn.
+    fn answer(&self, reply: Reply, silent: bool) {
+        if !silent {
+            self.connection.state.borrow_mut().answer(reply);
+        }
+    }
+
+    fn route(
+        &self,
+        command_table: &CommandTable,
+        target: GuestCommand,
+        words: &CommandArgs,
+    ) -> Result<Route, Failure> {
+        if self.runtime.router.is_draining() {
+            return Err(Failure::Draining);
+        }
+        route::locate(&self.runtime, command_table, target, words)
+    }
+
+    /// Does what a built-in left to do; false when this connection ends.
+    fn after(&self, after: After) -> bool {
+        match after {
+            After::Continue => true,
+            After::Close => {
+                self.finish_batch();
+                false
+            }
+            After::Kill(ids) => {
+                let own = self.connection.state.borrow().session.client.id;
+                let ends_itself = ids.contains(&own);
+                let others = ids.into_iter().filter(|id| *id != own);
+                let others: Arc<[u64]> = others.collect();
+                for inbox in self.runtime.scheduler.inboxes() {
+                    let others = Arc::clone(&others);
+                    inbox.send(Message::Inspect(Box::new(move |executor| {
+                        executor
+                            .connections()
+                            .end(|session| others.contains(&session.client.id));
+                    })));
+                }
+                !ends_itself
+            }
+        }
+    }
+
+    /// All clients of the node.
+    async fn clients(&self) -> Vec<ClientInfo> {
+        let mut clients = Vec::new();
+        for inbox in self.runtime.scheduler.inboxes() {
+            let (answer, answered) = oneshot::channel();
+            inbox.send(Message::Inspect(Box::new(move |executor| {
+                let mut here = Vec::new();
+                executor
+                    .connections()
+                    .sessions(|session| here.push(session.client.clone()));
+                drop(answer.send(here));
+            })));
+            clients.extend(answered.await.unwrap_or_default());
+        }
+        clients.sort_by_key(|client| client.id);
+        clients
+    }
+
+    /// Whether a command might run before an earlier one on the same key. If not, remembers what it is that others might overtake:
+    /// what hears other replicas first, and all that may be sent on from a partition's old owner.
+    fn overtakes(
+        &self,
+        command_table: &CommandTable,
+        target: GuestCommand,
+        place: &Place,
+        words: &CommandArgs,
+    ) -> bool {
+        let Some(spec) = command_table.spec(target) else {
+            return false;
+        };
+        let mut state = self.connection.state.borrow_mut();
+        if state.slots.is_empty() {
+            state.key_order.clear();
+        }
+        let several = spec.key_positions(words.len()).nth(1).is_some();
+        if state.key_order.blocks(place.hash, spec.writes(), several) {
+            return true;
+        }
+        let heard = {
+            let executor = self.executor.borrow();
+            executor.hears_first(spec, place.partition, &place.consistency)
+        };
+        let moving = || {
+            let n = place.consistency.n.into();
+            self.executor.borrow().is_moving(place.partition, n)
+        };
+        if heard || moving() {
+            state.key_order.add(place.hash, spec.writes(), several);
+        }
+        false
+    }
+
+    fn submit(
+        &self,
+        command_table: &CommandTable,
+        target: GuestCommand,
+        place: Place,
+        words: CommandArgs,
+        time: Time,
+        silent: bool,
+    ) {
+        let service = self.runtime.services().get(target.service);
+        let (Some(service), Some(spec)) = (service, command_table.spec(target)) else {
+            return self.answer(Failure::Usage("no such command".into()).into(), silent);
+        };
+        let bytes = words.bytes();
+        if spec.writes() {
+            service.traffic.saw_value(bytes);
+            self.note_write(target, place.partition, &place.consistency);
+        }
+        let seq = self.connection.state.borrow_mut().expect_reply(Pending {
+            target,
+            kind: spec.kind,
+            writes: spec.writes(),
+            request_bytes: bytes,
+            reserved_bytes: match spec.blind {
+                true => 0,
+                false => service.traffic.reply_reservation(),
+            },
+            silent,
+        });
+        let mut executor = self.executor.borrow_mut();
+        let index = u16::try_from(executor.connections.index).unwrap_or(u16::MAX);
+        let id = executor.next_id();
+        executor.submit(Box::new(Request {
+            service: u16::try_from(target.service).unwrap_or(u16::MAX),
+            command: u16::try_from(target.command).unwrap_or(u16::MAX),
+            partition: place.partition,
+            range: place.partition,
+            hash: place.hash,
+            words,
+            now_ms: time.now_ms,
+            id,
+            alone: false,
+            role: Role::Primary,
+            work: Work::Command,
+            consistency: place.consistency,
+            trace: None,
+            tries: 0,
+            arrived: time.arrived,
+            reply_to: ReplyTo::Connection {
+                executor: index,
+                connection: self.connection.id,
+                seq,
+            },
+        }));
+    }
+}

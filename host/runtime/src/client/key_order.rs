@@ -1,0 +1,58 @@
+//! What keeps the commands of one connection on the same key in order, where some run later than they were sent off.
+
+use std::collections::BTreeMap;
+
+/// So many keys are remembered of a connection; then it is waited until all its commands are answered.
+const LOOKING_KEYS_MAX: usize = 64 * 1024;
+
+/// Commands of a connection that may run later than they were sent off. A command that comes after one of them must not overtake
+/// it on the same key.
+#[derive(Default)]
+pub(crate) struct KeyOrder {
+    /// By the hash of the key, and whether the command writes.
+    keys: BTreeMap<u64, bool>,
+    /// One of them has several keys.
+    several: bool,
+}
+
+impl KeyOrder {
+    /// Whether a command on that key has to wait until those before it are answered.
+    pub(crate) fn blocks(&self, hash: u64, writes: bool, several: bool) -> bool {
+        let earlier = self.keys.get(&hash);
+        let meets = earlier.is_some_and(|wrote| *wrote || writes);
+        let full = self.keys.len() >= LOOKING_KEYS_MAX;
+        meets || self.several || full || (several && !self.keys.is_empty())
+    }
+
+    /// Remembers a command.
+    pub(crate) fn add(&mut self, hash: u64, writes: bool, several: bool) {
+        *self.keys.entry(hash).or_default() |= writes;
+        self.several |= several;
+    }
+
+    /// Every command has been answered.
+    pub(crate) fn clear(&mut self) {
+        self.keys.clear();
+        self.several = false;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_never_pauses_is_paused_before_too_many_of_its_keys_are_remembered() {
+        let mut key_order = KeyOrder::default();
+        let sent = (0..).take_while(|key| {
+            let goes = !key_order.blocks(*key, false, false);
+            if goes {
+                key_order.add(*key, false, false);
+            }
+            goes
+        });
+        assert_eq!(sent.count(), LOOKING_KEYS_MAX);
+        key_order.clear();
+        assert!(!key_order.blocks(0, true, true));
+    }
+}

@@ -1,0 +1,118 @@
+//! VNODE.REPLICAS, VNODE.PREFLIST, VNODE.RING and VNODE.STATUS: the cluster as a Redis client sees it.
+
+use std::sync::Arc;
+
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode_protocol::resp::Protocol;
+use vnode_protocol::resp::builtin::NodeCommand;
+use vnode_protocol::resp::value::Value;
+use vnode_ring::{NodeName, ReplicaKind, preflist};
+
+use crate::Runtime;
+use crate::client::info::NodeInfo;
+use crate::replication::replicas;
+
+/// VNODE.REPLICAS: `[[node, partition, kind, [value ...], version] ...]`.
+pub(crate) async fn held(runtime: &Runtime, words: &CommandArgs) -> Result<Vec<u8>, Failure> {
+    let service = service_of(runtime, words)?;
+    let replicas = replicas::inspect(runtime, service, words.get(1)).await?;
+    let replicas = replicas.into_iter().map(|replica| {
+        let values = match replica.values {
+            Ok(values) => Value::Array(values.into_iter().map(Value::Bulk).collect()),
+            Err(failure) => Value::error(failure.code(), failure.to_string()),
+        };
+        Value::Array(vec![
+            Value::bulk(replica.node.as_str()),
+            Value::Int(i64::from(replica.partition.number())),
+            Value::simple(replica.role.word()),
+            values,
+            replica.version.map_or(Value::Nil, Value::bulk),
+        ])
+    });
+    let mut out = Vec::new();
+    Value::Array(replicas.collect()).encode(Protocol::Resp3, &mut out);
+    Ok(out)
+}
+
+/// The service of `key [SERVICE service]`; the first one without a name.
+fn service_of<'a>(runtime: &'a Runtime, words: &CommandArgs) -> Result<&'a Arc<Service>, Failure> {
+    let service = match (words.len(), words.get(2).eq_ignore_ascii_case(b"service")) {
+        (2, _) => runtime.services().first(),
+        (4, true) => std::str::from_utf8(words.get(3))
+            .ok()
+            .and_then(|name| runtime.registry.service(name)),
+        _ => {
+            return Err(Failure::Usage(
+                "syntax error; after the key goes SERVICE name or nothing".into(),
+            ));
+        }
+    };
+    service.ok_or_else(|| {
+        let name = String::from_utf8_lossy(words.get(3)).into_owned();
+        Failure::Usage(format!("there is no service '{name}'"))
+    })
+}
+
+/// Runs one of the others: a RESP3 value, errors included.
+pub(crate) fn run(
+    runtime: &Runtime,
+    info: &dyn NodeInfo,
+    command: NodeCommand,
+    words: &CommandArgs,
+) -> Vec<u8> {
+    let mut out = Vec::new();
+    let value = match command {
+        NodeCommand::Preflist => replicas(runtime, words),
+        // It has to wait, so it is run elsewhere.
+        NodeCommand::Wished | NodeCommand::Replicas => {
+            Err(Failure::Usage("nothing is asked here".into()))
+        }
+        NodeCommand::Ring => Ok(ring(runtime)),
+        NodeCommand::Status => Ok(info.status()),
+    };
+    match value {
+        Ok(value) => value.encode(Protocol::Resp3, &mut out),
+        Err(failure) => failure.write(&mut out),
+    }
+    out
+}
+
+/// `[[partition, node, kind] ...]`, in the order in which replicas are asked.
+fn replicas(runtime: &Runtime, words: &CommandArgs) -> Result<Value, Failure> {
+    let service = service_of(runtime, words)?;
+    let placement = &service.placement;
+    let hash = placement
+        .hash
+        .hash(placement.service.as_bytes(), words.get(1));
+    let view = runtime.view();
+    let up = |node: &NodeName| view.is_up(node);
+    let replicas = preflist(view.ring(), &up, &hash, service.n());
+    let replicas = replicas.into_iter().map(|replica| {
+        Value::Array(vec![
+            Value::Int(i64::from(replica.partition.number())),
+            Value::bulk(replica.node.as_str()),
+            Value::simple(match replica.kind {
+                ReplicaKind::Primary => "primary",
+                ReplicaKind::Fallback { .. } => "fallback",
+            }),
+        ])
+    });
+    Ok(Value::Array(replicas.collect()))
+}
+
+fn ring(runtime: &Runtime) -> Value {
+    let view = runtime.view();
+    let ring = view.ring();
+    let owners = ring.owners().iter().map(|node| Value::bulk(node.as_str()));
+    Value::map([
+        ("size", Value::Int(i64::from(ring.size().get()))),
+        (
+            "epoch",
+            Value::Int(i64::try_from(ring.epoch()).unwrap_or(i64::MAX)),
+        ),
+        ("hash", Value::bulk(ring.hash().to_string())),
+        ("owners", Value::Array(owners.collect())),
+    ])
+}

@@ -1,0 +1,103 @@
+//! The connection's side of `WAIT`: notes its writes, and blocks until enough replicas have them.
+
+use std::time::Duration;
+
+use vnode::args::CommandArgs;
+use vnode::request::Consistency;
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_protocol::resp::write;
+use vnode_ring::PartitionId;
+
+use crate::client::Task;
+use crate::peer::net;
+use crate::router::options::WithOptions;
+
+/// How often a blocked `WAIT` checks whether its client is gone or the node drains.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+impl Task {
+    /// Notes a write to one range.
+    pub(crate) fn note_write(
+        &self,
+        target: GuestCommand,
+        range: PartitionId,
+        consistency: &Consistency,
+    ) {
+        let executor = self.executor.borrow();
+        if let Some(service) = self.runtime.services().get(target.service)
+            && let Some(origin) = executor.runner_of(range, consistency.n.into())
+        {
+            let writes = &mut self.connection.state.borrow_mut().writes;
+            writes.add(&executor.view, (service, range), origin, consistency);
+        }
+    }
+
+    /// Notes every range that a command writes to.
+    pub(crate) fn note_writes(&self, command: &WithOptions) {
+        let WithOptions { target, words, .. } = command;
+        let command_table = self.executor.borrow().command_table();
+        let usual = self.runtime.registry.consistency(&command_table, *target);
+        let (Some(service), Some(spec), Ok(consistency)) = (
+            self.runtime.services().get(target.service),
+            command_table.spec(*target),
+            command.options.over(usual),
+        ) else {
+            return;
+        };
+        let size = command_table.ring_size();
+        if spec.covers() {
+            for range in size.partitions() {
+                self.note_write(*target, range, &usual);
+            }
+        }
+        for position in spec.key_positions(words.len()) {
+            let range = size.range_of(service.placement.hash_of(words.get(position)));
+            self.note_write(*target, range, &consistency);
+        }
+    }
+
+    /// Runs `WAIT numreplicas timeout`, whose arguments the built-in has checked.
+    pub(crate) async fn wait_for_replicas(&self, words: &CommandArgs) -> Vec<u8> {
+        let number = |at| {
+            std::str::from_utf8(words.get(at))
+                .ok()?
+                .parse::<usize>()
+                .ok()
+        };
+        let (wanted, timeout_ms) = (number(1).unwrap_or(0), number(2).unwrap_or(0));
+        let mut writes = std::mem::take(&mut self.connection.state.borrow_mut().writes);
+        let mut replicas = 0;
+        if !writes.is_empty() {
+            let (wanted, timeout) = match timeout_ms {
+                0 => (
+                    wanted.min(writes.replicas_max(&self.runtime)),
+                    Duration::MAX,
+                ),
+                ms => (wanted, Duration::from_millis(ms as u64)),
+            };
+            tokio::select! {
+                biased;
+                () = writes.replicate(&self.runtime, wanted) => {}
+                _ = tokio::time::timeout(timeout, self.abandoned()) => {}
+            }
+            replicas = writes.replicas(&self.runtime);
+        }
+        let mut state = self.connection.state.borrow_mut();
+        state.writes = writes;
+        state.session.replicas = u8::try_from(replicas).unwrap_or(u8::MAX);
+        let mut reply = Vec::new();
+        write::count(&mut reply, replicas);
+        reply
+    }
+
+    /// Returns when the client has hung up or been killed, or the node drains.
+    async fn abandoned(&self) {
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            let state = self.connection.state.borrow();
+            if state.dead || state.closing || net::has_hung_up(&self.connection.writer) {
+                return;
+            }
+        }
+    }
+}

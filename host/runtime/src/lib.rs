@@ -1,0 +1,125 @@
+//! The data plane of a node. Its parts share the executor threads and the hot path.
+//!
+//! A `SET` passes through the modules in this order:
+//!
+//! 1. [`client`] parses the request.
+//! 2. [`router`] finds the key's range and the node that coordinates it.
+//! 3. [`scheduler`] runs the vnode, which calls the guest and commits its write.
+//! 4. [`replication`] sends the rows to the other replicas and holds the reply for a quorum.
+//! 5. [`peer`] carries them to the other nodes.
+
+pub mod blocking;
+pub mod client;
+pub mod clock;
+mod limits;
+pub mod peer;
+pub mod registry;
+pub mod replication;
+pub mod router;
+pub mod scheduler;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vnode::service::Service;
+use vnode_cluster::Cluster;
+use vnode_ring::{RingSize, View};
+use vnode_store::{Acknowledge, Engine};
+
+pub use self::blocking::join_all;
+use self::clock::Clock;
+pub use self::limits::Limits;
+use self::peer::health::PeerHealth;
+use self::registry::ServiceRegistry;
+use self::replication::repair_metrics::RepairMetrics;
+use self::replication::state::ReplicaState;
+use self::router::Router;
+use self::scheduler::Scheduler;
+
+/// How much longer a task waits for a reply than the vnode that gives it.
+pub(crate) const PATIENCE: Duration = Duration::from_millis(200);
+
+/// The sources of a command's id and time.
+pub struct Stamps {
+    /// The id of the first command; later ones count up.
+    pub first_id: u64,
+    /// The node's wall clock, milliseconds since 1970. It may be wrong and jump.
+    pub clock: Box<dyn Fn() -> u64 + Send + Sync>,
+}
+
+/// A handle to the parts of the data plane. Each part owns its state; operations that need several
+/// of them are functions that take this handle.
+pub struct Runtime {
+    /// The services and their commands.
+    pub registry: ServiceRegistry,
+    /// The vnodes and the executors that run them.
+    pub scheduler: Scheduler,
+    /// The current view of the cluster, and the commands in progress.
+    pub router: Router,
+    /// The node's clocks.
+    pub clock: Clock,
+    /// What the members report about themselves.
+    pub peer_health: PeerHealth,
+    /// Counts of repaired rows.
+    pub repairs: RepairMetrics,
+    /// Which replicas are complete.
+    pub replica_state: Arc<ReplicaState>,
+    /// Limits and timeouts.
+    pub limits: Limits,
+    /// Decides when a commit may be acknowledged.
+    pub acknowledge: Acknowledge,
+    /// The control plane.
+    pub cluster: Arc<Cluster>,
+    /// The storage engine.
+    pub engine: Arc<Engine>,
+}
+
+impl Runtime {
+    /// A data plane for `services` on `executors` executors. It has no vnodes yet.
+    pub fn new(
+        services: Vec<Arc<Service>>,
+        view: View,
+        executors: usize,
+        limits: Limits,
+        stamps: Stamps,
+        (cluster, engine, acknowledge): (Arc<Cluster>, Arc<Engine>, Acknowledge),
+    ) -> Arc<Runtime> {
+        let view = Arc::new(view);
+        let replica_state = ReplicaState::open(
+            &engine,
+            services.clone(),
+            Arc::clone(&view),
+            stamps.first_id,
+        );
+        let runtime = Runtime {
+            scheduler: Scheduler::new(services.len(), view.ring().size(), executors),
+            registry: ServiceRegistry::new(services, view.map(), limits.request_timeout),
+            router: Router::new(view, stamps.first_id),
+            clock: Clock::new(stamps.clock),
+            peer_health: PeerHealth::new(Arc::clone(&engine)),
+            repairs: RepairMetrics::default(),
+            replica_state: Arc::new(replica_state),
+            limits,
+            acknowledge,
+            cluster,
+            engine,
+        };
+        scheduler::vnodes::take_up_ownership(&runtime);
+        Arc::new(runtime)
+    }
+
+    /// Short for [`Router::view`].
+    pub fn view(&self) -> Arc<View> {
+        self.router.view()
+    }
+
+    /// Short for [`Router::ring_size`].
+    pub fn ring_size(&self) -> RingSize {
+        self.router.ring_size()
+    }
+
+    /// Short for [`ServiceRegistry::services`].
+    pub fn services(&self) -> &[Arc<Service>] {
+        self.registry.services()
+    }
+}

@@ -1,0 +1,42 @@
+//! The limits and timeouts of the data plane.
+
+use std::time::Duration;
+
+use vnode_ring::rollout::gate::Thresholds;
+
+use crate::replication::transfer;
+
+/// Limits and times that the data plane enforces. Each is a setting of the same name.
+#[derive(Clone, Debug)]
+pub struct Limits {
+    /// Commands that wait for one vnode; beyond: `BUSY`.
+    pub mailbox_commands_max: usize,
+    /// Commands of one connection that are under way; beyond, no more is read from it.
+    pub pipeline_commands_max: usize,
+    /// Bytes of replies that wait for a client to read them; beyond, no more is read from it.
+    pub output_buffer_bytes_max: usize,
+    /// Time for half a request to become whole, and for a client to take replies.
+    pub request_read_timeout: Duration,
+    /// Time for a command's reply.
+    pub request_timeout: Duration,
+    /// Time for a coverage command's reply.
+    pub coverage_timeout: Duration,
+    /// Items that a coverage reply may gather; beyond: `TOOBIG`.
+    pub coverage_items_max: usize,
+    /// Bytes that a coverage reply may gather; beyond: `TOOBIG`.
+    pub coverage_bytes_max: usize,
+    /// How many transfers there are at once, and how fast they are.
+    pub transfers: transfer::Limits,
+    /// How long rows stay here after their partition went to another owner.
+    pub retention: Duration,
+    /// How long the mark of a deleted key is kept at least.
+    pub tombstone_grace: Duration,
+    /// When a version is too bad to go on with.
+    pub gate: Thresholds,
+    /// Commands in a thousand that may end otherwise than with the old version.
+    pub divergence_per_mille: u64,
+    /// Time of a command in a guest, percent of what it takes in the old version, that is too much.
+    pub time_percent: u64,
+    /// How requests are read.
+    pub requests: vnode_protocol::resp::codec::Limits,
+}

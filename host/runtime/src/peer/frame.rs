@@ -1,0 +1,624 @@
+//! What executors of different nodes say to each other: commands one way, replies the other.
+//!
+//! Owns the layout, in bytes, of what passes over a link of the purpose `Requests` once both sides have greeted each other.
+//! Numbers are little-endian. A frame is its length after the length field (u32), then:
+//!
+//! ```text
+//! services  = 0:u8  end  count:u32  (name:text  count:u32  (command:text)*)*      the sender's services, first
+//! command   = 1:u8  id:u64  epoch:u64  request:u64  now_ms:u64  hash:u64
+//!             service:u16  command:u16  partition:u16  range:u16  role:u8  work:u8  traced:u8
+//!             n:u8 r:u8 w:u8 pr:u8 pw:u8 dw:u8 node_confirms:u8  timeout_ms:u32  count:u32  (word:text)*
+//!             (end  id:u64  reply:text)*                                     replies that go out when this is done
+//! reply     = 2:u8  id:u64  answer
+//! stale     = 3:u8  id:u64  epoch:u64
+//! end       = executor:u16  link:u64                                          what a node calls its own end of a link
+//! text      = length:u32  bytes
+//! ```
+//!
+//! An id is the sender's own; its upper 16 bits tell the receiver how many commands wait there, and whether the answer may take its
+//! time (see [`id`]).
+//!
+//! An answer is a RESP3 value, or what `vnode::replica` says of objects; if the request was traced, the version of the vnode's guest
+//! may come first (`coordinator::trace::sign`).
+//!
+//! A command's words stay where they were read: a [`CommandArgs`] is ranges of the buffer. That is why this is laid out by hand and
+//! not encoded like the other messages between nodes.
+
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+use tokio::time::Instant;
+use vnode::args::CommandArgs;
+use vnode::request::{Consistency, Entrusted, LinkEnd, ReplyTo, Request, Work};
+use vnode_ring::{PartitionId, Role};
+
+/// Longest frame, bytes: a request or a reply of the largest size, and a head.
+pub(crate) const FRAME_BYTES_MAX: usize = 1 << 30;
+
+const SERVICES: u8 = 0;
+const COMMAND: u8 = 1;
+const REPLY: u8 = 2;
+const STALE: u8 = 3;
+
+/// Not a frame of this layout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct BadFrame(&'static str);
+
+/// A service and its commands, by their positions at the sender.
+pub(crate) type ServiceNames = (String, Vec<String>);
+
+/// A command as it came over a link.
+#[derive(Debug)]
+pub(crate) struct Command {
+    pub(crate) id: u64,
+    /// The epoch at which the sender chose this node.
+    pub(crate) epoch: u64,
+    /// Its service and command are positions at the sender, and nobody waits for its reply yet.
+    pub(crate) request: Box<Request>,
+    /// Replies that the receiver waits for, and gives out itself once this is done.
+    pub(crate) entrusted: Vec<Entrusted>,
+}
+
+/// What a node says that sends commands.
+#[derive(Debug)]
+pub(crate) enum Asked {
+    Services(LinkEnd, Vec<ServiceNames>),
+    Command(Command),
+}
+
+/// What a node says that serves them.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Answer<'a> {
+    /// The reply to a command.
+    Reply(u64, &'a [u8]),
+    /// The node does not have that role for the partition at its epoch.
+    Stale(u64, u64),
+}
+
+/// Frames that have come as a whole. The words of their commands share one buffer.
+#[derive(Debug)]
+pub(crate) struct GuestBacktrace(Bytes);
+
+/// Takes the frames off the front of the buffer that are there as a whole.
+///
+/// # Errors
+/// When what is there is no frame. Nothing after it can be understood.
+pub(crate) fn take(buffer: &mut BytesMut) -> Result<GuestBacktrace, BadFrame> {
+    let mut end = 0;
+    while let Some(head) = buffer.get(end..).and_then(<[u8]>::first_chunk::<4>) {
+        let length = u32::from_le_bytes(*head) as usize;
+        if length > FRAME_BYTES_MAX {
+            return Err(BadFrame("a frame is longer than any may be"));
+        }
+        if buffer.len() - end - 4 < length {
+            break;
+        }
+        end += 4 + length;
+    }
+    Ok(GuestBacktrace(buffer.split_to(end).freeze()))
+}
+
+impl GuestBacktrace {
+    /// What the sender of commands says, in order, up to the first frame whose fields are not what the layout says. They came at `arrived`.
+    pub(crate) fn asked(&self, arrived: Instant) -> impl Iterator<Item = Result<Asked, BadFrame>> {
+        self.read(move |reader| reader.asked(arrived))
+    }
+
+    /// What their receiver says, in the same way.
+    pub(crate) fn answers(&self) -> impl Iterator<Item = Result<Answer<'_>, BadFrame>> {
+        self.read(Reader::answer)
+    }
+
+    fn read<'a, T: 'a>(
+        &'a self,
+        one: impl Fn(&mut Reader<'a>) -> Result<T, BadFrame> + 'a,
+    ) -> impl Iterator<Item = Result<T, BadFrame>> + 'a {
+        let bytes = &self.0;
+        let mut next = 0;
+        std::iter::from_fn(move || {
+            let rest = bytes.get(next..)?;
+            let (head, rest) = rest.split_first_chunk::<4>()?;
+            let at = next + 4;
+            next = at + (u32::from_le_bytes(*head) as usize).min(rest.len());
+            let mut reader = Reader {
+                bytes,
+                at,
+                end: next,
+            };
+            Some(one(&mut reader).and_then(|frame| match reader.rest() {
+                [] => Ok(frame),
+                _ => Err(BadFrame("bytes follow the last field of a frame")),
+            }))
+        })
+    }
+}
+
+/// Bytes that the frame at the front of the buffer still lacks, at least 1.
+pub(crate) fn lacks(buffer: &[u8]) -> usize {
+    let whole = buffer
+        .first_chunk::<4>()
+        .map_or(4, |head| u32::from_le_bytes(*head) as usize + 4);
+    whole.saturating_sub(buffer.len()).max(1)
+}
+
+/// Reads the fields of one frame, which lies before `end`.
+struct Reader<'a> {
+    bytes: &'a Bytes,
+    at: usize,
+    end: usize,
+}
+
+impl<'a> Reader<'a> {
+    fn asked(&mut self, arrived: Instant) -> Result<Asked, BadFrame> {
+        match self.array()? {
+            [SERVICES] => {
+                let end = self.link_end()?;
+                let count = self.count()?;
+                let mut services = Vec::new();
+                for _ in 0..count {
+                    let name = self.string()?;
+                    let commands = self.count()?;
+                    let commands = (0..commands)
+                        .map(|_| self.string())
+                        .collect::<Result<_, _>>()?;
+                    services.push((name, commands));
+                }
+                Ok(Asked::Services(end, services))
+            }
+            [COMMAND] => Ok(Asked::Command(self.command(arrived)?)),
+            _ => Err(BadFrame("a node that sends commands says something else")),
+        }
+    }
+
+    fn answer(&mut self) -> Result<Answer<'a>, BadFrame> {
+        match self.array()? {
+            [REPLY] => {
+                let [id] = self.u64s()?;
+                let reply = self.rest();
+                self.at = self.end;
+                Ok(Answer::Reply(id, reply))
+            }
+            [STALE] => {
+                let [id, epoch] = self.u64s()?;
+                Ok(Answer::Stale(id, epoch))
+            }
+            _ => Err(BadFrame("a node that serves commands says something else")),
+        }
+    }
+
+    fn command(&mut self, arrived: Instant) -> Result<Command, BadFrame> {
+        let [id, epoch, request, now_ms, hash] = self.u64s()?;
+        let [service, command, partition, range] = self.u16s()?;
+        let role = match self.array()? {
+            [0] => Role::Primary,
+            [1] => Role::Fallback,
+            _ => return Err(BadFrame("a command is for no known role")),
+        };
+        let work = match self.array()? {
+            [0] => Work::Command,
+            [1] => Work::Look,
+            [2] => Work::Merge,
+            [3] => Work::Fetch,
+            [4] => Work::Each,
+            [5] => Work::Page,
+            [6] => Work::Forget,
+            [7] => Work::Leaves,
+            [8] => Work::Leaf,
+            [9] => Work::Tombstones,
+            [10] => Work::Reap,
+            _ => return Err(BadFrame("a request is for no known work")),
+        };
+        let traced = self.array()? == [1];
+        let request = Box::new(Request {
+            service,
+            work,
+            command,
+            partition: PartitionId::from_id(partition),
+            range: PartitionId::from_id(range),
+            hash,
+            consistency: self.consistency()?,
+            words: self.words()?,
+            now_ms,
+            id: request,
+            // As one of many it would not be told which version ran it.
+            alone: traced,
+            role,
+            trace: traced.then(Box::default),
+            tries: 0,
+            arrived,
+            reply_to: ReplyTo::Nobody,
+        });
+        Ok(Command {
+            id,
+            epoch,
+            request,
+            entrusted: self.entrusted()?,
+        })
+    }
+
+    fn link_end(&mut self) -> Result<LinkEnd, BadFrame> {
+        let [executor] = self.u16s()?;
+        let [link] = self.u64s()?;
+        Ok(LinkEnd { executor, link })
+    }
+
+    fn entrusted(&mut self) -> Result<Vec<Entrusted>, BadFrame> {
+        let mut entrusted = Vec::new();
+        while !self.rest().is_empty() {
+            let end = self.link_end()?;
+            let [id] = self.u64s()?;
+            let reply = self.text()?;
+            let reply = self.bytes.slice(reply);
+            entrusted.push(Entrusted { end, id, reply });
+        }
+        Ok(entrusted)
+    }
+
+    fn consistency(&mut self) -> Result<Consistency, BadFrame> {
+        let [n, r, w, pr, pw, dw, node_confirms] = self.array()?;
+        Ok(Consistency {
+            n,
+            r,
+            w,
+            pr,
+            pw,
+            dw,
+            node_confirms,
+            timeout_ms: u32::from_le_bytes(self.array()?),
+        })
+    }
+
+    fn words(&mut self) -> Result<CommandArgs, BadFrame> {
+        let count = self.count()?;
+        let mut words = CommandArgs::new(self.bytes.clone(), &[]);
+        for _ in 0..count {
+            words.push(self.text()?);
+        }
+        Ok(words)
+    }
+
+    /// A number of things that take four bytes or more each.
+    fn count(&mut self) -> Result<usize, BadFrame> {
+        let count = u32::from_le_bytes(self.array()?) as usize;
+        if count > self.rest().len() / 4 {
+            return Err(BadFrame("a frame announces more than it has"));
+        }
+        Ok(count)
+    }
+
+    fn text(&mut self) -> Result<Range<usize>, BadFrame> {
+        let length = u32::from_le_bytes(self.array()?) as usize;
+        let end = self.at.saturating_add(length);
+        if end > self.end {
+            return Err(BadFrame("a text goes beyond its frame"));
+        }
+        let range = self.at..end;
+        self.at = end;
+        Ok(range)
+    }
+
+    fn string(&mut self) -> Result<String, BadFrame> {
+        let range = self.text()?;
+        let bytes = self.bytes.get(range).unwrap_or_default();
+        let text = std::str::from_utf8(bytes).map_err(|_| BadFrame("a name is not UTF-8"))?;
+        Ok(text.to_owned())
+    }
+
+    fn u64s<const N: usize>(&mut self) -> Result<[u64; N], BadFrame> {
+        self.arrays().map(|all| all.map(u64::from_le_bytes))
+    }
+
+    fn u16s<const N: usize>(&mut self) -> Result<[u16; N], BadFrame> {
+        self.arrays().map(|all| all.map(u16::from_le_bytes))
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], BadFrame> {
+        let [array] = self.arrays()?;
+        Ok(array)
+    }
+
+    /// Several of them, whose length is looked at once.
+    fn arrays<const N: usize, const COUNT: usize>(&mut self) -> Result<[[u8; N]; COUNT], BadFrame> {
+        let (arrays, _) = self.rest().as_chunks();
+        let arrays = arrays.first_chunk();
+        let arrays = arrays.ok_or(BadFrame("a frame ends early"))?;
+        self.at += N * COUNT;
+        Ok(*arrays)
+    }
+
+    fn rest(&self) -> &'a [u8] {
+        self.bytes.get(self.at..self.end).unwrap_or_default()
+    }
+}
+
+/// Appends one frame, whose fields `write` appends.
+fn frame(out: &mut Vec<u8>, kind: u8, write: impl FnOnce(&mut Vec<u8>)) {
+    let start = out.len();
+    out.extend([0; 4]);
+    out.push(kind);
+    write(out);
+    // Requests and replies are far smaller than 4 GiB.
+    let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
+    if let Some(place) = out.get_mut(start..start + 4) {
+        place.copy_from_slice(&length.to_le_bytes());
+    }
+}
+
+fn put_text(out: &mut Vec<u8>, text: &[u8]) {
+    put_count(out, text.len());
+    out.extend_from_slice(text);
+}
+
+fn put_count(out: &mut Vec<u8>, count: usize) {
+    out.extend(u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes());
+}
+
+fn put_end(out: &mut Vec<u8>, end: LinkEnd) {
+    out.extend_from_slice(&end.executor.to_le_bytes());
+    out.extend_from_slice(&end.link.to_le_bytes());
+}
+
+/// Appends the sender's services, and what it calls its end of the link.
+pub(crate) fn put_services(out: &mut Vec<u8>, end: LinkEnd, services: &[ServiceNames]) {
+    frame(out, SERVICES, |out| {
+        put_end(out, end);
+        put_count(out, services.len());
+        for (name, commands) in services {
+            put_text(out, name.as_bytes());
+            put_count(out, commands.len());
+            for command in commands {
+                put_text(out, command.as_bytes());
+            }
+        }
+    });
+}
+
+/// Commands of one link that can have a name at the same time.
+pub(crate) const PLACES: usize = 1 << 16;
+
+/// In the name of a command: its answer may come a little later, with others.
+const PATIENT: u64 = 1 << 63;
+
+/// The name of a command on its link: where the sender keeps it, which user of that place it is, how many commands wait there, and
+/// whether its answer may take its time.
+pub(crate) fn id(place: usize, nth: u32, waiting: usize, patient: bool) -> u64 {
+    let waiting = (waiting as u64).min(0x7fff);
+    let patient = if patient { PATIENT } else { 0 };
+    patient | (waiting << 48) | (u64::from(nth) << 16) | (place as u64 & 0xffff)
+}
+
+/// The place and its user.
+#[allow(
+    clippy::cast_possible_truncation,
+    reason = "the bits beyond are others"
+)]
+pub(crate) fn place(id: u64) -> (usize, u32) {
+    ((id & 0xffff) as usize, (id >> 16) as u32)
+}
+
+/// How many commands waited at the sender with this one.
+pub(crate) fn waiting(id: u64) -> usize {
+    usize::from((id >> 48) as u16 & 0x7fff)
+}
+
+/// The same name, of a command whose answer may take its time.
+pub(crate) fn patiently(id: u64) -> u64 {
+    id | PATIENT
+}
+
+/// Whether the answer may come a little later, with others.
+pub(crate) fn is_patient(id: u64) -> bool {
+    id & PATIENT != 0
+}
+
+/// Appends a command, named `id` on this link, and the replies that go out when it is done.
+pub(crate) fn put_command(
+    out: &mut Vec<u8>,
+    id: u64,
+    epoch: u64,
+    request: &Request,
+    entrusted: &[Entrusted],
+) {
+    frame(out, COMMAND, |out| {
+        let numbers = [id, epoch, request.id, request.now_ms, request.hash];
+        out.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+        let (partition, range) = (request.partition.id(), request.range.id());
+        let numbers = [request.service, request.command, partition, range];
+        out.extend_from_slice(numbers.map(u16::to_le_bytes).as_flattened());
+        let role = match request.role {
+            Role::Primary => 0,
+            Role::Fallback => 1,
+        };
+        let work = match request.work {
+            Work::Command => 0,
+            Work::Look => 1,
+            Work::Merge => 2,
+            Work::Fetch => 3,
+            Work::Each => 4,
+            Work::Page => 5,
+            Work::Forget => 6,
+            Work::Leaves => 7,
+            Work::Leaf => 8,
+            Work::Tombstones => 9,
+            Work::Reap => 10,
+        };
+        out.extend_from_slice(&[role, work, request.trace.is_some().into()]);
+        let of = request.consistency;
+        out.extend_from_slice(&[of.n, of.r, of.w, of.pr, of.pw, of.dw, of.node_confirms]);
+        out.extend_from_slice(&of.timeout_ms.to_le_bytes());
+        put_count(out, request.words.len());
+        for word in request.words.iter() {
+            put_text(out, word);
+        }
+        for Entrusted { end, id, reply } in entrusted {
+            put_end(out, *end);
+            out.extend_from_slice(&id.to_le_bytes());
+            put_text(out, reply);
+        }
+    });
+}
+
+/// Appends the reply to the command of that name.
+pub(crate) fn put_reply(out: &mut Vec<u8>, id: u64, reply: &[u8]) {
+    frame(out, REPLY, |out| {
+        out.extend(id.to_le_bytes());
+        out.extend_from_slice(reply);
+    });
+}
+
+/// Appends that the command of that name went to the wrong node.
+pub(crate) fn put_stale(out: &mut Vec<u8>, id: u64, epoch: u64) {
+    frame(out, STALE, |out| {
+        out.extend(id.to_le_bytes());
+        out.extend(epoch.to_le_bytes());
+    });
+}
+
+#[cfg(test)]
+mod golden;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn request(words: &[Vec<u8>], role: Role, numbers: [u64; 3]) -> Box<Request> {
+        let [id, now_ms, hash] = numbers;
+        Box::new(Request {
+            service: 3,
+            command: 1,
+            partition: PartitionId::from_id(17),
+            range: PartitionId::from_id(16),
+            hash,
+            words: CommandArgs::copy(words.iter().map(Vec::as_slice)),
+            now_ms,
+            id,
+            alone: false,
+            role,
+            work: Work::Merge,
+            consistency: Consistency {
+                n: 3,
+                r: 2,
+                w: 1,
+                pr: 4,
+                pw: 5,
+                dw: 6,
+                node_confirms: 7,
+                timeout_ms: 1234,
+            },
+            trace: None,
+            tries: 0,
+            arrived: Instant::now(),
+            reply_to: ReplyTo::Peer {
+                executor: 0,
+                link: 0,
+                id: 0,
+            },
+        })
+    }
+
+    /// Takes frames that come in parts of that length.
+    fn in_chunks(bytes: &[u8], chunk: usize) -> Vec<GuestBacktrace> {
+        let mut buffer = BytesMut::new();
+        let take = |part| {
+            buffer.extend_from_slice(part);
+            take(&mut buffer).unwrap()
+        };
+        bytes.chunks(chunk).map(take).collect()
+    }
+
+    #[test]
+    fn a_name_says_where_whose_and_how_many() {
+        for (at, nth, count) in [(0, 0, 1), (PLACES - 1, u32::MAX, 5), (7, 9, 32_767)] {
+            for patient in [false, true] {
+                let name = id(at, nth, count, patient);
+                assert_eq!((place(name), waiting(name)), ((at, nth), count));
+                assert_eq!(is_patient(name), patient);
+            }
+        }
+        assert_eq!(waiting(id(1, 1, 70_000, true)), 32_767);
+    }
+
+    proptest! {
+        /// Whatever was written is read again, however the bytes come.
+        #[test]
+        fn frames_are_read_as_they_were_written(
+            words in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..50), 0..10),
+            reply in prop::collection::vec(any::<u8>(), 0..100),
+            numbers in any::<[u64; 3]>(),
+            left in prop::collection::vec((any::<(u16, u64, u64)>(), prop::collection::vec(any::<u8>(), 0..9)), 0..3),
+            fallback in any::<bool>(),
+            chunk in 1_usize..40,
+        ) {
+            let role = if fallback { Role::Fallback } else { Role::Primary };
+            let request = request(&words, role, numbers);
+            let services = vec![("kv".to_owned(), vec!["GET".to_owned(), "SET".to_owned()])];
+            let mut bytes = Vec::new();
+            let end = LinkEnd { executor: 3, link: 1 << 40 };
+            let entrusted = left.into_iter().map(|((executor, link, id), reply)| Entrusted {
+                end: LinkEnd { executor, link },
+                id,
+                reply: reply.into(),
+            });
+            let entrusted: Vec<Entrusted> = entrusted.collect();
+            put_services(&mut bytes, end, &services);
+            put_command(&mut bytes, 5, 9, &request, &entrusted);
+            let mut answers = Vec::new();
+            put_reply(&mut answers, 6, &reply);
+            put_stale(&mut answers, 7, 12);
+            let (came, taken) = (Instant::now(), in_chunks(&bytes, chunk));
+            let asked: Result<Vec<_>, _> = taken.iter().flat_map(|frames| frames.asked(came)).collect();
+            let asked = asked.unwrap();
+            let [Asked::Services(of, named), Asked::Command(command)] = &asked[..] else { panic!("{asked:?}") };
+            prop_assert_eq!((of, named), (&end, &services));
+            prop_assert_eq!((command.id, command.epoch), (5, 9));
+            let read = &command.request;
+            prop_assert_eq!([read.id, read.now_ms, read.hash], numbers);
+            prop_assert_eq!((read.service, read.command), (3, 1));
+            prop_assert_eq!((read.partition, read.range), (PartitionId::from_id(17), PartitionId::from_id(16)));
+            prop_assert_eq!((read.role, read.arrived), (role, came));
+            prop_assert_eq!((read.work, read.consistency), (request.work, request.consistency));
+            prop_assert!(read.words.iter().eq(words.iter().map(Vec::as_slice)));
+            prop_assert_eq!(&command.entrusted, &entrusted);
+            let taken = in_chunks(&answers, chunk);
+            let answered: Result<Vec<_>, _> = taken.iter().flat_map(GuestBacktrace::answers).collect();
+            prop_assert_eq!(answered.unwrap(), [Answer::Reply(6, &reply), Answer::Stale(7, 12)]);
+        }
+
+        /// No bytes panic, nor make room for what is not there.
+        #[test]
+        fn any_bytes_are_a_frame_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+            let mut framed = BytesMut::from(&u32::try_from(bytes.len()).unwrap().to_le_bytes()[..]);
+            framed.extend_from_slice(&bytes);
+            for mut buffer in [framed, BytesMut::from(&bytes[..])] {
+                if let Ok(frames) = take(&mut buffer) {
+                    frames.asked(Instant::now()).take_while(Result::is_ok).for_each(drop);
+                    frames.answers().take_while(Result::is_ok).for_each(drop);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_frame_that_goes_the_wrong_way_is_refused() {
+        let (mut asked, mut answered) = (Vec::new(), Vec::new());
+        put_services(&mut asked, LinkEnd::default(), &[]);
+        put_stale(&mut answered, 1, 2);
+        let whole = |bytes: &[u8]| take(&mut bytes.into()).unwrap();
+        assert!(whole(&asked).answers().next().unwrap().is_err());
+        assert!(
+            whole(&answered)
+                .asked(Instant::now())
+                .next()
+                .unwrap()
+                .is_err()
+        );
+    }
+
+    #[test]
+    fn an_endless_frame_is_refused_before_it_comes() {
+        let mut buffer = BytesMut::from(&[0xff, 0xff, 0xff, 0xff][..]);
+        assert!(take(&mut buffer).is_err());
+    }
+}

@@ -1,0 +1,80 @@
+//! What each member last reported about its own problems.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use vnode_ring::{Holder, NodeName, PartitionId, View};
+use vnode_store::{Engine, Health, MemoryBudget};
+
+/// An older report is ignored: its problems are over, or its node is gone and others see that.
+const FRESH: Duration = Duration::from_secs(4);
+
+/// The problems of one node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PeerReport {
+    /// The reporting node.
+    pub node: NodeName,
+    /// Its disk refuses writes.
+    pub read_only: bool,
+    /// Each problem with its remedy.
+    pub problems: Vec<(String, String)>,
+}
+
+/// Owns the members' reports, and knows which nodes can store writes.
+pub struct PeerHealth {
+    engine: Arc<Engine>,
+    reports: Mutex<BTreeMap<NodeName, (Instant, PeerReport)>>,
+}
+
+impl PeerHealth {
+    pub(crate) fn new(engine: Arc<Engine>) -> PeerHealth {
+        PeerHealth {
+            engine,
+            reports: Mutex::default(),
+        }
+    }
+
+    /// Whether the store refuses what is written: its disk or memory is full, or its disk failed.
+    pub fn is_read_only(&self) -> bool {
+        matches!(self.engine.health(), Health::ReadOnly { .. })
+            || self
+                .engine
+                .memory_budget()
+                .is_some_and(MemoryBudget::is_exhausted)
+    }
+
+    /// Stores a member's report.
+    pub fn record(&self, report: PeerReport) {
+        let node = report.node.clone();
+        self.reports.lock().insert(node, (Instant::now(), report));
+    }
+
+    /// The fresh reports of the current members.
+    pub fn reports(&self, view: &View) -> Vec<PeerReport> {
+        let mut reports = self.reports.lock();
+        reports.retain(|node, (at, _)| at.elapsed() < FRESH && view.nodes().contains(node));
+        reports.values().map(|(_, report)| report.clone()).collect()
+    }
+
+    /// The replica that has seen every acknowledged write to a range: the first primary whose disk
+    /// takes writes.
+    pub fn leader(&self, view: &View, range: PartitionId, n: u16) -> Option<Holder> {
+        let mut primaries = view.holders(range, n).iter().filter(|one| one.is_primary());
+        let writable = primaries.find(|holder| !self.is_full(view, holder));
+        writable.copied().or_else(|| view.coordinator(range, n))
+    }
+
+    fn is_full(&self, view: &View, holder: &Holder) -> bool {
+        if view.is_here(holder) {
+            return self.is_read_only();
+        }
+        let reports = self.reports.lock();
+        let node = view.nodes().get(usize::from(holder.node));
+        let latest = node.and_then(|node| reports.get(node));
+        latest.is_some_and(|(at, report)| report.read_only && at.elapsed() < FRESH)
+    }
+}

@@ -1,0 +1,16 @@
+//! Keeps the replicas of each range equal.
+//!
+//! `quorum` replicates commands on the executors. The other modules run as tasks: they compare and
+//! repair replicas, remove tombstones, and record which replicas are complete.
+
+pub mod anti_entropy;
+pub mod hints;
+pub mod lineage;
+pub(crate) mod quorum;
+pub mod repair_metrics;
+pub mod replicas;
+pub mod state;
+pub mod throttle;
+pub mod tombstone_gc;
+pub mod transfer;
+pub(crate) mod wait;

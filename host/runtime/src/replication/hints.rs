@@ -1,0 +1,107 @@
+//! Lists the rows that this node holds for partitions it does not own.
+//!
+//! Nothing is recorded besides the rows: a hint is a partition that is neither owned nor empty.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use vnode::service::Service;
+use vnode_ring::{MemberStatus, PartitionId};
+
+use crate::Runtime;
+use crate::replication::transfer::{Kind, Which};
+
+/// What this node holds of a partition that another one owns.
+#[derive(Clone)]
+pub struct Hint {
+    /// The number of its vnode's cell.
+    pub seat: usize,
+    /// The service.
+    pub service: Arc<Service>,
+    /// The partition that another node owns.
+    pub partition: PartitionId,
+    /// Live rows here.
+    pub objects: u64,
+    /// Bytes here.
+    pub bytes: u64,
+    /// If its rows were handed over: until when they are kept.
+    pub kept_until: Option<Instant>,
+}
+
+impl Hint {
+    /// Its transfer.
+    pub fn which(&self) -> Which {
+        Which {
+            kind: Kind::Hinted,
+            partition: self.partition,
+            service: Some(self.service.index),
+        }
+    }
+}
+
+/// What this node holds for others, and what it has kept for long enough.
+pub fn due(runtime: &Runtime) -> Vec<Hint> {
+    let (_, due) = kept_and_due(runtime);
+    due
+}
+
+/// What this node has handed over and keeps for a while.
+pub fn kept(runtime: &Runtime) -> Vec<Hint> {
+    let (kept, _) = kept_and_due(runtime);
+    kept
+}
+
+fn kept_and_due(runtime: &Runtime) -> (Vec<Hint>, Vec<Hint>) {
+    let (now, goes_back) = (Instant::now(), may_go_back(runtime));
+    // It goes as soon as it holds nothing for others any more.
+    let leaves = status(runtime) == Some(MemberStatus::Exiting);
+    let keeps = |until| goes_back || (until > now && !leaves);
+    let kept = |hint: &Hint| hint.kept_until.is_some_and(keeps);
+    not_owned(runtime).into_iter().partition(kept)
+}
+
+/// Whether this node may be alone again with what it has: its join is not committed, or was taken back.
+pub fn may_go_back(runtime: &Runtime) -> bool {
+    matches!(status(runtime), None | Some(MemberStatus::Joining))
+}
+
+fn status(runtime: &Runtime) -> Option<MemberStatus> {
+    let view = runtime.view();
+    let member = view.map().members().get(view.me());
+    member.map(|member| member.status)
+}
+
+/// Partitions that this node does not own, with rows.
+fn not_owned(runtime: &Runtime) -> Vec<Hint> {
+    let view = runtime.view();
+    let foreign = view.ring().size().partitions();
+    // What comes here to stay is no hint.
+    let foreign = foreign.filter(|partition| {
+        view.ring().owner(*partition) != view.me() && !is_incoming(runtime, *partition)
+    });
+    let here = foreign.flat_map(|partition| {
+        runtime.services().iter().filter_map(move |service| {
+            let number = runtime
+                .scheduler
+                .cell(usize::from(service.index), partition);
+            let cell = runtime.scheduler.cells().lock(number)?;
+            let store = cell.figures().store;
+            (store.bytes > 0 && !cell.is_filling()).then(|| Hint {
+                seat: number,
+                service: Arc::clone(service),
+                partition,
+                objects: store.live,
+                bytes: store.bytes,
+                kept_until: cell.kept_until(),
+            })
+        })
+    });
+    here.collect()
+}
+
+/// Whether this node is to own the partition.
+pub fn is_incoming(runtime: &Runtime, partition: PartitionId) -> bool {
+    let view = runtime.view();
+    let transfer = view.map().transfers().get(&partition);
+    transfer.is_some_and(|transfer| transfer.to == *view.me())
+}

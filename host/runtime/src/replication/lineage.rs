@@ -1,0 +1,202 @@
+//! Exchanges lineages with peers, so that a restored data directory is noticed before its rows
+//! spread. See [`Lineage`].
+//!
+//! There are three occasions: the start of a node, each new data link, and the removal of
+//! tombstones.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use vnode_ring::{NodeName, View};
+
+use crate::peer::rpc::{self, Rpc};
+use crate::replication::hints;
+use crate::replication::state::persist::save;
+use crate::replication::state::{Lineage, member_number, peers_up};
+use crate::{Runtime, join_all};
+
+/// Delay before peers that do not know this run yet are told again.
+const ANNOUNCE_EVERY: Duration = Duration::from_millis(100);
+/// How long a data link waits for the control link, which comes up at about the same time.
+const CONTROL_LINK_WITHIN: Duration = Duration::from_millis(500);
+const CONTROL_LINK_POLL: Duration = Duration::from_millis(5);
+
+/// One side of an exchange.
+#[derive(Serialize, Deserialize)]
+pub struct Summary {
+    node: NodeName,
+    member: u64,
+    lineage: Lineage,
+    quarantined: bool,
+    /// The services of which it holds hints for the other side.
+    hinted: BTreeSet<String>,
+}
+
+/// What the receiver does before it answers, besides comparing.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    /// Nothing more.
+    Compare,
+    /// Takes a durable checkpoint.
+    Checkpoint,
+    /// Makes what it has learned durable.
+    Save,
+}
+
+/// Makes this run known to every member and polls those with hints, for as long as the node runs.
+pub async fn announce(runtime: Arc<Runtime>) {
+    let mut changes = runtime.replica_state.changes();
+    let mut informed = BTreeSet::new();
+    loop {
+        changes.mark_unchanged();
+        let (view, awaited) = (
+            runtime.replica_state.view(),
+            runtime.replica_state.awaited(),
+        );
+        informed.retain(|peer| view.is_up(peer) && !awaited.contains(peer));
+        let peers: Vec<_> = peers_up(&view)
+            .filter(|peer| !informed.contains(*peer))
+            .collect();
+        if peers.is_empty() {
+            drop(changes.changed().await);
+            continue;
+        }
+        let (me, own) = (member_number(&view), runtime.replica_state.lineage());
+        let knows_me = |theirs: Summary| me.is_none_or(|me| theirs.lineage.knows(me, &own));
+        let calls = peers
+            .iter()
+            .map(|peer| exchange(&runtime, peer, Action::Compare));
+        let replies = join_all(calls.collect()).await;
+        for (peer, reply) in peers.into_iter().zip(replies) {
+            if reply.is_ok_and(|theirs| theirs.is_none_or(knows_me)) {
+                informed.insert(peer.clone());
+            }
+        }
+        tokio::time::sleep(ANNOUNCE_EVERY).await;
+    }
+}
+
+/// Checks that rows may flow over a new data link to a peer.
+pub(crate) async fn clear_link(runtime: &Runtime, peer: &NodeName) -> Result<(), String> {
+    let started = Instant::now();
+    loop {
+        match exchange(runtime, peer, Action::Compare).await {
+            Ok(theirs) => return require_trusted(runtime, theirs.as_ref()),
+            Err(why) if started.elapsed() > CONTROL_LINK_WITHIN => return Err(why),
+            Err(_) => tokio::time::sleep(CONTROL_LINK_POLL).await,
+        }
+    }
+}
+
+/// Outdates every existing copy of every member's store, before tombstones older than `before_ms`
+/// are removed: each member takes a checkpoint, and then all of them store all checkpoints.
+pub(crate) async fn fence(runtime: &Runtime, view: &View, before_ms: u64) -> Result<(), String> {
+    if view.nodes().len() == 1 {
+        return Ok(());
+    }
+    act(runtime, Action::Checkpoint).await?;
+    broadcast(runtime, view, Action::Checkpoint).await?;
+    runtime
+        .replica_state
+        .change_lineage(|lineage| lineage.reap_before(before_ms));
+    act(runtime, Action::Save).await?;
+    broadcast(runtime, view, Action::Save).await
+}
+
+async fn broadcast(runtime: &Runtime, view: &View, action: Action) -> Result<(), String> {
+    let own = summary(runtime, view.me())?;
+    let calls = peers_up(view).map(|peer| exchange(runtime, peer, action));
+    for reply in join_all(calls.collect()).await {
+        let Some(theirs) = reply? else { continue };
+        require_trusted(runtime, Some(&theirs))?;
+        let known_here = runtime
+            .replica_state
+            .lineage()
+            .knows(theirs.member, &theirs.lineage);
+        if !known_here || !theirs.lineage.knows(own.member, &own.lineage) {
+            return Err(format!(
+                "the checkpoints of {} and this node differ",
+                theirs.node
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Answers a peer's exchange.
+pub async fn answer(
+    runtime: &Runtime,
+    theirs: &Summary,
+    action: Action,
+) -> Result<Summary, String> {
+    compare(runtime, &theirs.node, Some(theirs));
+    act(runtime, action).await?;
+    summary(runtime, &theirs.node)
+}
+
+/// Returns the peer's side; `None` if its release keeps no lineage.
+async fn exchange(
+    runtime: &Runtime,
+    peer: &NodeName,
+    action: Action,
+) -> Result<Option<Summary>, String> {
+    let request = Rpc::Lineage(summary(runtime, peer)?, action);
+    let reply: Option<Result<Summary, String>> =
+        rpc::call_optional(runtime, peer, &request).await?;
+    let theirs = reply.transpose()?;
+    compare(runtime, peer, theirs.as_ref());
+    Ok(theirs)
+}
+
+fn compare(runtime: &Runtime, peer: &NodeName, theirs: Option<&Summary>) {
+    let started_ms = runtime.clock.started_ms();
+    if let Some(theirs) = theirs {
+        runtime
+            .replica_state
+            .compare(theirs.member, &theirs.lineage, started_ms);
+    }
+    let mut hinted = theirs.iter().flat_map(|theirs| &theirs.hinted);
+    runtime.replica_state.heard_from(
+        peer,
+        hinted.any(|name| runtime.registry.service(name).is_some()),
+    );
+}
+
+async fn act(runtime: &Runtime, action: Action) -> Result<(), String> {
+    match action {
+        Action::Compare => return Ok(()),
+        Action::Checkpoint => runtime.replica_state.change_lineage(Lineage::checkpoint),
+        Action::Save => {}
+    }
+    save(runtime).await
+}
+
+fn summary(runtime: &Runtime, peer: &NodeName) -> Result<Summary, String> {
+    let view = runtime.view();
+    let name = view.me();
+    let mut hints = hints::due(runtime);
+    // A full disk cannot remove the hints that it has delivered.
+    hints.retain(|hint| {
+        view.ring().is_owner(peer, hint.partition) && !runtime.peer_health.is_read_only()
+    });
+    Ok(Summary {
+        node: name.clone(),
+        member: member_number(&view).ok_or_else(|| format!("{name} is not a member"))?,
+        lineage: runtime.replica_state.lineage(),
+        quarantined: runtime.replica_state.is_quarantined(),
+        hinted: hints
+            .iter()
+            .map(|hint| hint.service.name().to_owned())
+            .collect(),
+    })
+}
+
+fn require_trusted(runtime: &Runtime, theirs: Option<&Summary>) -> Result<(), String> {
+    match runtime.replica_state.is_quarantined() || theirs.is_some_and(|one| one.quarantined) {
+        true => Err("a restored data directory is being checked for deleted keys".into()),
+        false => Ok(()),
+    }
+}

@@ -1,0 +1,250 @@
+//! Requests that go to particular replicas, one by one, from tasks outside the executors.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::replica::{Fetched, fetched, is_done, page, page_checksum};
+use vnode::request::{Consistency, Held, ReplyTo, Request, Work};
+use vnode::service::Service;
+use vnode::trace::signed;
+use vnode_ring::{Holder, NodeName, Object, PartitionId, Role};
+
+use crate::scheduler::inbox::Message;
+use crate::{PATIENCE, Runtime};
+
+/// Counts as tried often enough: nobody else is asked in its stead.
+const TRIED: u8 = u8::MAX - 1;
+
+/// Which vnode is asked.
+#[derive(Clone, Copy)]
+pub enum To<'a> {
+    /// One of a preference list, or who stands in for it by now.
+    Holder(Holder),
+    /// The one of that node, whatever the preference lists say. Nobody else is asked in its stead.
+    Vnode(&'a NodeName, PartitionId, Role),
+    /// The one of this node for a partition, whoever owns that.
+    Here(PartitionId),
+}
+
+/// What a vnode is asked.
+struct Asked {
+    work: Work,
+    words: CommandArgs,
+    /// The answer is to wait for the disk.
+    on_disk: bool,
+    /// The answer is to say from which version it is.
+    traced: bool,
+}
+
+impl Asked {
+    fn of(work: Work, words: CommandArgs) -> Asked {
+        Asked {
+            work,
+            words,
+            on_disk: false,
+            traced: false,
+        }
+    }
+}
+
+/// What one replica holds under a key.
+pub struct Replica {
+    /// Its node.
+    pub node: NodeName,
+    /// Its partition.
+    pub partition: PartitionId,
+    /// As what it holds the key.
+    pub role: Role,
+    /// The live values, oldest dot first.
+    pub values: Result<Vec<Vec<u8>>, Failure>,
+    /// The version of the guest on its vnode, if it has answered.
+    pub version: Option<String>,
+}
+
+/// What each replica of a key holds right now, in the order of preference.
+pub async fn inspect(
+    runtime: &Runtime,
+    service: &Arc<Service>,
+    key: &[u8],
+) -> Result<Vec<Replica>, Failure> {
+    let view = runtime.view();
+    let hash = service.placement.hash_of(key);
+    let range = view.ring().size().range_of(hash);
+    let held = Held { hash, digest: 0 };
+    let mut replicas = Vec::new();
+    for holder in &view.preferred(range, service.n()) {
+        let words = CommandArgs::copy([key, &held.to_bytes()]);
+        let asked = Asked {
+            traced: true,
+            ..Asked::of(Work::Fetch, words)
+        };
+        let answer = send(runtime, service, range, To::Holder(*holder), asked).await;
+        let (version, values) = match &answer {
+            Ok(answer) => {
+                let (version, answer) = signed(answer);
+                (version.map(str::to_owned), live_values(answer))
+            }
+            Err(failure) => (None, Err(failure.clone())),
+        };
+        let node = view.nodes().get(usize::from(holder.node));
+        replicas.push(Replica {
+            node: node.unwrap_or(view.me()).clone(),
+            partition: holder.partition,
+            role: holder.role,
+            values,
+            version,
+        });
+    }
+    Ok(replicas)
+}
+
+/// Asks one replica and waits until it has done what it was asked. Returns its answer, which can be read with the functions of
+/// [`replica`](vnode::replica).
+pub async fn request(
+    runtime: &Runtime,
+    service: &Arc<Service>,
+    range: PartitionId,
+    to: To<'_>,
+    work: Work,
+    words: CommandArgs,
+) -> Result<Vec<u8>, Failure> {
+    let asked = Asked::of(work, words);
+    send(runtime, service, range, to, asked).await
+}
+
+/// Has one replica take in these rows, and waits until it has them on disk.
+pub async fn entrust(
+    runtime: &Runtime,
+    service: &Arc<Service>,
+    range: PartitionId,
+    to: To<'_>,
+    rows: &[u8],
+) -> Result<(), Failure> {
+    let asked = Asked {
+        on_disk: true,
+        ..Asked::of(Work::Merge, page_words(rows))
+    };
+    send(runtime, service, range, to, asked).await.map(drop)
+}
+
+/// The same as a fetch, answered when what the replica holds is on its disk.
+pub async fn confirm(
+    runtime: &Runtime,
+    service: &Arc<Service>,
+    range: PartitionId,
+    of: To<'_>,
+    words: CommandArgs,
+) -> Result<Vec<u8>, Failure> {
+    let asked = Asked {
+        on_disk: true,
+        ..Asked::of(Work::Fetch, words)
+    };
+    send(runtime, service, range, of, asked).await
+}
+
+/// The rows of the vnode here from a place on, packed as in a [`Batch`](vnode_store::Batch), and where the next ones begin;
+/// empty after the last.
+pub async fn local_rows(
+    runtime: &Runtime,
+    service: &Arc<Service>,
+    partition: PartitionId,
+    place: &[u8],
+) -> Result<(Vec<u8>, Vec<u8>), Failure> {
+    let words = CommandArgs::copy([place]);
+    let answer = request(
+        runtime,
+        service,
+        partition,
+        To::Here(partition),
+        Work::Page,
+        words,
+    )
+    .await?;
+    let (rows, next) = page(&answer).ok_or_else(|| Failure::of_answer(&answer))?;
+    Ok((rows.to_vec(), next.to_vec()))
+}
+
+async fn send(
+    runtime: &Runtime,
+    service: &Arc<Service>,
+    range: PartitionId,
+    to: To<'_>,
+    asked: Asked,
+) -> Result<Vec<u8>, Failure> {
+    let (partition, role) = match to {
+        To::Holder(holder) => (holder.partition, holder.role),
+        To::Vnode(_, partition, role) => (partition, role),
+        To::Here(partition) => (partition, Role::Fallback),
+    };
+    let within = runtime.limits.request_timeout;
+    let (reply_to, reply) = oneshot::channel();
+    let request = Request {
+        service: service.index,
+        work: asked.work,
+        command: 0,
+        partition,
+        range,
+        hash: 0,
+        words: asked.words,
+        now_ms: runtime.clock.now_ms(),
+        id: 0,
+        alone: false,
+        role,
+        consistency: Consistency {
+            n: u8::try_from(service.n()).unwrap_or(u8::MAX),
+            dw: asked.on_disk.into(),
+            ..Consistency::single(within)
+        },
+        trace: asked.traced.then(Box::default),
+        tries: match to {
+            To::Vnode(..) => TRIED,
+            To::Holder(_) | To::Here(_) => 0,
+        },
+        arrived: Instant::now(),
+        reply_to: ReplyTo::Task(reply_to),
+    };
+    let cell = runtime
+        .scheduler
+        .cell(usize::from(service.index), partition);
+    let Some(inbox) = runtime
+        .scheduler
+        .inboxes()
+        .get(runtime.scheduler.executor_of(cell))
+    else {
+        return Err(Failure::Draining);
+    };
+    inbox.send(match to {
+        To::Holder(_) => Message::Request(Box::new(request)),
+        To::Vnode(node, ..) => Message::Send(node.clone(), Box::new(request)),
+        To::Here(_) => Message::Here(Box::new(request)),
+    });
+    match tokio::time::timeout(within + PATIENCE, reply).await {
+        Ok(Ok(answer)) if is_done(signed(&answer).1).is_some() => Ok(answer),
+        Ok(Ok(refusal)) => Err(Failure::of_answer(&refusal)),
+        Ok(Err(_)) => Err(Failure::Draining),
+        Err(_) => Err(Failure::Timeout {
+            within,
+            limit: "request_timeout",
+        }),
+    }
+}
+
+/// Rows as they go to another vnode, with their checksum.
+pub fn page_words(rows: &[u8]) -> CommandArgs {
+    CommandArgs::copy([rows, &page_checksum(rows).to_le_bytes()])
+}
+
+fn live_values(answer: &[u8]) -> Result<Vec<Vec<u8>>, Failure> {
+    let said = fetched(answer, 1).ok_or_else(|| Failure::of_answer(answer))?;
+    match said.first() {
+        Some(Fetched::Object(object)) => {
+            let object = Object::decode(object)
+                .map_err(|error| Failure::Usage(format!("a replica's object: {error}")))?;
+            Ok(object.live().map(<[u8]>::to_vec).collect())
+        }
+        _ => Ok(Vec::new()),
+    }
+}

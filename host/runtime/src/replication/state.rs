@@ -1,0 +1,404 @@
+//! The node's one record of how far its replicas can be trusted.
+//!
+//! Reads, readiness, status and `settled` all follow from it. [`completeness`] says which replicas
+//! hold all their rows, [`lineage`] detects a store that was restored from an older copy, and
+//! [`survey`] decides where missing rows come from. The loops that act on it are
+//! `coordinator::{refill, restore}`.
+//!
+//! Changes are saved in the background. That is safe because rows are durable before their replica
+//! is marked complete, and peers only ever hear the saved lineage.
+
+mod completeness;
+mod file;
+mod lineage;
+pub mod persist;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use vnode::service::Service;
+use vnode_replica::{ReplicaId, position};
+use vnode_ring::{NodeName, PartitionId, View};
+use vnode_store::{Engine, StoreError};
+
+use self::completeness::Positions;
+use self::file::{Record, RecordFile};
+use self::lineage::Loss;
+
+pub(crate) use self::lineage::Lineage;
+pub use self::survey::Location;
+pub use self::survey::Report;
+pub use self::survey::ServiceReport;
+pub use self::survey::Survey;
+
+/// What the owner of a partition tells the next owner along with the last rows.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Manifest {
+    from: NodeName,
+    partition: PartitionId,
+    /// The complete replicas, by service.
+    complete: Vec<(String, Positions)>,
+}
+
+/// See the module.
+pub struct ReplicaState {
+    services: Vec<Arc<Service>>,
+    /// Locked while it is written. A memory store has none.
+    file: Mutex<Option<RecordFile>>,
+    state: Mutex<State>,
+    /// Mirrors `suspect_before_ms` for the data threads.
+    quarantined: AtomicBool,
+    changes: watch::Sender<()>,
+}
+
+struct State {
+    view: Arc<View>,
+    record: Record,
+    saved: Record,
+    /// See [`Report::era`].
+    era: u64,
+    /// Partitions that are being handed to this node. A restart forgets them, as it may the rows.
+    arriving: BTreeMap<PartitionId, Manifest>,
+    /// The peers that this run has compared lineages with, and whether each holds hints for it.
+    compared: BTreeMap<NodeName, bool>,
+    /// The node has been ready as an owner since it last may have lost rows.
+    caught_up: bool,
+    /// Why the refill does not proceed.
+    obstacle: Option<String>,
+    /// The store had rows of an earlier run when this one began.
+    reopened: bool,
+}
+
+impl ReplicaState {
+    /// Reads the record and begins a run with the random id `run`. To be called before any
+    /// partition of the store is opened.
+    pub(crate) fn open(
+        engine: &Engine,
+        services: Vec<Arc<Service>>,
+        view: Arc<View>,
+        run: u64,
+    ) -> ReplicaState {
+        let file = engine.directory().map(RecordFile::in_directory);
+        let found = file.as_ref().map_or(Ok(None), RecordFile::read);
+        let found = found.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read which replicas are complete; verifying them all");
+            Some(Record::default())
+        });
+        let reopened = !engine.partitions().is_empty();
+        let saved = found.clone().unwrap_or_default();
+        let mut record = found.unwrap_or_else(|| first_record(&view, &services, reopened));
+        record.lineage.start(run);
+        let this = ReplicaState {
+            services,
+            file: Mutex::new(file),
+            state: Mutex::new(State {
+                view: Arc::clone(&view),
+                record,
+                saved,
+                era: run,
+                arriving: BTreeMap::new(),
+                compared: BTreeMap::new(),
+                caught_up: false,
+                obstacle: None,
+                reopened,
+            }),
+            quarantined: AtomicBool::new(false),
+            changes: watch::Sender::new(()),
+        };
+        this.follow(&view);
+        if let Err(error) = this.save() {
+            tracing::warn!(%error, "cannot record which replicas are complete; retrying");
+        }
+        this
+    }
+
+    /// Adopts a view. To be called before its partitions are served.
+    pub fn follow(&self, view: &Arc<View>) {
+        self.change(|state| {
+            let before = std::mem::replace(&mut state.view, Arc::clone(view));
+            if !state.record.complete.is_of_cluster(view) {
+                state.distrust();
+            }
+            state
+                .record
+                .complete
+                .follow(view, &replication(&self.services));
+            let (members, transfers) = (view.map().members(), view.map().transfers());
+            state.arriving.retain(|partition, manifest| {
+                // A sender that was removed by force may not have finished.
+                let arrived = view.owns(*partition)
+                    && before.ring().is_owner(&manifest.from, *partition)
+                    && members.contains_key(&manifest.from);
+                for (service, complete) in manifest.complete.iter().filter(|_| arrived) {
+                    state.record.complete.add(service, *partition, *complete);
+                }
+                transfers
+                    .get(partition)
+                    .is_some_and(|transfer| transfer.to == *view.me())
+            });
+            let numbers: BTreeSet<u64> = members.values().map(|one| one.card.number).collect();
+            state
+                .record
+                .lineage
+                .retain_peers(|number| numbers.contains(&number));
+        });
+    }
+
+    /// The view that was adopted last.
+    pub(crate) fn view(&self) -> Arc<View> {
+        Arc::clone(&self.lock().view)
+    }
+
+    /// What is complete in a partition that this node hands over.
+    pub fn manifest(&self, partition: PartitionId) -> Manifest {
+        let state = self.lock();
+        let names = self.services.iter().map(|service| service.name());
+        let complete = names.map(|name| (name.into(), state.record.complete.of(name, partition)));
+        Manifest {
+            from: state.view.me().clone(),
+            partition,
+            complete: complete.collect(),
+        }
+    }
+
+    /// Keeps a manifest until its partition arrives. False if this node does not expect it yet.
+    pub fn expect(&self, manifest: Manifest) -> bool {
+        let mut state = self.lock();
+        let transfer = state.view.map().transfers().get(&manifest.partition);
+        let comes = transfer.is_some_and(|transfer| transfer.to == *state.view.me());
+        if comes {
+            state.arriving.insert(manifest.partition, manifest);
+        }
+        comes
+    }
+
+    /// Marks replicas as complete, unless the node was found to have lost rows since `era`.
+    pub fn mark_complete(&self, era: u64, replicas: &[(&Arc<Service>, ReplicaId)]) {
+        self.change(|state| {
+            for (service, ReplicaId { partition, range }) in replicas {
+                if state.era == era && state.view.owns(*partition) {
+                    let at = position(state.view.ring().size(), *partition, *range);
+                    let one = Positions::default().with(at);
+                    state.record.complete.add(service.name(), *partition, one);
+                }
+            }
+        });
+    }
+
+    /// The owned partitions with an incomplete replica.
+    pub fn incomplete(&self) -> BTreeSet<PartitionId> {
+        let gaps = self.services.iter().flat_map(|service| service.gaps.all());
+        gaps.map(|replica| replica.partition).collect()
+    }
+
+    /// Whether the node has all the rows that it should have had at its start: its replicas
+    /// are complete, and no peer that is up still holds hints for it.
+    ///
+    /// Partitions that a serving node takes over from a lost member do not count: all survivors
+    /// get some at once, and a load balancer would be left without a node.
+    pub fn is_ready(&self) -> bool {
+        let state = self.lock();
+        state.caught_up || !state.owns_any() && !self.is_quarantined()
+    }
+
+    /// Why incomplete replicas wait, if they do.
+    pub fn obstacle(&self) -> Option<String> {
+        self.lock().obstacle.clone()
+    }
+
+    /// Records why incomplete replicas wait.
+    pub fn set_obstacle(&self, obstacle: Option<String>) {
+        self.lock().obstacle = obstacle;
+    }
+
+    /// See [`Report::era`].
+    pub fn era(&self) -> u64 {
+        self.lock().era
+    }
+
+    /// This node's report, without what it stores.
+    pub fn report(&self) -> Report {
+        let state = self.lock();
+        let up = state
+            .view
+            .nodes()
+            .iter()
+            .filter(|node| state.view.is_up(node));
+        Report {
+            era: state.era,
+            epoch: state.view.map().epoch(),
+            up: up.cloned().collect(),
+            complete: state.record.complete.clone(),
+            reaped_before_ms: state.record.lineage.reaped_before_ms(),
+            ..Report::default()
+        }
+    }
+
+    /// The lineage as peers may hear it.
+    pub(crate) fn lineage(&self) -> Lineage {
+        let state = self.lock();
+        state.record.lineage.with_history_of(&state.saved.lineage)
+    }
+
+    pub(crate) fn change_lineage(&self, change: impl FnOnce(&mut Lineage)) {
+        self.change(|state| change(&mut state.record.lineage));
+    }
+
+    /// Notes that a peer has answered, and whether it holds writes that this node missed.
+    pub(crate) fn heard_from(&self, peer: &NodeName, has_hints: bool) {
+        self.change(|state| {
+            state.compared.insert(peer.clone(), has_hints);
+        });
+    }
+
+    /// The peers whose hints keep this node from being ready.
+    pub fn awaited(&self) -> Vec<NodeName> {
+        let state = self.lock();
+        let awaited =
+            |peer: &&NodeName| !state.caught_up && state.compared.get(*peer) == Some(&true);
+        peers_up(&state.view).filter(awaited).cloned().collect()
+    }
+
+    /// Learns from the lineage of the peer with that member number. Rows written since
+    /// `started_ms` are never suspected.
+    pub(crate) fn compare(&self, number: u64, theirs: &Lineage, started_ms: u64) {
+        self.change(|state| {
+            let Some(me) = member_number(&state.view) else {
+                return;
+            };
+            let Some(loss) = state.record.lineage.merge(me, number, theirs) else {
+                return;
+            };
+            state.distrust();
+            if state.reopened {
+                tracing::warn!("the data directory is older than a peer remembers; refilling");
+                if let Loss::Deletes { before_ms } = loss {
+                    state.record.suspect_before_ms = Some(before_ms.min(started_ms));
+                }
+            }
+        });
+    }
+
+    /// Whether the store may hold deleted keys, so that no row may leave this node.
+    pub fn is_quarantined(&self) -> bool {
+        self.quarantined.load(Ordering::Acquire)
+    }
+
+    /// During a quarantine: rows older than this may be deleted keys.
+    pub fn suspect_before_ms(&self) -> Option<u64> {
+        self.lock().record.suspect_before_ms
+    }
+
+    /// Ends the quarantine, unless another loss was detected since `era`.
+    pub fn lift_quarantine(&self, era: u64) {
+        self.change(|state| {
+            if state.era == era {
+                state.record.suspect_before_ms = None;
+            }
+        });
+    }
+
+    /// Signals each change of the record or the view.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Makes the record durable. Blocks.
+    pub(crate) fn save(&self) -> Result<(), StoreError> {
+        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let unsaved = {
+            let state = self.lock();
+            (state.record != state.saved).then(|| state.record.clone())
+        };
+        if let Some(record) = unsaved {
+            file.as_ref().map_or(Ok(()), |file| file.write(&record))?;
+            self.lock().saved = record;
+        }
+        Ok(())
+    }
+
+    /// Applies a change and updates everything that is derived from the state.
+    fn change(&self, change: impl FnOnce(&mut State)) {
+        let mut state = self.lock();
+        change(&mut state);
+        let (view, record) = (&state.view, &state.record);
+        self.quarantined
+            .store(record.suspect_before_ms.is_some(), Ordering::Release);
+        for service in &self.services {
+            service.gaps.replace(
+                record
+                    .complete
+                    .gaps(view, service.name(), service.n())
+                    .collect(),
+            );
+        }
+        let complete = self.services.iter().all(|service| service.gaps.is_empty());
+        let compared = peers_up(view).all(|peer| state.compared.get(peer) == Some(&false));
+        state.caught_up |= complete && compared && state.owns_any();
+        self.changes.send_replace(());
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    /// Forgets everything that says that rows are here.
+    fn distrust(&mut self) {
+        self.record.complete.clear();
+        self.arriving.clear();
+        self.era = self.era.wrapping_add(1);
+        self.caught_up = false;
+    }
+
+    fn owns_any(&self) -> bool {
+        self.view.ring().owners().contains(self.view.me())
+    }
+}
+
+/// The record of a store that has none.
+fn first_record(view: &View, services: &[Arc<Service>], reopened: bool) -> Record {
+    let mut record = Record::default();
+    record.complete.follow(view, &replication(services));
+    for service in services {
+        let complete = match (reopened, view.nodes().len()) {
+            // An older release wrote it, most likely with the `n` that the cluster began with.
+            (true, _) => view.map().n(),
+            // There are no rows anywhere.
+            (false, 1) => service.n(),
+            (false, _) => 0,
+        };
+        for partition in view.ring().partitions_of(view.me()) {
+            record
+                .complete
+                .add(service.name(), partition, Positions::all(complete));
+        }
+    }
+    record
+}
+
+fn replication(services: &[Arc<Service>]) -> Vec<(&str, u16)> {
+    services
+        .iter()
+        .map(|service| (service.name(), service.n()))
+        .collect()
+}
+
+/// The other members that this node sends writes to.
+pub(crate) fn peers_up(view: &View) -> impl Iterator<Item = &NodeName> {
+    view.nodes()
+        .iter()
+        .filter(|node| *node != view.me() && view.is_up(node))
+}
+
+/// The number that identifies this node's membership.
+pub(crate) fn member_number(view: &View) -> Option<u64> {
+    Some(view.map().members().get(view.me())?.card.number)
+}

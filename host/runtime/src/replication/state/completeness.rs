@@ -1,0 +1,132 @@
+//! Which of a node's replicas hold all their rows. Pure state.
+//!
+//! The record is positive: a replica is incomplete until something marks it complete, so a lost
+//! record, a new service, a larger `n` and a partition that arrived without its rows are one case.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use vnode_config::N_MAX;
+use vnode_replica::ReplicaId;
+use vnode_ring::{PartitionId, RingSize, Split, View};
+
+/// Some of the `n` ranges that one partition replicates. Bit `i` stands for the range in whose
+/// preference list the partition is at position `i`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Positions(u8);
+
+const _: () = assert!(N_MAX as u32 <= u8::BITS);
+
+impl Positions {
+    /// The positions below `n`.
+    pub(crate) fn all(n: u16) -> Positions {
+        (0..n).fold(Positions::default(), Positions::with)
+    }
+
+    pub(crate) fn with(self, position: u16) -> Positions {
+        Positions(self.0 | 1_u8.unbounded_shl(position.into()))
+    }
+
+    pub(crate) fn contains(self, position: u16) -> bool {
+        self.0.unbounded_shr(position.into()) & 1 == 1
+    }
+}
+
+/// The complete replicas of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Completeness {
+    /// The cluster whose rows these are.
+    cluster: String,
+    /// The size and generation of the ring that numbers the partitions.
+    ring: (u16, u8),
+    /// By service, then by partition number.
+    services: BTreeMap<String, Vec<Positions>>,
+}
+
+impl Completeness {
+    /// Adapts the record to the cluster as it is now, and to these services with their `n`. A
+    /// replica that stops receiving writes is no longer complete.
+    pub(crate) fn follow(&mut self, view: &View, services: &[(&str, u16)]) {
+        if !self.is_of_cluster(view) {
+            self.services.clear();
+        }
+        let size = view.ring().size();
+        let services = services.iter().map(|&(service, n)| {
+            let partitions = size.partitions().map(|one| match view.owns(one) {
+                true => self.inherited(service, n, size, one),
+                false => Positions::default(),
+            });
+            (service.to_owned(), partitions.collect())
+        });
+        *self = Completeness {
+            cluster: view.map().cluster().to_string(),
+            ring: (size.get(), size.generation()),
+            services: services.collect(),
+        };
+    }
+
+    /// What is complete in a partition of the current ring, which may have been resized since.
+    fn inherited(&self, service: &str, n: u16, now: RingSize, partition: PartitionId) -> Positions {
+        let all = Positions::all(n);
+        let before = RingSize::of_generation(self.ring.0.into(), self.ring.1).ok();
+        if before == Some(now) {
+            return Positions(self.of(service, partition).0 & all.0);
+        }
+        let precedes = |ring: &RingSize| ring.next_generation(now.get().into()).ok() == Some(now);
+        let split = before
+            .filter(precedes)
+            .and_then(|ring| Split::new(ring, now, n));
+        let is_complete = |source: &PartitionId| self.of(service, *source) == all;
+        match split.is_some_and(|split| split.sources(partition).iter().all(is_complete)) {
+            true => all,
+            false => Positions::default(),
+        }
+    }
+
+    pub(crate) fn is_of_cluster(&self, view: &View) -> bool {
+        self.cluster == view.map().cluster().to_string()
+    }
+
+    /// The complete replicas of a partition.
+    pub(crate) fn of(&self, service: &str, partition: PartitionId) -> Positions {
+        let partitions = self.services.get(service);
+        let found = partitions.and_then(|all| all.get(usize::from(partition.number())));
+        found.copied().unwrap_or_default()
+    }
+
+    /// Marks replicas of a partition as complete.
+    pub(crate) fn add(&mut self, service: &str, partition: PartitionId, more: Positions) {
+        let partitions = self.services.get_mut(service);
+        if let Some(found) = partitions.and_then(|all| all.get_mut(usize::from(partition.number())))
+        {
+            found.0 |= more.0;
+        }
+    }
+
+    /// Marks every replica as incomplete.
+    pub(crate) fn clear(&mut self) {
+        for partitions in self.services.values_mut() {
+            partitions.fill(Positions::default());
+        }
+    }
+
+    /// The incomplete replicas of a service among those that the node owns.
+    pub(crate) fn gaps(
+        &self,
+        view: &View,
+        service: &str,
+        n: u16,
+    ) -> impl Iterator<Item = ReplicaId> {
+        let size = view.ring().size();
+        view.ring()
+            .partitions_of(view.me())
+            .flat_map(move |partition| {
+                let complete = self.of(service, partition);
+                let missing = (0..n).filter(move |position| !complete.contains(*position));
+                missing.map(move |position| ReplicaId {
+                    partition,
+                    range: size.after(partition, size.get() - position),
+                })
+            })
+    }
+}

@@ -1,0 +1,92 @@
+//! The file `replicas` in the store's directory, so that it shares the fate of the rows.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use vnode_store::{StoreError, sealed};
+
+use super::completeness::Completeness;
+use super::lineage::Lineage;
+
+const FORMAT: u32 = 1;
+
+/// What a node records about its replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) complete: Completeness,
+    pub(super) lineage: Lineage,
+    /// Set while rows older than this may be deleted keys, milliseconds since 1970.
+    pub(super) suspect_before_ms: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Versioned<R> {
+    format: u32,
+    record: R,
+}
+
+/// One line of JSON and a checksum, replaced atomically.
+#[derive(Clone)]
+pub(super) struct RecordFile(PathBuf);
+
+impl RecordFile {
+    pub(super) fn in_directory(directory: &Path) -> RecordFile {
+        RecordFile(directory.join("replicas"))
+    }
+
+    pub(super) fn read(&self) -> Result<Option<Record>, StoreError> {
+        let Some(text) = sealed::read(&self.0)? else {
+            return Ok(None);
+        };
+        match serde_json::from_str(&text).map_err(|error| self.corrupt(&error))? {
+            Versioned {
+                format: FORMAT,
+                record,
+            } => Ok(Some(record)),
+            Versioned { format, .. } => Err(StoreError::Newer {
+                path: self.0.clone(),
+                found: format,
+                known: FORMAT,
+            }),
+        }
+    }
+
+    pub(super) fn write(&self, record: &Record) -> Result<(), StoreError> {
+        let text = serde_json::to_string(&Versioned {
+            format: FORMAT,
+            record,
+        });
+        sealed::write(
+            &self.0,
+            &(text.map_err(|error| self.corrupt(&error))? + "\n"),
+        )
+    }
+
+    fn corrupt(&self, error: &serde_json::Error) -> StoreError {
+        StoreError::Corrupt {
+            path: self.0.clone(),
+            what: error.to_string(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_reads_and_writes_unchanged() {
+        let golden = concat!(
+            r#"{"format":1,"record":{"complete":{"cluster":"c1","ring":[8,0],"#,
+            r#""services":{"kv":[7,0,0,1,0,0,7,0]}},"lineage":{"history":[{"run":9,"step":2}],"#,
+            r#""peers":{"18446744073709551615":{"run":4,"step":0}},"reaped_before_ms":5},"#,
+            r#""suspect_before_ms":5}}"#,
+            "\n"
+        );
+        let directory = tempfile::tempdir().unwrap();
+        let file = RecordFile::in_directory(directory.path());
+        sealed::write(&file.0, golden).unwrap();
+        file.write(&file.read().unwrap().unwrap()).unwrap();
+        assert_eq!(sealed::read(&file.0).unwrap().unwrap(), golden);
+    }
+}

@@ -1,0 +1,225 @@
+//! What the members report about their replicas, and what follows from it. Pure decisions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use vnode_replica::ReplicaId;
+use vnode_ring::{MemberStatus, NodeName, PartitionId, View};
+
+use super::completeness::Completeness;
+
+/// What one member says about itself.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// Changes whenever the node may have lost rows: at a start, and when a restore is detected.
+    pub(crate) era: u64,
+    /// The epoch of its cluster map.
+    pub(crate) epoch: u64,
+    /// The members that it sends writes to.
+    pub(crate) up: BTreeSet<NodeName>,
+    pub(crate) complete: Completeness,
+    pub(crate) reaped_before_ms: u64,
+    /// The services that it runs, by name.
+    pub services: BTreeMap<String, ServiceReport>,
+    /// Services that it has rows of and does not run.
+    pub unserved: BTreeSet<String>,
+}
+
+/// The part of a [`Report`] about one service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ServiceReport {
+    /// Replicas of each key.
+    pub n: u16,
+    /// Partitions with rows, owned or not.
+    pub occupied: BTreeSet<PartitionId>,
+}
+
+/// A vnode on some node.
+pub type Location<'a> = (&'a NodeName, PartitionId);
+
+/// The reports of all members that are up, this node included.
+pub struct Survey {
+    /// The view in which the members were asked.
+    pub view: Arc<View>,
+    /// `None` for a member whose release keeps no record.
+    pub reports: BTreeMap<NodeName, Option<Report>>,
+}
+
+/// What is known of one primary replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Primary {
+    Complete,
+    Incomplete,
+    /// It may hold rows that cannot be read now.
+    Unavailable,
+}
+
+impl Survey {
+    /// Checks that the members see one cluster. Only then does every later write reach this node.
+    pub fn check_agreement(&self) -> Result<(), String> {
+        let me = self.view.me();
+        let own = self.report(me).map(|report| &report.services);
+        for (node, report) in self.reporting() {
+            if report.epoch != self.view.map().epoch() {
+                return Err(format!("{node} has another version of the cluster map"));
+            }
+            if !report.up.contains(me) {
+                return Err(format!("{node} does not see this node yet"));
+            }
+            if let Some(unseen) = report.up.iter().find(|other| !self.view.is_up(other)) {
+                return Err(format!("{node} reaches {unseen}, and this node does not"));
+            }
+            for (service, theirs) in &report.services {
+                let ours = own.and_then(|own| own.get(service));
+                if ours.is_some_and(|ours| ours.n != theirs.n) {
+                    return Err(format!("{node} runs {service} with n={}", theirs.n));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether no member can have lost rows between this survey and a later one.
+    pub fn still_holds(&self, later: &Survey) -> bool {
+        self.reporting().all(|(node, report)| {
+            later
+                .report(node)
+                .is_some_and(|later| later.era == report.era)
+        })
+    }
+
+    /// The vnodes whose rows make a replica of this node complete, or why it has to wait.
+    ///
+    /// They are all that are up and hold anything. That suffices if one of them is complete, or if
+    /// no primary is missing: then nobody has more, which is how a cluster starts cold.
+    pub fn sources(
+        &self,
+        service: &str,
+        n: u16,
+        replica: ReplicaId,
+    ) -> Result<Vec<Location<'_>>, String> {
+        let primaries = self.primaries(service, n, replica.range);
+        if !primaries
+            .iter()
+            .any(|(_, state)| *state == Primary::Complete)
+        {
+            self.require_available(service, &primaries)?;
+        }
+        let (mut hints, mut owners) = (Vec::new(), Vec::new());
+        for ((owner, partition), _) in primaries {
+            for (node, report) in &self.reports {
+                let has_rows = report.as_ref().map_or(node == owner, |report| {
+                    let service = report.services.get(service);
+                    service.is_some_and(|service| service.occupied.contains(&partition))
+                });
+                if has_rows && node != owner {
+                    hints.push((node, partition));
+                }
+                // An empty owner may receive these hints at any moment.
+                let may_have_rows = has_rows || self.has_rows_anywhere(service, partition);
+                let serves = self.serves(node, service);
+                if node == owner && partition != replica.partition && may_have_rows && serves {
+                    owners.push((node, partition));
+                }
+            }
+        }
+        // Hints first: those that are handed off meanwhile are then found at their owners.
+        hints.append(&mut owners);
+        Ok(hints)
+    }
+
+    /// A complete replica of a range on another node that knows of all tombstones removed before
+    /// `before_ms`. `None` if there is none to wait for.
+    pub fn witness(
+        &self,
+        (service, n): (&str, u16),
+        range: PartitionId,
+        before_ms: u64,
+    ) -> Result<Option<Location<'_>>, String> {
+        let primaries = self.primaries(service, n, range);
+        let found = primaries.iter().find(|((node, _), state)| {
+            let is_current = self
+                .report(node)
+                .is_some_and(|one| one.reaped_before_ms >= before_ms);
+            *state == Primary::Complete && is_current && *node != self.view.me()
+        });
+        // Even a member that is marked down may return, and would then take the deleted keys in.
+        let away = primaries
+            .iter()
+            .find(|((node, _), _)| !self.reports.contains_key(*node));
+        match (found, away) {
+            (Some((location, _)), _) => Ok(Some(*location)),
+            (None, Some(((node, _), _))) => Err(format!(
+                "only {node} can tell which keys were deleted; start it, or force-remove it"
+            )),
+            (None, None) => self.require_available(service, &primaries).map(|()| None),
+        }
+    }
+
+    fn primaries(&self, service: &str, n: u16, range: PartitionId) -> Vec<(Location<'_>, Primary)> {
+        let ring = self.view.ring();
+        let primary = |position| {
+            let partition = ring.size().after(range, position);
+            let owner = ring.owner(partition);
+            let member = self.view.map().members().get(owner);
+            let given_up = member.is_some_and(|member| member.status == MemberStatus::Down);
+            let state = match self.reports.get(owner) {
+                None if given_up => Primary::Incomplete,
+                None => Primary::Unavailable,
+                Some(None) if self.serves(owner, service) => Primary::Complete,
+                Some(None) => Primary::Incomplete,
+                Some(Some(report)) if report.unserved.contains(service) => Primary::Unavailable,
+                Some(Some(report)) if report.complete.of(service, partition).contains(position) => {
+                    Primary::Complete
+                }
+                Some(Some(_)) => Primary::Incomplete,
+            };
+            ((owner, partition), state)
+        };
+        (0..n).map(primary).collect()
+    }
+
+    fn require_available(
+        &self,
+        service: &str,
+        primaries: &[(Location<'_>, Primary)],
+    ) -> Result<(), String> {
+        match primaries
+            .iter()
+            .find(|(_, state)| *state == Primary::Unavailable)
+        {
+            None => Ok(()),
+            Some(((node, _), _)) if self.view.is_up(node) => Err(format!(
+                "{node} may have the only copy and does not run {service}; restart it with that guest"
+            )),
+            Some(((node, _), _)) => Err(format!(
+                "{node} may have the only copy and is not up; start it, or run `host cluster down {node}`"
+            )),
+        }
+    }
+
+    fn serves(&self, node: &NodeName, service: &str) -> bool {
+        match (self.report(node), self.view.map().members().get(node)) {
+            (Some(report), _) => report.services.contains_key(service),
+            (None, member) => member.is_some_and(|one| one.card.guests.contains_key(service)),
+        }
+    }
+
+    fn has_rows_anywhere(&self, service: &str, partition: PartitionId) -> bool {
+        let mut services = self
+            .reporting()
+            .filter_map(|(_, report)| report.services.get(service));
+        services.any(|service| service.occupied.contains(&partition))
+    }
+
+    fn report(&self, node: &NodeName) -> Option<&Report> {
+        self.reports.get(node)?.as_ref()
+    }
+
+    fn reporting(&self) -> impl Iterator<Item = (&NodeName, &Report)> {
+        self.reports
+            .iter()
+            .filter_map(|(node, report)| Some((node, report.as_ref()?)))
+    }
+}

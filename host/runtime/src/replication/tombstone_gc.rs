@@ -1,0 +1,233 @@
+//! Tombstones that nobody needs any more are removed from all replicas.
+//!
+//! The mark of a deleted key is kept, or a replica that has not heard of the delete would bring the key back. It may go when nobody
+//! is left who could: riak_kv removes it from each replica after three seconds on its own, and lost keys that were written again
+//! meanwhile (riak_kv 679, "doomstones"). Here the owner of a range's first partition asks everybody, and only goes on if
+//!
+//! - the delete is older than `tombstone_grace`, so that nothing of the time before is still under way,
+//! - all members of the cluster are up and no partition is moving,
+//! - every replica holds exactly this tombstone, and no other vnode of any member holds anything under the key: no hint, and
+//!   nothing that was written with a larger n,
+//! - all members have taken a checkpoint since, by which an older copy of a store is recognised.
+//!
+//! A replica on which the removal fails gives the tombstone back to the others, by a read or by anti-entropy, and it goes the next time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::replica::{Fetched, fetched, listed};
+use vnode::request::{Held, Work};
+use vnode::service::Service;
+use vnode_config::N_MAX;
+use vnode_ring::{PartitionId, Role, View};
+use vnode_wasm::Digests;
+
+use crate::replication::lineage;
+use crate::replication::replicas::{self, To};
+use crate::{Runtime, join_all};
+
+/// Shortest time between two looks at the same range.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+/// Longest time between two looks at the same range.
+const PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
+/// Tombstones that are asked about at once.
+const AT_ONCE: usize = 512;
+/// Tombstones that share one checkpoint at most, which bounds the memory of a pass.
+const PER_CHECKPOINT: usize = 16 * 1024;
+
+/// Removes the tombstones of this node's ranges when they are old enough, for as long as the node runs.
+pub async fn reap(runtime: Arc<Runtime>) {
+    let grace = runtime.limits.tombstone_grace;
+    let pause = (grace / 24).clamp(PAUSE_MIN, PAUSE_MAX);
+    loop {
+        tokio::time::sleep(pause).await;
+        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        let pass = Pass {
+            runtime: &runtime,
+            view: runtime.view(),
+            before_ms: runtime.clock.now_ms().saturating_sub(grace_ms),
+            agreed: Vec::new(),
+        };
+        pass.run().await;
+    }
+}
+
+/// One pass over this node's ranges.
+struct Pass<'a> {
+    runtime: &'a Runtime,
+    /// The cluster in which `agreed` was established.
+    view: Arc<View>,
+    before_ms: u64,
+    /// Tombstones that may go after the next checkpoint, with their services and ranges.
+    agreed: Vec<(&'a Arc<Service>, PartitionId, Digests)>,
+}
+
+impl<'a> Pass<'a> {
+    async fn run(mut self) {
+        for service in self.runtime.services() {
+            for range in self.runtime.ring_size().partitions() {
+                if let Err(error) = self.collect(service, range).await {
+                    tracing::debug!(service = service.name(), %range, %error, "tombstones stay for now");
+                }
+            }
+        }
+        if let Err(error) = self.remove().await {
+            tracing::debug!(%error, "tombstones stay for now");
+        }
+    }
+
+    /// Collects the tombstones of one range, if this node is the one to remove them.
+    async fn collect(
+        &mut self,
+        service: &'a Arc<Service>,
+        range: PartitionId,
+    ) -> Result<(), Failure> {
+        let mut place = Vec::new();
+        loop {
+            self.follow_cluster();
+            if !is_whole(&self.view, range) {
+                return Ok(());
+            }
+            let words = CommandArgs::copy([place.as_slice(), &self.before_ms.to_le_bytes()]);
+            let first = To::Vnode(self.view.me(), range, Role::Primary);
+            let answer =
+                replicas::request(self.runtime, service, range, first, Work::Tombstones, words)
+                    .await?;
+            let (mut found, next) = listed(&answer).ok_or_else(|| Failure::of_answer(&answer))?;
+            while !found.is_empty() {
+                let later = match found.keys().nth(AT_ONCE).cloned() {
+                    Some(at) => found.split_off(&at),
+                    None => Digests::new(),
+                };
+                let agreed = self.agree(service, range, &found).await?;
+                if !agreed.is_empty() {
+                    self.agreed.push((service, range, agreed));
+                }
+                found = later;
+            }
+            if self
+                .agreed
+                .iter()
+                .map(|(.., keys)| keys.len())
+                .sum::<usize>()
+                >= PER_CHECKPOINT
+            {
+                self.remove().await?;
+            }
+            if next.is_empty() {
+                return Ok(());
+            }
+            place = next.to_vec();
+        }
+    }
+
+    /// Drops what was agreed if the cluster has changed since.
+    fn follow_cluster(&mut self) {
+        let before = std::mem::replace(&mut self.view, self.runtime.view());
+        if !Arc::ptr_eq(&before, &self.view) {
+            self.agreed.clear();
+        }
+    }
+
+    /// Those of these tombstones that all replicas hold and nobody else.
+    async fn agree(
+        &self,
+        service: &Arc<Service>,
+        range: PartitionId,
+        keys: &Digests,
+    ) -> Result<Digests, Failure> {
+        let (replicas, others) = everybody(&self.view, range, service.n());
+        let everybody = replicas.iter().chain(&others);
+        let words = words(keys);
+        // What is not on disk may be forgotten, and what it had replaced be back.
+        let asked =
+            everybody.map(|to| replicas::confirm(self.runtime, service, range, *to, words.clone()));
+        let mut agreed = keys.clone();
+        for (nth, answer) in join_all(asked.collect()).await.into_iter().enumerate() {
+            let answer = answer?;
+            let said = fetched(&answer, keys.len()).ok_or_else(|| Failure::of_answer(&answer))?;
+            let wanted = match nth < replicas.len() {
+                true => Fetched::Same,
+                false => Fetched::Nothing,
+            };
+            for (key, said) in keys.keys().zip(said) {
+                if said != wanted {
+                    agreed.remove(key);
+                }
+            }
+        }
+        Ok(agreed)
+    }
+
+    /// Removes the collected tombstones from all their replicas.
+    async fn remove(&mut self) -> Result<(), Failure> {
+        self.follow_cluster();
+        let (runtime, agreed) = (self.runtime, std::mem::take(&mut self.agreed));
+        if agreed.is_empty() {
+            return Ok(());
+        }
+        lineage::fence(runtime, &self.view, self.before_ms)
+            .await
+            .map_err(Failure::Unanswered)?;
+        for (service, range, keys) in agreed {
+            let (replicas, _) = everybody(&self.view, range, service.n());
+            let words = words(&keys);
+            let reaped = replicas.iter().map(|to| {
+                replicas::request(runtime, service, range, *to, Work::Reap, words.clone())
+            });
+            for reaped in join_all(reaped.collect()).await {
+                reaped?;
+            }
+            runtime.repairs.reaped(keys.len());
+        }
+        Ok(())
+    }
+}
+
+/// Whether a range is this node's to look after and nothing is missing or moving in the cluster.
+fn is_whole(view: &View, range: PartitionId) -> bool {
+    let all_up = view.nodes().iter().all(|node| view.is_up(node));
+    let still = view.map().transfers().is_empty() && view.map().resize().is_none();
+    let mine = view.owns(range);
+    all_up && still && mine
+}
+
+/// The `n` replicas of a range, and every other vnode of a member that may hold something of it.
+fn everybody(view: &View, range: PartitionId, n: u16) -> (Vec<To<'_>>, Vec<To<'_>>) {
+    let size = view.ring().size();
+    let (mut replicas, mut others) = (Vec::new(), Vec::new());
+    for step in 0..N_MAX.min(size.get()) {
+        let partition = size.after(range, step);
+        for runtime in view.nodes() {
+            let owns = view.ring().is_owner(runtime, partition);
+            let role = match owns {
+                true => Role::Primary,
+                false => Role::Fallback,
+            };
+            match owns && step < n {
+                true => &mut replicas,
+                false => &mut others,
+            }
+            .push(To::Vnode(runtime, partition, role));
+        }
+    }
+    (replicas, others)
+}
+
+/// What is held under keys, as pairs of words.
+fn words(keys: &Digests) -> CommandArgs {
+    let pairs: Vec<Vec<u8>> = keys
+        .iter()
+        .flat_map(|(place, digest)| {
+            let (hash, key) = place.split_first_chunk().unwrap_or((&[0; 8], &[]));
+            let held = Held {
+                hash: u64::from_be_bytes(*hash),
+                digest: *digest,
+            };
+            [key.to_vec(), held.to_bytes().to_vec()]
+        })
+        .collect();
+    CommandArgs::copy(pairs.iter().map(Vec::as_slice))
+}

@@ -1,0 +1,232 @@
+//! `WAIT`: brings a connection's writes to more replicas, and counts those that have them.
+//!
+//! A write only notes its range and the vnode that runs it. `WAIT` then runs an anti-entropy
+//! exchange between that vnode and each other owner of the range. An owner that completes one has
+//! everything the vnode had at its start, whichever keys the guest wrote and whatever other clients
+//! write meanwhile.
+
+mod range;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use vnode::request::Consistency;
+use vnode::service::Service;
+use vnode_ring::{Holder, PartitionId, RingSize, Role, View};
+
+use crate::replication::anti_entropy::Pair;
+use crate::replication::replicas::To;
+use crate::replication::wait::range::{Origin, RangeWrites};
+use crate::{Runtime, join_all};
+
+/// Ranges that are exchanged at the same time.
+const RANGES_AT_ONCE: usize = 32;
+/// Pause before replicas that failed are tried again.
+const RETRY_EVERY: Duration = Duration::from_millis(50);
+
+/// The writes of one connection, by service and range.
+#[derive(Default)]
+pub(crate) struct WriteSet {
+    ranges: BTreeMap<(u16, PartitionId), RangeWrites>,
+    /// One of them went to a service without replicas.
+    unreplicated: bool,
+}
+
+impl WriteSet {
+    /// Notes a write that the vnode `origin` is to run.
+    pub(crate) fn add(
+        &mut self,
+        view: &View,
+        (service, range): (&Service, PartitionId),
+        origin: Holder,
+        consistency: &Consistency,
+    ) {
+        self.unreplicated |= service.n() == 1;
+        if self.unreplicated {
+            return;
+        }
+        let holders = view.holders(range, consistency.n.into()).iter();
+        let fallbacks = holders.filter(|holder| !holder.is_primary()).count();
+        let copies = usize::from(consistency.w).saturating_sub(fallbacks);
+        let origin = match (origin.role, view.nodes().get(usize::from(origin.node))) {
+            (Role::Fallback, Some(node)) => {
+                Origin::Fallback(Box::new((node.clone(), origin.partition)))
+            }
+            _ => Origin::Owner(origin.partition),
+        };
+        let writes = self.ranges.entry((service.index, range)).or_default();
+        writes.add(origin, copies.max(consistency.pw.into()));
+    }
+
+    /// Whether there is nothing that a replica could confirm.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.unreplicated || self.ranges.is_empty()
+    }
+
+    /// On how many nodes besides the first every write is known to be.
+    pub(crate) fn replicas(&mut self, runtime: &Runtime) -> usize {
+        let view = runtime.view();
+        let ranges = self.ranges(runtime, &view);
+        let counts = ranges.map(|(range, writes)| writes.replicas(&range.up));
+        counts.min().unwrap_or(0)
+    }
+
+    /// The most that [`Self::replicas`] can be with the present placement.
+    pub(crate) fn replicas_max(&mut self, runtime: &Runtime) -> usize {
+        let view = runtime.view();
+        let ranges = self.ranges(runtime, &view);
+        let nodes = ranges.map(|(range, _)| range.owner_nodes()).min();
+        nodes.unwrap_or(0).saturating_sub(1)
+    }
+
+    /// Returns once [`Self::replicas`] is at least `wanted`. Progress is kept if it is cancelled.
+    pub(crate) async fn replicate(&mut self, runtime: &Runtime, wanted: usize) {
+        let mut reached = self.replicas(runtime);
+        // One level at a time, so that a stalled replica does not hide the ones that answer.
+        while reached < wanted {
+            let view = runtime.view();
+            let mut behind = self
+                .ranges(runtime, &view)
+                .filter(|(range, writes)| writes.replicas(&range.up) <= reached)
+                .map(|(range, writes)| range.extend(writes, reached + 1))
+                .peekable();
+            while behind.peek().is_some() {
+                join_all(behind.by_ref().take(RANGES_AT_ONCE).collect()).await;
+            }
+            drop(behind);
+            if self.replicas(runtime) <= reached {
+                tokio::time::sleep(RETRY_EVERY).await;
+            }
+            reached = self.replicas(runtime);
+        }
+    }
+
+    fn ranges<'a>(
+        &'a mut self,
+        runtime: &'a Runtime,
+        view: &'a View,
+    ) -> impl Iterator<Item = (Replicas<'a>, &'a mut RangeWrites)> {
+        self.follow_resize(view.ring().size());
+        let ranges = self.ranges.iter_mut();
+        ranges.filter_map(move |(&(service, range), writes)| {
+            let service = runtime.services().get(usize::from(service))?;
+            let holders = view.holders(range, service.n()).iter().copied();
+            let replicas = Replicas {
+                runtime,
+                view,
+                service,
+                range,
+                up: holders.filter(Holder::is_primary).collect(),
+            };
+            Some((replicas, writes))
+        })
+    }
+
+    /// Treats a write to an earlier ring as a write to every range of its service.
+    fn follow_resize(&mut self, size: RingSize) {
+        let mut earlier: BTreeMap<u16, RangeWrites> = BTreeMap::new();
+        let outdated = self
+            .ranges
+            .extract_if(.., |(_, range), _| !size.contains(*range));
+        for ((service, _), writes) in outdated {
+            earlier.entry(service).or_default().inherit(&writes);
+        }
+        for (service, writes) in earlier {
+            for range in size.partitions() {
+                let successor = self.ranges.entry((service, range)).or_default();
+                successor.inherit(&writes);
+            }
+        }
+    }
+}
+
+/// The replicas of one range.
+struct Replicas<'a> {
+    runtime: &'a Runtime,
+    view: &'a View,
+    service: &'a Arc<Service>,
+    range: PartitionId,
+    /// The owners that are up. A fallback never counts: it would need a copy of the whole range.
+    up: Vec<Holder>,
+}
+
+impl Replicas<'_> {
+    fn owner_nodes(&self) -> usize {
+        let ring = self.view.ring();
+        let owners =
+            (0..self.service.n()).map(|nth| ring.owner(ring.size().after(self.range, nth)));
+        owners.collect::<BTreeSet<_>>().len()
+    }
+
+    /// Confirms owners until there are `wanted` replicas or all have been tried.
+    async fn extend(self, writes: &mut RangeWrites, wanted: usize) {
+        let Some(source) = self.gather(writes).await else {
+            return;
+        };
+        writes.confirm(&source);
+        let copy = async |owner| {
+            self.exchange(self.vnode(&source)?, self.vnode(owner)?)
+                .await
+        };
+        let others = self.up.iter().filter(|owner| !writes.is_confirmed(owner));
+        let mut running: Vec<_> = others.map(|owner| (owner, Box::pin(copy(owner)))).collect();
+        poll_fn(|context| {
+            running.retain_mut(|(owner, exchange)| {
+                let polled = exchange.as_mut().poll(context);
+                if polled == Poll::Ready(Some(())) {
+                    writes.confirm(owner);
+                }
+                polled.is_pending()
+            });
+            match running.is_empty() || writes.replicas(&self.up) >= wanted {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
+            }
+        })
+        .await;
+    }
+
+    /// Brings all the writes to one owner. Usually that owner ran them, and nothing is sent.
+    async fn gather(&self, writes: &RangeWrites) -> Option<Holder> {
+        let sources = writes.sources(&self.up, self.service.n().into())?;
+        let (first, others) = sources.split_first()?;
+        let target = self.vnode(first)?;
+        // Fallbacks first: what one of them hands off meanwhile is then found on an owner.
+        for (node, partition) in writes.fallbacks() {
+            if self.view.nodes().contains(node) {
+                let pair = self.pair(To::Vnode(node, *partition, Role::Fallback), target);
+                let mut pages = pair.push().await.ok()?;
+                while pages.next().await.ok()?.is_some() {}
+            }
+        }
+        for other in others {
+            self.exchange(target, self.vnode(other)?).await?;
+        }
+        Some(*first)
+    }
+
+    /// Addresses exactly this vnode, so that no fallback answers in its place.
+    fn vnode(&self, owner: &Holder) -> Option<To<'_>> {
+        let node = self.view.nodes().get(usize::from(owner.node))?;
+        Some(To::Vnode(node, owner.partition, owner.role))
+    }
+
+    /// Merges both ways, since a write is rerouted to the next owner if its vnode cannot take it.
+    async fn exchange(&self, first: To<'_>, other: To<'_>) -> Option<()> {
+        let exchanged = self.pair(first, other).exchange(Duration::ZERO).await;
+        exchanged.ok().map(drop)
+    }
+
+    fn pair<'a>(&'a self, first: To<'a>, other: To<'a>) -> Pair<'a> {
+        Pair {
+            runtime: self.runtime,
+            service: self.service,
+            range: self.range,
+            first,
+            other,
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! From a command to the vnodes that run it, and from their replies to one reply.
+//!
+//! Routing is pure ([`route`]): the descriptor says where the keys are, the hash gives the range,
+//! and the view gives the node. A command with one key is one request, which the executor that read
+//! it sends on (`forward`). Every other command runs as a task that sends several requests and
+//! aggregates their replies ([`call`], [`coverage`]).
+
+mod aggregation;
+pub mod call;
+pub mod coverage;
+pub(crate) mod forward;
+pub mod options;
+pub mod remote_coverage;
+mod renumber;
+pub mod reply;
+pub mod retry;
+pub mod route;
+pub mod trace;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use tokio::sync::watch;
+use vnode_ring::{RingSize, View};
+
+/// Owns the view that commands are routed by, and admits and counts commands.
+pub struct Router {
+    views: watch::Sender<Arc<View>>,
+    next_id: AtomicU64,
+    draining: AtomicBool,
+    calls: AtomicUsize,
+}
+
+impl Router {
+    pub(crate) fn new(view: Arc<View>, first_id: u64) -> Router {
+        Router {
+            views: watch::Sender::new(view),
+            next_id: AtomicU64::new(first_id),
+            draining: AtomicBool::new(false),
+            calls: AtomicUsize::new(0),
+        }
+    }
+
+    /// The cluster as this node knows it now.
+    pub fn view(&self) -> Arc<View> {
+        Arc::clone(&self.views.borrow())
+    }
+
+    /// Subscribes to every later view.
+    pub fn views(&self) -> watch::Receiver<Arc<View>> {
+        self.views.subscribe()
+    }
+
+    /// The number of partitions in the current view.
+    pub fn ring_size(&self) -> RingSize {
+        self.views.borrow().ring().size()
+    }
+
+    /// Routes by `view` from now on.
+    pub fn publish(&self, view: Arc<View>) {
+        self.views.send_replace(view);
+    }
+
+    /// Notifies the subscribers without a new view.
+    pub(crate) fn republish(&self) {
+        self.views.send_modify(|_| {});
+    }
+
+    /// A new command id.
+    pub fn next_id(&self) -> u64 {
+        self.next_id.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Reserves `count` command ids.
+    pub fn next_ids(&self, count: u64) -> Range<u64> {
+        let first = self.next_id.fetch_add(count, Ordering::Relaxed);
+        first..first.saturating_add(count)
+    }
+
+    /// Refuses all later commands with `TRYAGAIN`.
+    pub fn drain(&self) {
+        self.draining.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the node is draining.
+    pub fn is_draining(&self) -> bool {
+        self.draining.load(Ordering::Relaxed)
+    }
+
+    /// Whether no command is running as a task.
+    pub fn is_idle(&self) -> bool {
+        self.calls.load(Ordering::Acquire) == 0
+    }
+
+    /// Counts a command that runs as a task, until the guard is dropped.
+    fn begin_call(&self) -> CallGuard<'_> {
+        self.calls.fetch_add(1, Ordering::AcqRel);
+        CallGuard(&self.calls)
+    }
+}
+
+struct CallGuard<'a>(&'a AtomicUsize);
+
+impl Drop for CallGuard<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::AcqRel);
+    }
+}

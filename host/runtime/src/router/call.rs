@@ -1,0 +1,298 @@
+//! Runs a client's command as a task: HTTP, `VNODE.WITH`, several keys, coverage.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::request::{Consistency, ReplyTo, Request, Work};
+use vnode::service::Ended;
+use vnode::service::traffic::{Traffic, outcome_of};
+use vnode::trace::Step;
+use vnode_protocol::descriptor::CommandSpec;
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_ring::{PartitionId, Role};
+
+use crate::registry::command_table::CommandTable;
+use crate::router::aggregation::Aggregation;
+use crate::router::options::{RequestOptions, WithOptions};
+use crate::router::reply::{self, Reply};
+use crate::router::route::{self, Route};
+use crate::router::trace::{self, Recorder};
+use crate::router::{coverage, retry};
+use crate::scheduler::inbox::Message;
+use crate::{PATIENCE, Runtime, join_all};
+
+/// Most keys of one command that are in flight at once.
+const KEYS_AT_ONCE: usize = 64;
+
+/// Runs a command to its end: one RESP3 value, errors included.
+pub async fn run(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    words: CommandArgs,
+    options: RequestOptions,
+) -> Vec<u8> {
+    let command = WithOptions {
+        target,
+        words,
+        options,
+        traced: false,
+    };
+    execute(runtime, command).await.0.into_bytes()
+}
+
+/// The same, with what each vnode did.
+pub async fn run_traced(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    words: CommandArgs,
+    options: RequestOptions,
+) -> (Vec<u8>, Vec<Step>) {
+    let command = WithOptions {
+        target,
+        words,
+        options,
+        traced: true,
+    };
+    let (reply, steps) = execute(runtime, command).await;
+    (reply.into_bytes(), steps)
+}
+
+/// Runs a command and counts its outcome. There are steps only if it is traced.
+pub async fn execute(runtime: &Arc<Runtime>, command: WithOptions) -> (Reply, Vec<Step>) {
+    let _under_way = runtime.router.begin_call();
+    let call = Call {
+        options: command.options,
+        recorder: command.traced.then(Recorder::default),
+    };
+    let reply = dispatch(runtime, command.target, command.words, &call).await;
+    let reply = reply.unwrap_or_else(Reply::from);
+    runtime
+        .registry
+        .count_answer(command.target, reply.error().map_or(Ended::Ok, outcome_of));
+    let steps = call.recorder.map(Recorder::into_steps);
+    (reply, steps.unwrap_or_default())
+}
+
+/// Counts the failure that ends a stream, and returns it as the client is to see it.
+pub(crate) fn stream_failed(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    failure: Failure,
+) -> Failure {
+    let error = reply::encode(&failure);
+    let kind = runtime
+        .registry
+        .command_table()
+        .spec(target)
+        .map(|spec| spec.kind);
+    let corrected = kind.and_then(|kind| retry::correct(kind, &error));
+    runtime
+        .registry
+        .count_answer(target, outcome_of(corrected.as_ref().unwrap_or(&error)));
+    corrected.map_or(failure, |error| Failure::of_answer(&error))
+}
+
+async fn dispatch(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    words: CommandArgs,
+    call: &Call,
+) -> Result<Reply, Failure> {
+    let command_table = runtime.registry.command_table();
+    let (Some(service), Some(spec)) = (
+        runtime.services().get(target.service),
+        command_table.spec(target),
+    ) else {
+        return Err(Failure::Usage("no such command".into()));
+    };
+    if !spec.takes(words.len()) {
+        return Err(Failure::Usage(format!(
+            "wrong number of arguments for '{}' command",
+            spec.name.to_ascii_lowercase()
+        )));
+    }
+    if runtime.router.is_draining() {
+        return Err(Failure::Draining);
+    }
+    let running = Running {
+        runtime,
+        command_table: &command_table,
+        traffic: &service.traffic,
+        target,
+        spec,
+        consistency: call
+            .options
+            .over(runtime.registry.consistency(&command_table, target))?,
+        call,
+    };
+    match route::locate(runtime, &command_table, target, &words)? {
+        Route::One { partition, hash } => {
+            Ok(Reply::Whole(running.on_vnode(partition, hash, words).await))
+        }
+        Route::EachKey => running.on_each_key(&words).await,
+        Route::Coverage => Ok(running.on_ring(&words).await),
+    }
+}
+
+/// A command that has passed the checks.
+struct Running<'a> {
+    runtime: &'a Arc<Runtime>,
+    command_table: &'a CommandTable,
+    traffic: &'a Traffic,
+    target: GuestCommand,
+    spec: &'a CommandSpec,
+    consistency: Consistency,
+    call: &'a Call,
+}
+
+impl Running<'_> {
+    async fn on_ring(&self, words: &CommandArgs) -> Reply {
+        let (runtime, begun) = (self.runtime, Instant::now());
+        let answer = coverage::run(runtime, self.target, self.spec, words, self.call);
+        let answer = answer.await;
+        coverage::count_coverage(runtime, self.target, answer.as_ref().err(), begun);
+        answer.unwrap_or_else(|failure| Reply::Whole(self.corrected(reply::encode(&failure))))
+    }
+
+    /// Runs the command once per key and joins the replies in the order of the keys.
+    async fn on_each_key(&self, words: &CommandArgs) -> Result<Reply, Failure> {
+        let limits = &self.runtime.limits;
+        let mut joined = Aggregation::new(self.spec.aggregate, limits);
+        let (mut done, mut applied, mut measured) = (0, false, false);
+        while let Some(replies) = self.on_next_keys(words, &mut done).await {
+            applied |= self.spec.writes() && !replies.iter().all(|one| retry::invites_retry(one));
+            for reply in replies {
+                if applied && retry::invites_retry(&reply) {
+                    return Ok(Reply::Whole(retry::uncertain(&reply)));
+                }
+                joined.add(&reply)?;
+            }
+            if !measured && !self.spec.writes() && joined.bytes() > limits.output_buffer_bytes_max {
+                self.check_size(words, done, joined.measuring()).await?;
+                measured = true;
+            }
+        }
+        Ok(joined.into_reply())
+    }
+
+    /// Reads the remaining keys without keeping their values, so that a reply beyond the limit is
+    /// refused before memory is spent on it.
+    async fn check_size(
+        &self,
+        words: &CommandArgs,
+        mut done: usize,
+        mut total: Aggregation<'_>,
+    ) -> Result<(), Failure> {
+        let call = &Call {
+            options: self.call.options,
+            recorder: None,
+        };
+        let untraced = Running { call, ..*self };
+        while let Some(replies) = untraced.on_next_keys(words, &mut done).await {
+            replies.iter().try_for_each(|reply| total.add(reply))?;
+        }
+        Ok(())
+    }
+
+    /// The replies for as many of the keys after `done` as fit in half an output buffer.
+    async fn on_next_keys(&self, words: &CommandArgs, done: &mut usize) -> Option<Vec<Vec<u8>>> {
+        let room = self.runtime.limits.output_buffer_bytes_max / 2;
+        let window = (room / self.traffic.reply_reservation()).clamp(1, KEYS_AT_ONCE);
+        let mut pending = Vec::new();
+        for positions in self.spec.calls(words.len()).skip(*done).take(window) {
+            pending.push(self.on_key(CommandArgs::copy(positions.map(|at| words.get(at)))));
+        }
+        if pending.is_empty() {
+            return None;
+        }
+        *done += pending.len();
+        // A request is sent when its future is first polled, and `join_all` polls them all.
+        Some(join_all(pending).await)
+    }
+
+    async fn on_key(&self, words: CommandArgs) -> Vec<u8> {
+        match route::locate(self.runtime, self.command_table, self.target, &words) {
+            Ok(Route::One { partition, hash }) => self.on_vnode(partition, hash, words).await,
+            Ok(_) => reply::encode(&Failure::Usage("the command needs its keys".into())),
+            Err(failure) => reply::encode(&failure),
+        }
+    }
+
+    async fn on_vnode(&self, partition: PartitionId, hash: u64, words: CommandArgs) -> Vec<u8> {
+        let (runtime, begun) = (self.runtime, Instant::now());
+        self.traffic.saw_value(words.bytes());
+        let mut answer = self.send(partition, hash, words).await;
+        if let Some(recorder) = &self.call.recorder {
+            answer = trace::record_answer(runtime, recorder, partition, begun, answer);
+        }
+        let reply = answer.unwrap_or_else(|failure| reply::encode(&failure));
+        self.traffic.saw_value(reply.len());
+        self.corrected(reply)
+    }
+
+    fn corrected(&self, reply: Vec<u8>) -> Vec<u8> {
+        retry::correct(self.spec.kind, &reply).unwrap_or(reply)
+    }
+
+    /// Sends one request and waits for its reply.
+    async fn send(
+        &self,
+        partition: PartitionId,
+        hash: u64,
+        words: CommandArgs,
+    ) -> Result<Vec<u8>, Failure> {
+        let (runtime, target) = (self.runtime, self.target);
+        let (reply_to, reply) = oneshot::channel();
+        let request = Box::new(Request {
+            service: u16::try_from(target.service).unwrap_or(u16::MAX),
+            command: u16::try_from(target.command).unwrap_or(u16::MAX),
+            partition,
+            range: partition,
+            hash,
+            words,
+            now_ms: runtime.clock.now_ms(),
+            id: runtime.router.next_id(),
+            alone: false,
+            role: Role::Primary,
+            work: Work::Command,
+            consistency: self.consistency,
+            trace: self.call.recorder.as_ref().map(|_| Box::default()),
+            tries: 0,
+            arrived: Instant::now(),
+            reply_to: ReplyTo::Task(reply_to),
+        });
+        let executor = runtime
+            .scheduler
+            .executor_of(runtime.scheduler.cell(target.service, partition));
+        let inbox = runtime
+            .scheduler
+            .inboxes()
+            .get(executor)
+            .ok_or(Failure::Draining)?;
+        inbox.send(Message::Request(request));
+        // The vnode's own node gives up first, and can explain why.
+        let within = self.consistency.within();
+        match tokio::time::timeout(within + PATIENCE, reply).await {
+            Ok(Ok(reply)) => Ok(reply),
+            // The executor stopped with the request in hand.
+            Ok(Err(_)) if self.spec.writes() => Err(Failure::PeerGone {
+                node: runtime.view().me().to_string(),
+            }),
+            Ok(Err(_)) => Err(Failure::Draining),
+            Err(_) => Err(Failure::Timeout {
+                within,
+                limit: "request_timeout",
+            }),
+        }
+    }
+}
+
+/// How a command is to be run.
+pub(crate) struct Call {
+    pub(crate) options: RequestOptions,
+    /// Takes down who had a part, if somebody wants to hear.
+    pub(crate) recorder: Option<Recorder>,
+}

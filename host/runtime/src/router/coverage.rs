@@ -1,0 +1,697 @@
+//! Coverage: a command for the whole ring, asked of vnodes that together have every key once.
+//!
+//! The plan comes from the pure core. Vnodes are asked page by page, a few at a time and in ring order, so that what
+//! waits here is bounded by a window of pages and by the limits on the whole reply.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::seed;
+use vnode::service::Ended;
+use vnode_protocol::descriptor::{Aggregate, CommandSpec};
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_protocol::resp::value::Value;
+use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_protocol::resp::write;
+use vnode_ring::{Holder, NodeName, PartitionId, View};
+use vnode_store::Acknowledge;
+use vnode_wasm::{CoveragePage, Scope, TypedCommand};
+
+use crate::replication::anti_entropy;
+use crate::router::aggregation::Aggregation;
+use crate::router::call::{self, Call};
+use crate::router::remote_coverage::{self, PageRpc, RemoteCoverage};
+use crate::router::reply::Reply;
+use crate::router::{route, trace};
+use crate::scheduler::blocking_pool::PageRequest;
+use crate::scheduler::inbox::{Inbox, Message};
+use crate::{Runtime, join_all};
+
+/// A page of a client's scan goes on into the next range while it has fewer items.
+const PAGE_ITEMS_MIN: usize = 10;
+/// How long a range may be on its way before that is an error.
+const MOVES_WITHIN: Duration = Duration::from_secs(5);
+/// How often a range is asked for again that is on its way.
+const RETRY_EVERY: Duration = Duration::from_millis(20);
+/// Ranges that are asked at the same time.
+const WINDOW: usize = 8;
+/// Ends the refusal of an incomplete replica, which reaches other nodes as text.
+const REFILLING: &str = "is being refilled from its other replicas";
+
+/// A range, and the vnode that answers for it.
+#[derive(Clone)]
+pub struct Covered {
+    range: PartitionId,
+    pub(crate) partition: PartitionId,
+    pub(crate) node: NodeName,
+    here: bool,
+}
+
+impl Covered {
+    fn new(view: &View, range: PartitionId, holder: &Holder) -> Option<Covered> {
+        Some(Covered {
+            range,
+            partition: holder.partition,
+            node: view.nodes().get(usize::from(holder.node))?.clone(),
+            here: view.is_here(holder),
+        })
+    }
+}
+
+/// What one page of one range adds.
+#[derive(Debug)]
+pub struct Part {
+    /// Who gave it.
+    pub node: NodeName,
+    /// The range, named by its first replica.
+    pub range: PartitionId,
+    /// RESP3 values back to back.
+    pub items: Vec<u8>,
+    /// How many.
+    pub count: usize,
+    /// The version of the guest that gave it.
+    pub version: String,
+}
+
+/// Runs a coverage command and joins what the vnodes answer.
+pub(crate) async fn run(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    spec: &CommandSpec,
+    words: &CommandArgs,
+    call: &Call,
+) -> Result<Reply, Failure> {
+    let requested = call.options.timeout_ms.map(u64::from);
+    let within = requested.map_or(runtime.limits.coverage_timeout, Duration::from_millis);
+    let begun = Instant::now();
+    let until = begun + within;
+    let joined = async {
+        loop {
+            let size = runtime.ring_size();
+            let joined = match spec.aggregate {
+                Aggregate::Cursor => scan_page(runtime, target, spec, words, (call, until))
+                    .await
+                    .map(Reply::Whole),
+                _ => {
+                    let timed = (call, begun, until);
+                    join_parts(runtime, target, spec, words, timed).await
+                }
+            };
+            if runtime.ring_size() == size {
+                return joined;
+            }
+            if let Some(ended) = over_two_rings(joined, spec.writes()) {
+                return ended;
+            }
+        }
+    };
+    match tokio::time::timeout(within, joined).await {
+        Ok(reply) => reply,
+        Err(_) => Err(Failure::Timeout {
+            within,
+            limit: "coverage_timeout",
+        }),
+    }
+}
+
+async fn join_parts(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    spec: &CommandSpec,
+    words: &CommandArgs,
+    (call, begun, until): (&Call, Instant, Instant),
+) -> Result<Reply, Failure> {
+    let mut joined = Aggregation::new(spec.aggregate, &runtime.limits);
+    let plan = plan(runtime, target, call.options.partial)?;
+    bring_together(runtime, target, &plan).await;
+    let mut ranges: VecDeque<_> = plan.into();
+    let mut window = VecDeque::new();
+    loop {
+        while window.len() < WINDOW
+            && let Some(part) = ranges.pop_front()
+        {
+            let command = command(runtime, spec, words, part.range);
+            let whole = (Vec::new(), Some(until));
+            window.push_back(pages(runtime, target, part, command, whole));
+        }
+        let Some(mut pages) = window.pop_front() else {
+            return Ok(joined.into_reply());
+        };
+        let (mut part, mut part_of) = ((Vec::new(), 0), None);
+        while let Some(page) = pages.recv().await {
+            if call.options.partial && page.as_ref().is_err_and(is_refilling) {
+                break;
+            }
+            let (covered, page) = page?;
+            joined.add_page(&page)?;
+            if call.recorder.is_some() {
+                part.0.extend_from_slice(&page.items);
+                part.1 += page.count;
+            }
+            part_of = Some((covered, page.version));
+        }
+        if let (Some(recorder), Some(of)) = (&call.recorder, part_of) {
+            trace::record_part(recorder, of, begun, part);
+        }
+    }
+}
+
+/// Runs a coverage command and hands each part on as it comes; ends early when nobody takes them.
+pub async fn stream(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    words: &CommandArgs,
+    parts: mpsc::Sender<Result<Part, Failure>>,
+) {
+    let _under_way = runtime.router.begin_call();
+    let begun = Instant::now();
+    let sent = async {
+        route::check_membership(runtime)?;
+        let command_table = runtime.registry.command_table();
+        let spec = command_table
+            .spec(target)
+            .ok_or_else(|| Failure::Usage("no such command".into()))?;
+        plan(runtime, target, false)?;
+        // Where to go on. A place means the same on every ring, so a resize changes nothing.
+        let mut reached = Vec::new();
+        loop {
+            let size = runtime.ring_size();
+            let from = reached
+                .first_chunk()
+                .map_or(0, |hash| u64::from_be_bytes(*hash));
+            let range = size.range_of(from);
+            let covered = replica_for(runtime, target, range);
+            let covered = covered.ok_or(Failure::NobodyUp { partition: range })?;
+            bring_together(runtime, target, std::slice::from_ref(&covered)).await;
+            let last = size.hash_range(range).1;
+            let mut pages = pages(
+                runtime,
+                target,
+                covered,
+                command(runtime, spec, words, range),
+                (reached.clone(), None),
+            );
+            while let Some(page) = pages.recv().await {
+                let page = match runtime.ring_size() == size {
+                    true => page,
+                    false => match over_two_rings(page, spec.writes()) {
+                        Some(page) => page,
+                        None => break,
+                    },
+                };
+                let (covered, page) = page?;
+                let part = Part {
+                    node: covered.node,
+                    range,
+                    items: page.items,
+                    count: page.count,
+                    version: page.version,
+                };
+                if parts.send(Ok(part)).await.is_err() {
+                    return Ok(());
+                }
+                reached = match (page.next, last.checked_add(1)) {
+                    (Some(place), _) => place,
+                    (None, Some(next)) => next.to_be_bytes().to_vec(),
+                    (None, None) => return Ok(()),
+                };
+            }
+        }
+    };
+    let ended = sent.await;
+    count_coverage(runtime, target, ended.as_ref().err(), begun);
+    let Err(failure) = ended else {
+        return runtime.registry.count_answer(target, Ended::Ok);
+    };
+    drop(
+        parts
+            .send(Err(call::stream_failed(runtime, target, failure)))
+            .await,
+    );
+}
+
+/// Counts a coverage command that began then and has ended.
+pub(crate) fn count_coverage(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    failure: Option<&Failure>,
+    begun: Instant,
+) {
+    let command_table = runtime.registry.command_table();
+    let guest_version = command_table.guest_version(target.service);
+    if let Some(stats) = guest_version.and_then(|one| one.counters().coverage().get(target.command))
+    {
+        let ended = failure.map_or(Ended::Ok, Failure::ended);
+        stats.count(ended, begun.elapsed());
+    }
+}
+
+/// The vnode that answers for a range, if a primary of it is up.
+fn replica_for(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    range: PartitionId,
+) -> Option<Covered> {
+    let view = runtime.view();
+    let n = runtime.services().get(target.service)?.n();
+    let holder = runtime
+        .peer_health
+        .leader(&view, range, n)
+        .filter(Holder::is_primary)?;
+    Covered::new(&view, range, &holder)
+}
+
+/// The primary to try after one that is incomplete; the first again after the last.
+fn covered_after(runtime: &Arc<Runtime>, target: GuestCommand, tried: &Covered) -> Option<Covered> {
+    let (view, n) = (runtime.view(), runtime.services().get(target.service)?.n());
+    let primaries = view
+        .holders(tried.range, n)
+        .iter()
+        .filter(|one| one.is_primary());
+    let later = primaries
+        .clone()
+        .skip_while(|one| one.partition != tried.partition)
+        .skip(1);
+    Covered::new(&view, tried.range, later.chain(primaries).next()?)
+}
+
+/// Which vnode answers for which range, in ring order: the one that runs the commands of the range, since it has seen every
+/// write that was acknowledged.
+fn plan(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    partial: bool,
+) -> Result<Vec<Covered>, Failure> {
+    let (mut covered, mut missing) = (Vec::new(), Vec::new());
+    let size = runtime.ring_size();
+    for range in size.partitions() {
+        match replica_for(runtime, target, range) {
+            Some(one) => covered.push(one),
+            None => missing.push(range),
+        }
+    }
+    if !missing.is_empty() && !partial {
+        return Err(uncovered(&missing));
+    }
+    covered.sort_by_key(|covered| size.hash_range(covered.range).0);
+    Ok(covered)
+}
+
+/// Has the vnodes that answer know what the other replicas of their ranges know: one that was away may not, and reads wait for
+/// more than one as well.
+async fn bring_together(runtime: &Arc<Runtime>, target: GuestCommand, plan: &[Covered]) {
+    let Some(service) = runtime.services().get(target.service) else {
+        return;
+    };
+    if runtime
+        .registry
+        .consistency(&runtime.registry.command_table(), target)
+        .looks()
+    {
+        let ranges = plan.iter().map(|covered| covered.range);
+        join_all(
+            ranges
+                .map(|range| anti_entropy::compare(runtime, service, range, Duration::ZERO))
+                .collect(),
+        )
+        .await;
+    }
+}
+
+fn command(
+    runtime: &Arc<Runtime>,
+    spec: &CommandSpec,
+    words: &CommandArgs,
+    range: PartitionId,
+) -> TypedCommand {
+    let request_id = runtime.router.next_id();
+    TypedCommand {
+        name: spec.name.clone(),
+        args: words.args().map(<[u8]>::to_vec).collect(),
+        request_id,
+        // Only primaries are asked for coverage.
+        fallback: false,
+        scope: Scope {
+            range,
+            writes: spec.writes(),
+            now_ms: runtime.clock.now_ms(),
+            seed: seed(request_id),
+        },
+    }
+}
+
+/// Asks for all pages of a range from a place on, one after another; at most one waits to be taken. When nobody takes them any
+/// more, or their time is over, what still waits for its vnode is never run.
+fn pages(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    covered: Covered,
+    command: TypedCommand,
+    (from, until): (Vec<u8>, Option<Instant>),
+) -> mpsc::Receiver<Result<(Covered, CoveragePage), Failure>> {
+    let (pages, received) = mpsc::channel(1);
+    let runtime = Arc::clone(runtime);
+    tokio::spawn(async move {
+        let mut reader = Reader {
+            runtime: &runtime,
+            target,
+            covered,
+            command,
+            until,
+        };
+        let first = reader
+            .runtime
+            .ring_size()
+            .hash_range(reader.covered.range)
+            .0;
+        // At the beginning of the range, as a guest is used to, there is no place to go on from.
+        let mut cursor = Some(from).filter(|from| from.as_slice() > first.to_be_bytes().as_slice());
+        loop {
+            let page = tokio::select! {
+                page = reader.page(cursor.as_deref()) => page,
+                () = pages.closed() => return,
+            };
+            let next = page.as_ref().ok().and_then(|page| page.next.clone());
+            let page = page.map(|page| (reader.covered.clone(), page));
+            if pages.send(page).await.is_err() || next.is_none() {
+                return;
+            }
+            cursor = next;
+        }
+    });
+    received
+}
+
+fn asker(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    covered: &Covered,
+    command: TypedCommand,
+    within: Duration,
+) -> Asker {
+    if !covered.here {
+        let name = runtime
+            .services()
+            .get(target.service)
+            .map(|service| service.name());
+        return Asker::There(RemoteCoverage {
+            cluster: Arc::clone(&runtime.cluster),
+            node: covered.node.clone(),
+            service: name.unwrap_or_default().to_owned(),
+            partition: covered.partition,
+            command,
+            within,
+        });
+    }
+    Asker::Here(near(runtime, target.service, covered.partition, command))
+}
+
+fn near(
+    runtime: &Arc<Runtime>,
+    service: usize,
+    partition: PartitionId,
+    command: TypedCommand,
+) -> Near {
+    let cell = runtime.scheduler.cell(service, partition);
+    let service = runtime.services().get(service);
+    Near {
+        cell,
+        inbox: runtime
+            .scheduler
+            .inboxes()
+            .get(runtime.scheduler.executor_of(cell))
+            .cloned(),
+        incomplete: service.is_some_and(|one| one.gaps.contains(partition, command.scope.range)),
+        command,
+        acknowledge: runtime.acknowledge.clone(),
+    }
+}
+
+/// Answers another node that asks for a page.
+pub async fn answer_page(runtime: &Arc<Runtime>, asked: PageRpc) -> Vec<u8> {
+    let within = asked.within();
+    let page = tokio::time::timeout(within, page_for(runtime, asked)).await;
+    let limit = "coverage_timeout";
+    remote_coverage::encode(page.unwrap_or(Err(Failure::Timeout { within, limit })))
+}
+
+async fn page_for(runtime: &Arc<Runtime>, asked: PageRpc) -> Result<CoveragePage, Failure> {
+    let view = runtime.view();
+    let partition = asked.partition;
+    let owned = view.owns(partition);
+    let service = runtime
+        .services()
+        .iter()
+        .position(|service| service.name() == asked.service);
+    let (true, Some(service)) = (owned, service) else {
+        return Err(Failure::Moving { partition });
+    };
+    let near = near(runtime, service, partition, asked.command());
+    near.page(asked.cursor).await
+}
+
+/// One call of a command with a client's cursor, as Redis SCAN has it.
+///
+/// The cursor is a place on the ring: the hash at which the next page starts, so it needs no memory here and outlives
+/// any change of the ring. Keys with one tag share a hash and therefore a page.
+async fn scan_page(
+    runtime: &Arc<Runtime>,
+    target: GuestCommand,
+    spec: &CommandSpec,
+    words: &CommandArgs,
+    (call, until): (&Call, Instant),
+) -> Result<Vec<u8>, Failure> {
+    let cursor = std::str::from_utf8(words.get(1))
+        .ok()
+        .and_then(|text| text.parse::<u64>().ok())
+        .ok_or_else(|| Failure::Usage("invalid cursor".into()))?;
+    let size = runtime.ring_size();
+    let mut joined = Aggregation::new(Aggregate::Concat, &runtime.limits);
+    let mut next = cursor;
+    let mut ahead = plan(runtime, target, call.options.partial)?
+        .into_iter()
+        .filter(|covered| size.hash_range(covered.range).1 >= cursor);
+    while joined.len() < PAGE_ITEMS_MIN {
+        let Some(covered) = ahead.next() else {
+            // 0 says that the ring is done, as in Redis.
+            next = 0;
+            break;
+        };
+        bring_together(runtime, target, std::slice::from_ref(&covered)).await;
+        let range = covered.range;
+        let (first, last) = size.hash_range(range);
+        let mut reader = Reader {
+            runtime,
+            target,
+            covered,
+            command: command(runtime, spec, words, range),
+            until: Some(until),
+        };
+        let mut position = (next > first).then(|| next.to_be_bytes().to_vec());
+        next = last.wrapping_add(1);
+        loop {
+            let page = reader.page(position.take().as_deref()).await?;
+            joined.append(&page.items, page.count)?;
+            match page.next {
+                None => break,
+                // The page ended between two hashes: a place that a client's cursor can name.
+                Some(place) if place.len() == 8 => {
+                    next = place.try_into().map_or(0, u64::from_be_bytes);
+                    break;
+                }
+                // It ended among very many keys with one tag; they all belong to this call.
+                Some(place) => position = Some(place),
+            }
+        }
+        let range_done = next == last.wrapping_add(1);
+        if !range_done {
+            break;
+        }
+    }
+    let mut out = Vec::new();
+    write::array(&mut out, 2);
+    write::bulk(&mut out, next.to_string().as_bytes());
+    out.extend_from_slice(&joined.into_reply().into_bytes());
+    Ok(out)
+}
+
+/// What became of a command, or a page of one, during which the ring was resized; none if it is asked for again by the new numbers.
+///
+/// What reads is: the parts of two rings do not fit together, and a vnode that had not heard of the new one may lack what was written by
+/// that. What writes is never run twice: whatever is not certain to have happened is refused.
+fn over_two_rings<T>(ended: Result<T, Failure>, writes: bool) -> Option<Result<T, Failure>> {
+    match (writes, ended) {
+        (false, _) => None,
+        (true, Ok(done)) => Some(Ok(done)),
+        (true, Err(_)) => Some(Err(Failure::Resized)),
+    }
+}
+
+/// Whether a page may be there in a moment. What writes is not asked for again once it may have happened.
+fn may_be_asked_again(failure: &Failure, writes: bool) -> bool {
+    failure.passes() || !writes && matches!(failure, Failure::PeerGone { .. })
+}
+
+fn is_refilling(failure: &Failure) -> bool {
+    failure.passes() && failure.to_string().ends_with(REFILLING)
+}
+
+fn uncovered(ranges: &[PartitionId]) -> Failure {
+    let names: Vec<String> = ranges.iter().map(PartitionId::to_string).collect();
+    let names = names.join(", ");
+    Failure::Incomplete(format!(
+        "no replica is up of the keys of partitions {names}"
+    ))
+}
+
+/// Reads the pages of a range, from whichever vnode answers for it by now.
+struct Reader<'a> {
+    runtime: &'a Arc<Runtime>,
+    target: GuestCommand,
+    covered: Covered,
+    command: TypedCommand,
+    /// When whoever asks gives up; without it each page has the time of a command.
+    until: Option<Instant>,
+}
+
+impl Reader<'_> {
+    /// The page that begins at a place. A range that has moved meanwhile, or whose node went away, is asked where it is now: the
+    /// place means the same there.
+    async fn page(&mut self, place: Option<&[u8]>) -> Result<CoveragePage, Failure> {
+        let begun = Instant::now();
+        loop {
+            let command = self.command.clone();
+            let within = match self.until {
+                Some(until) => until.saturating_duration_since(Instant::now()),
+                None => self.runtime.limits.coverage_timeout,
+            };
+            let asker = asker(self.runtime, self.target, &self.covered, command, within);
+            let page = asker.page(place.map(<[u8]>::to_vec)).await;
+            match page {
+                Err(failure)
+                    if may_be_asked_again(&failure, self.command.scope.writes)
+                        && begun.elapsed() < MOVES_WITHIN =>
+                {
+                    tokio::time::sleep(RETRY_EVERY).await;
+                    let range = self.covered.range;
+                    if !self.runtime.ring_size().contains(range) {
+                        return Err(failure);
+                    }
+                    let next = match is_refilling(&failure) {
+                        true => covered_after(self.runtime, self.target, &self.covered),
+                        false => replica_for(self.runtime, self.target, range),
+                    };
+                    if let Some(covered) = next {
+                        self.covered = covered;
+                    }
+                }
+                page => return page,
+            }
+        }
+    }
+}
+
+/// Asks one vnode for pages of one command.
+enum Asker {
+    Here(Near),
+    There(RemoteCoverage),
+}
+
+impl Asker {
+    async fn page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
+        match self {
+            Asker::Here(near) => near.page(cursor).await,
+            Asker::There(distant) => distant.page(cursor).await,
+        }
+    }
+}
+
+/// A vnode of this node.
+struct Near {
+    cell: usize,
+    inbox: Option<Arc<Inbox>>,
+    /// It may lack rows of the command's range.
+    incomplete: bool,
+    command: TypedCommand,
+    acknowledge: Acknowledge,
+}
+
+impl Near {
+    async fn page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
+        if self.incomplete {
+            let range = self.command.scope.range;
+            return Err(Failure::Incomplete(format!(
+                "partition {range} {REFILLING}"
+            )));
+        }
+        let Some(inbox) = &self.inbox else {
+            return Err(Failure::Draining);
+        };
+        let (reply, answer) = oneshot::channel();
+        let request = PageRequest {
+            command: self.command.clone(),
+            cursor,
+            reply,
+        };
+        inbox.send(Message::Page(self.cell, Box::new(request)));
+        let (page, after, replicated) = answer.await.map_err(|_| Failure::Draining)??;
+        if let Some(replicated) = replicated {
+            // It is written here, and must not be run again elsewhere.
+            let ended = "this node ended before other replicas had what the command wrote";
+            let done = replicated
+                .await
+                .map_err(|_| Failure::NoReplicas(ended.into()))?;
+            if let Ok(Value::Error { code, message }) = Value::parse(&done, &ReplyLimits::default())
+            {
+                return Err(Failure::Elsewhere { code, message });
+            }
+            return Ok(page);
+        }
+        if let Some(after) = after
+            && !self.acknowledge.clone().wait_for(after).await
+        {
+            return Err(Failure::NotDurable);
+        }
+        Ok(page)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_that_may_have_written_is_not_asked_for_again() {
+        let node = || "node2@test".to_owned();
+        for (failure, reads, writes) in [
+            (Failure::PeerGone { node: node() }, true, false),
+            (Failure::Unreachable { node: node() }, true, true),
+            (Failure::Incomplete("busy".into()), true, true),
+            (Failure::Usage("no such key".into()), false, false),
+        ] {
+            assert_eq!(may_be_asked_again(&failure, false), reads, "{failure}");
+            assert_eq!(may_be_asked_again(&failure, true), writes, "{failure}");
+        }
+    }
+
+    #[test]
+    fn over_two_rings_what_reads_begins_anew_and_what_writes_never_does() {
+        let moving = || {
+            let partition = PartitionId::from_id(1);
+            Err(Failure::Moving { partition })
+        };
+        assert!(over_two_rings(Ok(1), false).is_none());
+        assert!(over_two_rings::<()>(moving(), false).is_none());
+        assert!(matches!(over_two_rings(Ok(1), true), Some(Ok(1))));
+        let Some(Err(failure)) = over_two_rings::<()>(moving(), true) else {
+            panic!("it began anew");
+        };
+        assert_eq!(failure.code(), "TIMEOUT");
+        assert!(failure.to_string().contains("may have happened in part"));
+    }
+}

@@ -1,0 +1,164 @@
+//! Pages of coverage commands that vnodes of other nodes give.
+//!
+//! Asked over the control links, since they are few and long. What is said is this module's own; the links only carry it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use vnode::failure::Failure;
+use vnode_cluster::Cluster;
+use vnode_cluster::peers::PeerError;
+use vnode_cluster::wire::BODY_BYTES_MAX;
+use vnode_ring::{NodeName, PartitionId};
+use vnode_wasm::{CoveragePage, Scope, TypedCommand};
+
+use crate::peer::rpc::{Rpc, from_bytes, to_bytes};
+
+/// A vnode of another node.
+pub(crate) struct RemoteCoverage {
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) node: NodeName,
+    pub(crate) service: String,
+    pub(crate) partition: PartitionId,
+    pub(crate) command: TypedCommand,
+    pub(crate) within: Duration,
+}
+
+impl RemoteCoverage {
+    pub(crate) async fn page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
+        let asked = PageRpc::new(self, cursor);
+        let deadline = tokio::time::Instant::now() + self.within;
+        let request = to_bytes(&Rpc::Page(asked));
+        match self.cluster.ask_vnodes(&self.node, request, deadline).await {
+            Ok(answer) => decode(&answer),
+            Err(PeerError::Timeout { node } | PeerError::Lost { node, .. }) => {
+                let node = node.to_string();
+                Err(Failure::PeerGone { node })
+            }
+            Err(error) => Err(Failure::Incomplete(error.to_string())),
+        }
+    }
+}
+
+/// A page that a vnode of the asked node is to give.
+#[derive(Serialize, Deserialize)]
+pub struct PageRpc {
+    pub(crate) service: String,
+    pub(crate) partition: PartitionId,
+    pub(crate) cursor: Option<Vec<u8>>,
+    name: String,
+    args: Vec<Vec<u8>>,
+    request_id: u64,
+    range: PartitionId,
+    writes: bool,
+    now_ms: u64,
+    seed: u64,
+    /// Time for it, milliseconds: afterwards nobody waits for the page.
+    within_ms: u64,
+}
+
+impl PageRpc {
+    fn new(distant: &RemoteCoverage, cursor: Option<Vec<u8>>) -> PageRpc {
+        let command = &distant.command;
+        PageRpc {
+            service: distant.service.clone(),
+            partition: distant.partition,
+            cursor,
+            name: command.name.clone(),
+            args: command.args.clone(),
+            request_id: command.request_id,
+            range: command.scope.range,
+            writes: command.scope.writes,
+            now_ms: command.scope.now_ms,
+            seed: command.scope.seed,
+            within_ms: u64::try_from(distant.within.as_millis()).unwrap_or(u64::MAX),
+        }
+    }
+
+    /// Time for the page.
+    pub(crate) fn within(&self) -> Duration {
+        Duration::from_millis(self.within_ms)
+    }
+
+    /// The command as a vnode runs it.
+    pub(crate) fn command(&self) -> TypedCommand {
+        TypedCommand {
+            name: self.name.clone(),
+            args: self.args.clone(),
+            request_id: self.request_id,
+            // As it owns the partition.
+            fallback: false,
+            scope: Scope {
+                range: self.range,
+                writes: self.writes,
+                now_ms: self.now_ms,
+                seed: self.seed,
+            },
+        }
+    }
+}
+
+/// More than all of a page takes but its items: a key and a version.
+const PAGE_HEAD_BYTES: usize = 128 << 10;
+
+/// The answer: a page, or first word and text of its error.
+#[derive(Serialize, Deserialize)]
+pub enum Answer {
+    /// One page.
+    Page {
+        /// RESP3 values, back to back.
+        items: Vec<u8>,
+        /// The number of items.
+        count: usize,
+        /// Where the next page begins, if there is one.
+        next: Option<Vec<u8>>,
+        /// The version of the guest.
+        version: String,
+    },
+    /// An error instead of a page.
+    Failed {
+        /// Its first word.
+        code: String,
+        /// Its text.
+        message: String,
+    },
+}
+
+pub(crate) fn encode(page: Result<CoveragePage, Failure>) -> Vec<u8> {
+    let page = page.and_then(|page| match page.items.len() + PAGE_HEAD_BYTES {
+        bytes if bytes > BODY_BYTES_MAX => Err(Failure::TooBig(format!(
+            "a page of {bytes} bytes is more than nodes send each other at once ({BODY_BYTES_MAX}); ask for its keys one by one"
+        ))),
+        _ => Ok(page),
+    });
+    to_bytes(&match page {
+        Ok(page) => Answer::Page {
+            items: page.items,
+            count: page.count,
+            next: page.next,
+            version: page.version,
+        },
+        Err(failure) => Answer::Failed {
+            code: failure.code().to_owned(),
+            message: failure.to_string(),
+        },
+    })
+}
+
+fn decode(bytes: &[u8]) -> Result<CoveragePage, Failure> {
+    match from_bytes(bytes)? {
+        Answer::Page {
+            items,
+            count,
+            next,
+            version,
+        } => Ok(CoveragePage {
+            items,
+            count,
+            next,
+            version,
+        }),
+        Answer::Failed { code, message } => Err(Failure::Elsewhere { code, message }),
+    }
+}

@@ -1,0 +1,58 @@
+//! The reply to a command, in pieces if it is long.
+
+use vnode::failure::Failure;
+use vnode_protocol::resp::write;
+
+/// One RESP3 value, errors included.
+pub enum Reply {
+    /// One encoded value.
+    Whole(Vec<u8>),
+    /// A long array. Each piece is converted and freed on its own, so the array is never copied.
+    Array(Vec<Items>),
+}
+
+/// Consecutive members of an array.
+pub struct Items {
+    /// RESP3 values back to back.
+    pub bytes: Vec<u8>,
+    /// The number of elements.
+    pub count: usize,
+}
+
+impl Reply {
+    /// The encoded error, if the reply is one.
+    pub(crate) fn error(&self) -> Option<&[u8]> {
+        match self {
+            Reply::Whole(bytes) if bytes.starts_with(b"-") => Some(bytes),
+            _ => None,
+        }
+    }
+
+    /// The reply in one buffer.
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
+        let pieces = match self {
+            Reply::Whole(bytes) => return bytes,
+            Reply::Array(pieces) => pieces,
+        };
+        let mut out = Vec::new();
+        write::array(&mut out, pieces.iter().map(|items| items.count).sum());
+        out.reserve_exact(pieces.iter().map(|items| items.bytes.len()).sum());
+        for items in pieces {
+            out.extend(items.bytes);
+        }
+        out
+    }
+}
+
+impl From<Failure> for Reply {
+    fn from(failure: Failure) -> Reply {
+        Reply::Whole(encode(&failure))
+    }
+}
+
+/// A failure as a RESP error.
+pub(crate) fn encode(failure: &Failure) -> Vec<u8> {
+    let mut out = Vec::new();
+    failure.write(&mut out);
+    out
+}

@@ -1,0 +1,92 @@
+//! Keeps the error words that client libraries retry away from writes that may have been applied.
+//!
+//! The node that answers the client decides, from the error itself, so it makes no difference which
+//! node or host version produced it. An error that is not known to be harmless becomes `TIMEOUT`.
+
+use vnode_protocol::descriptor::CommandKind;
+
+/// The errors after which go-redis sends a command again without telling its caller.
+const RETRIED: [&[u8]; 6] = [
+    b"-CLUSTERDOWN ",
+    b"-LOADING ",
+    b"-MASTERDOWN ",
+    b"-NOREPLICAS ",
+    b"-READONLY ",
+    b"-TRYAGAIN ",
+];
+
+/// Whether client libraries resend a command after this reply.
+pub(crate) fn is_retried(reply: &[u8]) -> bool {
+    reply.starts_with(b"-") && RETRIED.iter().any(|word| reply.starts_with(word))
+}
+
+/// Whether this reply tells the library or its caller that sending the command again is safe.
+pub(crate) fn invites_retry(reply: &[u8]) -> bool {
+    is_retried(reply) || reply.starts_with(b"-BUSY ")
+}
+
+/// The `TIMEOUT` that replaces `reply` if it invites a retry that could apply the command twice.
+pub(crate) fn correct(kind: CommandKind, reply: &[u8]) -> Option<Vec<u8>> {
+    (invites_retry(reply) && !had_no_effect(kind, reply)).then(|| uncertain(reply))
+}
+
+/// Turns an error into a `TIMEOUT` with the same explanation.
+pub(crate) fn uncertain(error: &[u8]) -> Vec<u8> {
+    let text = error.splitn(2, |byte| *byte == b' ').nth(1);
+    let text = text.unwrap_or_default().trim_ascii_end();
+    let text = String::from_utf8_lossy(text);
+    let cause = text.split("; retry").next().unwrap_or_default();
+    format!("-TIMEOUT {cause}; the write may have happened\r\n").into_bytes()
+}
+
+fn had_no_effect(kind: CommandKind, error: &[u8]) -> bool {
+    let refused_up_front = error.ends_with(b"; nothing was written\r\n");
+    match kind {
+        CommandKind::Read | CommandKind::Coverage | CommandKind::Any => true,
+        // One vnode runs it after the read quorum; only the write quorum can fail later.
+        CommandKind::Write => {
+            refused_up_front
+                || error.starts_with(b"-NOREPLICAS wanted r=")
+                || !error.starts_with(b"-NOREPLICAS ")
+        }
+        // Several vnodes run these, and the refusal of one says nothing about the others.
+        CommandKind::Each => refused_up_front,
+        CommandKind::CoverageWrite => {
+            error.starts_with(b"-CLUSTERDOWN coverage incomplete: no replica is up")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use CommandKind::{CoverageWrite, Each, Read, Write};
+
+    #[test]
+    fn harmless_errors_keep_their_word() {
+        for (kind, error) in [
+            (Read, "-NOREPLICAS no answer in 9ms\r\n"),
+            (Write, "-NOREPLICAS wanted r=2, got 1 in 9ms\r\n"),
+            (Write, "-NOREPLICAS wanted w=2; nothing was written\r\n"),
+            (Write, "-TRYAGAIN b cannot be reached; retry\r\n"),
+            (Each, "-ERR not a number\r\n"),
+        ] {
+            assert_eq!(correct(kind, error.as_bytes()), None, "{error}");
+        }
+    }
+
+    #[test]
+    fn a_write_that_may_have_been_applied_times_out() {
+        for (kind, word, cause, advice) in [
+            (Write, "NOREPLICAS", "wanted w=2, got 1 in 9ms", ""),
+            (Write, "NOREPLICAS", "no answer in 9ms", ""),
+            (Each, "TRYAGAIN", "b cannot be reached", "; retry"),
+            (CoverageWrite, "BUSY", "b is behind", "; retry with backoff"),
+            (CoverageWrite, "CLUSTERDOWN", "coverage incomplete: b", ""),
+        ] {
+            let error = format!("-{word} {cause}{advice}\r\n");
+            let expected = format!("-TIMEOUT {cause}; the write may have happened\r\n");
+            assert_eq!(correct(kind, error.as_bytes()), Some(expected.into_bytes()));
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Runs vnodes on the data threads, one [`executor`] for each core.
+//!
+//! A vnode belongs to no thread. It rests in its [`cell`] until an executor has commands for it.
+//! Other threads reach an executor through its [`inbox`], and work that may take long goes to the
+//! [`blocking_pool`].
+
+pub mod blocking_pool;
+pub mod cell;
+mod delivery;
+mod event_loop;
+pub mod executor;
+pub mod inbox;
+pub mod load;
+pub mod restart;
+mod running;
+pub(crate) mod signal;
+mod staged;
+pub mod vnodes;
+
+use std::sync::Arc;
+
+use vnode::request::Request;
+use vnode_ring::{PartitionId, RingSize};
+
+use self::cell::{VnodeCell, VnodeTable};
+use self::inbox::{Inbox, Message};
+
+/// Owns the cells of all vnodes and the inboxes of the executors.
+pub struct Scheduler {
+    cells: VnodeTable,
+    inboxes: Vec<Arc<Inbox>>,
+    services: usize,
+}
+
+impl Scheduler {
+    pub(crate) fn new(services: usize, size: RingSize, executors: usize) -> Scheduler {
+        Scheduler {
+            cells: VnodeTable::new(services, size),
+            inboxes: std::iter::repeat_with(Arc::default)
+                .take(executors)
+                .collect(),
+            services,
+        }
+    }
+
+    /// The inbox of each executor.
+    pub fn inboxes(&self) -> &[Arc<Inbox>] {
+        &self.inboxes
+    }
+
+    /// One cell for each partition of each service.
+    pub fn cells(&self) -> &VnodeTable {
+        &self.cells
+    }
+
+    /// The number of a vnode's cell.
+    pub fn cell(&self, service: usize, partition: PartitionId) -> usize {
+        self.cells.number(service, partition)
+    }
+
+    /// The numbers of a partition's cells, one for each service.
+    pub fn cells_of(&self, partition: PartitionId) -> impl Iterator<Item = usize> {
+        (0..self.services).map(move |service| self.cell(service, partition))
+    }
+
+    /// The executor that starts and stops a cell's vnode, and gets its messages from other threads.
+    pub fn executor_of(&self, cell: usize) -> usize {
+        cell % self.inboxes.len().max(1)
+    }
+
+    /// Has an executor check a cell for work.
+    pub fn wake(&self, cell: usize) {
+        self.send(cell, Message::Look(cell));
+    }
+
+    /// Routes requests again that were taken out of a cell's mailbox.
+    pub fn send_all(&self, cell: usize, requests: impl IntoIterator<Item = Box<Request>>) {
+        for request in requests {
+            self.send(cell, Message::Request(request));
+        }
+    }
+
+    /// Whether this node serves a partition as its owner. No two nodes do so at once.
+    pub fn serves(&self, partition: PartitionId) -> bool {
+        self.any_cell(partition, VnodeCell::serves)
+    }
+
+    /// Whether a partition still waits for rows from the ring before a resize.
+    pub fn is_filling(&self, partition: PartitionId) -> bool {
+        self.any_cell(partition, VnodeCell::is_filling)
+    }
+
+    /// Whether a partition's commands wait for the outcome of a handoff.
+    pub fn is_frozen(&self, partition: PartitionId) -> bool {
+        self.any_cell(partition, VnodeCell::is_frozen)
+    }
+
+    /// Holds a partition's commands in their mailboxes, or releases them.
+    pub fn set_frozen(&self, partition: PartitionId, frozen: bool) {
+        for number in self.cells_of(partition) {
+            if let Some(mut cell) = self.cells.lock(number) {
+                cell.set_frozen(frozen);
+            }
+            if !frozen {
+                self.wake(number);
+            }
+        }
+    }
+
+    fn any_cell(&self, partition: PartitionId, test: fn(&VnodeCell) -> bool) -> bool {
+        let mut cells = self.cells_of(partition).filter_map(|n| self.cells.lock(n));
+        cells.any(|cell| test(&cell))
+    }
+
+    fn send(&self, cell: usize, message: Message) {
+        if let Some(inbox) = self.inboxes.get(self.executor_of(cell)) {
+            inbox.send(message);
+        }
+    }
+}

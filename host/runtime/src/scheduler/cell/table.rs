@@ -1,0 +1,316 @@
+//! All cells of a node, by number: those for the ring that there is, and for those before and after it.
+
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use vnode::{Figures, Vnode};
+use vnode_ring::index::GENERATIONS;
+use vnode_ring::{NodeName, PartitionId, RingSize};
+use vnode_wasm::Hook;
+
+use crate::scheduler::cell::VnodeCell;
+
+/// What can be seen of a cell.
+#[derive(Clone, Debug)]
+pub struct CellView {
+    /// The position of its service.
+    pub service: usize,
+    /// Its partition.
+    pub partition: PartitionId,
+    /// What the vnode was when it last came back.
+    pub figures: Figures,
+    /// Commands that wait.
+    pub mailbox: usize,
+    /// Whether it is on a slow thread.
+    pub lent: bool,
+    /// Whether the node owns the partition.
+    pub owned: bool,
+}
+
+/// Rings that a node can have cells for, one after another, until it starts again.
+const RINGS_MAX: usize = 64;
+/// In the number of a cell: bits below the number of its ring.
+const RING_SHIFT: u32 = 24;
+/// The number of no cell.
+pub const NO_CELL: usize = usize::MAX;
+/// The ring of a generation that has no cells.
+const NO_RING: u8 = u8::MAX;
+
+/// The cells for one ring: those of the first service in ring order, then those of the next.
+struct RingCells {
+    size: RingSize,
+    cells: Box<[Mutex<VnodeCell>]>,
+}
+
+/// The cells of a node, by number; see `Runtime::cell`. There are as many as partitions of services, and while the ring is
+/// resized as many again for the next one. Numbers are never used twice, so what is sent to a cell of another ring is noticed.
+pub struct VnodeTable {
+    services: usize,
+    rings: [OnceLock<RingCells>; RINGS_MAX],
+    /// The ring that has the cells of each generation.
+    by_generation: [AtomicU8; GENERATIONS as usize],
+}
+
+impl VnodeTable {
+    /// Empty cells for each partition of so many services.
+    pub fn new(services: usize, size: RingSize) -> VnodeTable {
+        let cells = VnodeTable {
+            services,
+            rings: [const { OnceLock::new() }; RINGS_MAX],
+            by_generation: [const { AtomicU8::new(NO_RING) }; GENERATIONS as usize],
+        };
+        cells.open(size);
+        cells
+    }
+
+    /// Makes empty cells for a ring, unless there are some. False if there was a resize too many since the node started.
+    pub fn open(&self, size: RingSize) -> bool {
+        if self.has(size) {
+            return true;
+        }
+        let count = self.services * usize::from(size.get());
+        let cells = std::iter::repeat_with(Mutex::default).take(count).collect();
+        let mut ring = RingCells { size, cells };
+        for (number, place) in (0..).zip(&self.rings) {
+            match place.set(ring) {
+                Ok(()) => {
+                    let generation = self.by_generation.get(usize::from(size.generation()));
+                    if let Some(known) = generation {
+                        known.store(number, Ordering::Release);
+                    }
+                    return true;
+                }
+                Err(taken) => ring = taken,
+            }
+        }
+        false
+    }
+
+    /// A ring is no more: if one of its generation comes again, it gets cells of its own.
+    pub fn retire(&self, size: RingSize) {
+        if let Some(known) = self.by_generation.get(usize::from(size.generation())) {
+            known.store(NO_RING, Ordering::Release);
+        }
+    }
+
+    /// Rings whose cells are closed. There may be rows by their numbers.
+    pub fn closed(&self) -> impl Iterator<Item = RingSize> {
+        let known = self.by_generation.iter();
+        let known = known.map(|known| usize::from(known.load(Ordering::Acquire)));
+        let rings = known.filter_map(|number| Some((number, self.rings.get(number)?.get()?)));
+        rings.filter_map(|(number, ring)| {
+            let cell = self.lock(VnodeTable::number_of(number, 0))?;
+            cell.closed.then_some(ring.size)
+        })
+    }
+
+    /// Whether there are cells for a ring.
+    pub(crate) fn has(&self, size: RingSize) -> bool {
+        let ring = self.ring_of(size.at(0));
+        ring.is_some_and(|(_, ring)| ring.size == size)
+    }
+
+    fn ring_of(&self, partition: PartitionId) -> Option<(usize, &RingCells)> {
+        let known = self
+            .by_generation
+            .get(usize::from(partition.generation()))?;
+        let number = usize::from(known.load(Ordering::Acquire));
+        Some((number, self.rings.get(number)?.get()?))
+    }
+
+    /// The number of the cell for a partition of a service; that of no cell if there is none.
+    pub(crate) fn number(&self, service: usize, partition: PartitionId) -> usize {
+        let Some((number, ring)) = self.ring_of(partition) else {
+            return NO_CELL;
+        };
+        let at = service * usize::from(ring.size.get()) + usize::from(partition.number());
+        VnodeTable::number_of(number, at)
+    }
+
+    /// The ring of a cell, as a number from 0 on, and its place there.
+    pub(crate) fn place_of(number: usize) -> (usize, usize) {
+        (number >> RING_SHIFT, number & ((1 << RING_SHIFT) - 1))
+    }
+
+    /// The number of the cell at a place of a ring; see [`place_of`](Cells::place_of).
+    pub(crate) fn number_of(ring: usize, at: usize) -> usize {
+        ring << RING_SHIFT | at
+    }
+
+    /// How many cells there are for a ring.
+    pub(crate) fn count(&self, ring: usize) -> Option<usize> {
+        Some(self.rings.get(ring)?.get()?.cells.len())
+    }
+
+    fn cell(&self, number: usize) -> Option<&Mutex<VnodeCell>> {
+        let (ring, at) = VnodeTable::place_of(number);
+        self.rings.get(ring)?.get()?.cells.get(at)
+    }
+
+    /// The numbers of all cells, those of rings that are no more too.
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = usize> {
+        let rings = self.rings.iter().map_while(OnceLock::get).enumerate();
+        rings.flat_map(|(number, ring)| {
+            (0..ring.cells.len()).map(move |at| VnodeTable::number_of(number, at))
+        })
+    }
+
+    /// The position of the service of a cell.
+    pub fn service_of(&self, number: usize) -> usize {
+        let (ring, at) = VnodeTable::place_of(number);
+        let ring = self.rings.get(ring).and_then(OnceLock::get);
+        ring.map_or(0, |ring| at / usize::from(ring.size.get()))
+    }
+
+    /// The partition of a cell, if there is such a cell.
+    pub fn partition_of(&self, number: usize) -> Option<PartitionId> {
+        let (ring, at) = VnodeTable::place_of(number);
+        let size = self.rings.get(ring).and_then(OnceLock::get)?.size;
+        let number = u16::try_from(at % usize::from(size.get())).ok()?;
+        Some(size.at(number))
+    }
+
+    /// Whether a cell has no vnode, not even one that somebody has just now.
+    pub fn is_vacant(&self, number: usize) -> bool {
+        self.lock(number).is_none_or(|cell| !cell.placed)
+    }
+
+    /// Takes a vnode out of its cell for good, if it is there.
+    pub fn remove(&self, number: usize) -> Option<Box<Vnode>> {
+        let mut cell = self.lock(number)?;
+        let vnode = cell.take_away()?;
+        cell.placed = false;
+        cell.figures = Figures::default();
+        Some(vnode)
+    }
+
+    /// Puts a new vnode in its cell.
+    pub fn place(&self, number: usize, vnode: Vnode) {
+        if let Some(mut cell) = self.lock(number) {
+            cell.placed = true;
+            cell.put_back(Box::new(vnode));
+        }
+    }
+
+    /// The cells of a ring.
+    pub fn views(&self, size: RingSize) -> impl Iterator<Item = CellView> {
+        let services = 0..self.services;
+        let cells = services
+            .flat_map(move |service| size.partitions().map(move |partition| (service, partition)));
+        cells.filter_map(|(service, partition)| {
+            let cell = self.lock(self.number(service, partition))?;
+            Some(CellView {
+                service,
+                partition,
+                figures: cell.figures.clone(),
+                mailbox: cell.mailbox.len(),
+                lent: cell.lent,
+                owned: cell.owned,
+            })
+        })
+    }
+
+    /// Whether every vnode is in its cell and nothing waits for it.
+    pub fn idle(&self) -> bool {
+        let mut cells = self.numbers().filter_map(|number| self.lock(number));
+        cells.all(|cell| {
+            let here = cell.vnode.is_some() || !cell.placed;
+            here && cell.mailbox.is_empty() && cell.pages.is_empty()
+        })
+    }
+
+    /// Ends the guest of a vnode that is here and not owned any more, after it was told who serves the partition now. The vnode
+    /// stays, and would start it again if there were a command.
+    pub fn rest(&self, number: usize, owner: &NodeName, budget: Duration) {
+        self.with(number, |vnode| {
+            // It owns nothing now, whatever it says.
+            drop(vnode.hear(&Hook::HandoffFinished(owner.to_string()), budget));
+            vnode.terminate("another node serves the partition", budget);
+            vnode.rest();
+        });
+    }
+
+    /// Does something with a vnode out of turn, if it is here. Whoever asks has the cell looked at afterwards.
+    pub fn with<T>(&self, number: usize, act: impl FnOnce(&mut Vnode) -> T) -> Option<T> {
+        let mut vnode = self.lock(number)?.take_away()?;
+        let done = act(&mut vnode);
+        if let Some(mut cell) = self.lock(number) {
+            cell.put_back(vnode);
+        }
+        Some(done)
+    }
+
+    /// Takes a vnode away for good, if it is there, after its guest was told why.
+    pub(crate) fn terminate(&self, number: usize, reason: &str, budget: Duration) {
+        let vnode = self.lock(number).and_then(|mut cell| cell.vnode.take());
+        if let Some(mut vnode) = vnode {
+            vnode.terminate(reason, budget);
+        }
+    }
+
+    /// The cell, for a moment: nobody runs a guest while he holds it.
+    pub fn lock(&self, number: usize) -> Option<MutexGuard<'_, VnodeCell>> {
+        let cell = self.cell(number)?;
+        Some(cell.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_two_seats_of_any_two_rings_have_one_number() {
+        let first = RingSize::new(16).unwrap();
+        let second = first.next_generation(32).unwrap();
+        let third = second.next_generation(16).unwrap();
+        let cells = VnodeTable::new(2, first);
+        assert_eq!(cells.number(0, second.at(1)), NO_CELL, "not made yet");
+        assert!(cells.open(second) && cells.open(third) && cells.open(first));
+        let mut numbers: Vec<usize> = Vec::new();
+        for size in [first, second, third] {
+            for service in 0..2 {
+                for partition in size.partitions() {
+                    let number = cells.number(service, partition);
+                    assert!(cells.is_vacant(number) && cells.lock(number).is_some());
+                    assert_eq!(cells.service_of(number), service);
+                    numbers.push(number);
+                }
+            }
+        }
+        assert!(numbers.is_sorted());
+        assert_eq!(numbers, cells.numbers().collect::<Vec<_>>());
+        numbers.dedup();
+        assert_eq!(numbers.len(), 2 * (16 + 32 + 16));
+    }
+
+    #[test]
+    fn a_seat_that_waits_for_nobody_is_idle_with_a_vnode_or_without() {
+        let first = RingSize::new(8).unwrap();
+        let cells = VnodeTable::new(1, first);
+        assert!(cells.open(first.next_generation(16).unwrap()));
+        assert!(cells.idle(), "nobody has sat there yet");
+        cells.lock(0).unwrap().placed = true;
+        assert!(!cells.idle(), "somebody has the vnode");
+    }
+
+    #[test]
+    fn a_node_makes_no_seats_without_end() {
+        let mut size = RingSize::new(8).unwrap();
+        let cells = VnodeTable::new(1, size);
+        cells.retire(size);
+        let mut made = 1;
+        loop {
+            size = size.next_generation(u32::from(24 - size.get())).unwrap();
+            if !cells.open(size) {
+                break;
+            }
+            assert!(cells.has(size));
+            cells.retire(size);
+            assert!(!cells.has(size));
+            made += 1;
+        }
+        assert_eq!(made, RINGS_MAX);
+    }
+}

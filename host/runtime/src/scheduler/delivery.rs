@@ -1,0 +1,76 @@
+//! Where the replies of vnodes go: to a connection, a peer's link or a flight, of this executor or of another one.
+
+use vnode::replica::is_done;
+use vnode::request::{Entrusted, Entruster, ReplyTo};
+
+use crate::client::connection::Connections;
+use crate::peer::inbound::InboundLinks;
+use crate::peer::outbound::OutboundLinks;
+use crate::replication::quorum::request::Flights;
+use crate::scheduler::inbox::{ReplyBatch, Waiter};
+
+/// Puts a reply where it belongs.
+pub(crate) struct Delivery<'a> {
+    pub(crate) index: usize,
+    pub(crate) connections: &'a mut Connections,
+    pub(crate) inbound: &'a mut InboundLinks,
+    pub(crate) outbound: &'a OutboundLinks,
+    pub(crate) flights: &'a mut Flights,
+    pub(crate) reply_batches: &'a mut [ReplyBatch],
+}
+
+impl Delivery<'_> {
+    pub(crate) fn deliver(&mut self, to: ReplyTo, reply: &[u8]) {
+        match to {
+            // A task that went away does not want its reply.
+            ReplyTo::Task(task) => drop(task.send(reply.to_vec())),
+            ReplyTo::Connection {
+                executor,
+                connection,
+                seq,
+            } => match usize::from(executor) {
+                here if here == self.index => self.connections.deliver(connection, seq, reply),
+                there => self.send(there, Waiter::Client(connection, seq), reply),
+            },
+            ReplyTo::Peer { executor, link, id } => match usize::from(executor) {
+                here if here == self.index => self.inbound.deliver(link, id, reply),
+                there => self.send(there, Waiter::Peer(link, id), reply),
+            },
+            ReplyTo::Entruster(entruster) => {
+                let Entruster { to, entrusted } = *entruster;
+                if is_done(reply).is_some() {
+                    entrusted.into_iter().for_each(|one| self.give_out(one));
+                }
+                self.deliver(to, reply);
+            }
+            ReplyTo::Flight {
+                executor,
+                flight,
+                holder,
+            } => match usize::from(executor) {
+                here if here == self.index => self.flights.take(flight, holder, reply),
+                there => self.send(there, Waiter::Flight(flight, holder), reply),
+            },
+            ReplyTo::Nobody => {}
+        }
+    }
+
+    /// Gives out the reply to a command that was sent on, unless nobody waits for it any more.
+    fn give_out(&mut self, entrusted: Entrusted) {
+        let Entrusted { end, id, reply } = entrusted;
+        match usize::from(end.executor) {
+            here if here == self.index => {
+                if let Some(request) = self.outbound.answered(end.link, id) {
+                    self.deliver(request.reply_to, &reply);
+                }
+            }
+            there => self.send(there, Waiter::SentOn(end.link, id), &reply),
+        }
+    }
+
+    fn send(&mut self, executor: usize, waiter: Waiter, reply: &[u8]) {
+        if let Some(reply_batch) = self.reply_batches.get_mut(executor) {
+            reply_batch.push(waiter, reply);
+        }
+    }
+}

@@ -1,0 +1,507 @@
+//! An executor: one data thread with many client connections and peer links.
+//!
+//! Each connection parses what it has read and stages the commands for their vnodes. Then one *pass*
+//! runs the vnodes that have commands and writes to each connection once. Any executor may run any
+//! vnode, one at a time: a command goes to another thread only while its vnode is busy there.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+use vnode::call::BatchMember;
+use vnode::failure::Failure;
+use vnode::request::{Replies, ReplyTo, Request};
+use vnode::service::Ended;
+use vnode::{Call, refuse_late};
+use vnode_cluster::Greeter;
+use vnode_ring::View;
+use vnode_store::{Acknowledge, Commit, Verdict};
+
+use crate::client::connection::Connections;
+use crate::client::info::NodeInfo;
+use crate::peer::frame::ServiceNames;
+use crate::peer::inbound::{Arriving, InboundLinks};
+use crate::peer::net::Detached;
+use crate::peer::outbound::OutboundLinks;
+use crate::registry::command_table::CommandTable;
+use crate::replication::quorum::rejoin_window::Returned;
+use crate::replication::quorum::request::{Doubt, Flights};
+use crate::router::forward::{self, Held};
+use crate::scheduler::blocking_pool::{BlockingPool, PageRequest};
+use crate::scheduler::cell::NO_CELL;
+use crate::scheduler::delivery::Delivery;
+use crate::scheduler::event_loop::{Pauses, drive};
+use crate::scheduler::inbox::{Inbox, Message, ReplyBatch, Waiter};
+use crate::scheduler::load::{self, Gift, Meter};
+use crate::scheduler::staged::StagedForAll;
+use crate::{Runtime, client};
+
+/// Time that a call of a guest may keep an executor's thread. A command that needs more is run again on a slow thread.
+pub(crate) const INLINE_BUDGET: Duration = Duration::from_millis(20);
+
+/// Time for all guests of an executor to end in good order.
+const TERMINATE_WITHIN: Duration = Duration::from_secs(2);
+/// How often a pass looks for vnodes that have got work by what it did: a replica's, or a command whose replicas were heard.
+const ROUNDS: usize = 4;
+/// So many vnodes, clients or commands are few.
+const LITTLE: usize = 4;
+/// Names of commands that an executor takes at once: one by one they would pass a cache line between the threads.
+const IDS: u64 = 1024;
+
+/// A reply that waits for its commit to be durable.
+pub(crate) struct Parked {
+    pub(crate) after: Commit,
+    /// On disk, whatever `sync` says.
+    pub(crate) on_disk: bool,
+    /// Not its own commit: if that fails, the reply goes out as it is.
+    pub(crate) is_seen: bool,
+    pub(crate) to: ReplyTo,
+    pub(crate) reply: Vec<u8>,
+}
+
+/// One executor. Lives on its thread.
+pub struct Executor {
+    pub(crate) index: usize,
+    pub(crate) runtime: Arc<Runtime>,
+    pub(crate) info: Arc<dyn NodeInfo>,
+    /// Names for commands.
+    pub(crate) ids: Range<u64>,
+    pub(crate) staged: StagedForAll,
+    pub(crate) due: VecDeque<usize>,
+    pub(crate) call: Call,
+    /// The vnodes with commands in the call.
+    pub(crate) members: Vec<BatchMember>,
+    pub(crate) reply_batches: Vec<ReplyBatch>,
+    pub(crate) replies: Replies,
+    pub(crate) parked: VecDeque<Parked>,
+    pub(crate) acknowledge: Acknowledge,
+    pub(crate) slow: BlockingPool,
+    /// What clients may ask for. A copy: it is counted with each command, which threads must not share.
+    pub(crate) command_table: Rc<CommandTable>,
+    pub(crate) command_table_source: Arc<CommandTable>,
+    pub(crate) connections: Connections,
+    /// Where a client's bytes arrive.
+    pub(crate) room: Vec<u8>,
+    pub(crate) views: watch::Receiver<Arc<View>>,
+    pub(crate) view: Arc<View>,
+    pub(crate) inbound: InboundLinks,
+    pub(crate) outbound: OutboundLinks,
+    pub(crate) held: VecDeque<Held>,
+    pub(crate) returned: Returned,
+    pub(crate) doubts: VecDeque<Doubt>,
+    /// The store refused writes when it was last looked at.
+    pub(crate) read_only: bool,
+    pub(crate) flights: Flights,
+    /// Commands that were of late under way at once between this node and another one.
+    pub(crate) crowd: usize,
+    pub(crate) service_names: Vec<ServiceNames>,
+    pub(crate) meter: Meter,
+    pub(crate) pauses: Pauses,
+    pub(crate) draining: Option<oneshot::Sender<()>>,
+    pub(crate) ended: bool,
+}
+
+impl Executor {
+    /// Runs executor `index` of a node until it is told to stop.
+    pub async fn run(
+        index: usize,
+        node: Arc<impl AsRef<Arc<Runtime>>>,
+        info: Arc<impl NodeInfo + 'static>,
+        acknowledge: Acknowledge,
+        slow: BlockingPool,
+        greeter: Arc<Greeter>,
+    ) {
+        let runtime = Arc::clone((*node).as_ref());
+        let Some(inbox) = runtime.scheduler.inboxes().get(index).cloned() else {
+            return;
+        };
+        let executors = runtime.scheduler.inboxes().len();
+        let mut views = runtime.router.views();
+        views.mark_changed();
+        let command_table_source = runtime.registry.command_table();
+        let executor = Executor {
+            index,
+            view: runtime.view(),
+            views,
+            inbound: InboundLinks::default(),
+            outbound: OutboundLinks::default(),
+            held: VecDeque::new(),
+            returned: Returned::at_start(&runtime.view()),
+            doubts: VecDeque::new(),
+            read_only: false,
+            flights: Flights::default(),
+            crowd: 0,
+            service_names: forward::service_names(&runtime),
+            command_table: Rc::new(CommandTable::clone(&command_table_source)),
+            command_table_source,
+            connections: Connections::new(Arc::clone(&runtime), Arc::clone(&inbox), index),
+            room: vec![0; client::READ_BYTES],
+            runtime,
+            info,
+            ids: 0..0,
+            staged: StagedForAll::default(),
+            due: VecDeque::new(),
+            call: Call::default(),
+            members: Vec::new(),
+            reply_batches: std::iter::repeat_with(ReplyBatch::default)
+                .take(executors)
+                .collect(),
+            replies: Replies::default(),
+            parked: VecDeque::new(),
+            acknowledge,
+            slow,
+            meter: Meter::start(),
+            pauses: Pauses::new(Instant::now()),
+            draining: None,
+            ended: false,
+        };
+        drive(Rc::new(RefCell::new(executor)), inbox, greeter).await;
+    }
+
+    /// A new name for a command.
+    pub(crate) fn next_id(&mut self) -> u64 {
+        if self.ids.is_empty() {
+            self.ids = self.runtime.router.next_ids(IDS);
+        }
+        self.ids.next().unwrap_or_default()
+    }
+
+    /// Takes a command for a vnode of this node. It runs in the next pass.
+    pub(crate) fn stage(&mut self, request: Box<Request>) {
+        let number = self
+            .runtime
+            .scheduler
+            .cell(usize::from(request.service), request.partition);
+        if number == NO_CELL && !self.is_numbered(&request) {
+            return self.renumber(request);
+        }
+        let mailbox_max = self.runtime.limits.mailbox_commands_max;
+        match self.staged.of(number, self.runtime.scheduler.cells()) {
+            Some(staged) if staged.commands.len() < mailbox_max => {
+                staged.commands.push_back(request);
+                self.schedule(number);
+            }
+            Some(_) => self.refuse(request, mailbox_max),
+            None => {
+                let failure = Failure::Usage(format!("no vnode {} here", request.partition));
+                self.replies.fail(request.reply_to, &failure);
+            }
+        }
+    }
+
+    pub(crate) fn schedule(&mut self, number: usize) {
+        if let Some(staged) = self.staged.of(number, self.runtime.scheduler.cells())
+            && !staged.scheduled
+        {
+            staged.scheduled = true;
+            self.due.push_back(number);
+        }
+    }
+
+    pub(crate) fn refuse_late(&mut self, request: Box<Request>) {
+        let Some(guest_version) = self
+            .command_table
+            .guest_version(usize::from(request.service))
+        else {
+            let failure = Failure::Usage(format!("no vnode {} here", request.partition));
+            return self.replies.fail(request.reply_to, &failure);
+        };
+        let stats = guest_version.stats(self.index);
+        refuse_late(guest_version, request, &mut self.replies, &stats);
+    }
+
+    pub(crate) fn refuse(&mut self, request: Box<Request>, queued: usize) {
+        let failure = Failure::Busy {
+            partition: request.partition,
+            queued,
+        };
+        let guest_version = self
+            .command_table
+            .guest_version(usize::from(request.service));
+        let stats = guest_version.map(|guest_version| guest_version.stats(self.index));
+        if request.work.is_named()
+            && let Some(stats) = stats
+                .as_ref()
+                .and_then(|all| all.get(usize::from(request.command)))
+        {
+            stats.count(Ended::Busy, request.arrived.elapsed());
+        }
+        self.replies.fail(request.reply_to, &failure);
+    }
+
+    /// The clients of this executor.
+    pub fn connections(&mut self) -> &mut Connections {
+        &mut self.connections
+    }
+
+    /// Handles what other threads sent.
+    pub(crate) fn receive(&mut self, inbox: &Inbox, connect: &mut Vec<Arrival>) {
+        self.adopt_newest();
+        for message in inbox.take() {
+            match message {
+                Message::Connect(stream) => connect.push(Arrival::Client(stream)),
+                Message::Move(moving) => connect.push(Arrival::Moved(moving)),
+                Message::Peer(arriving) => connect.push(Arrival::Peer(arriving)),
+                Message::Look(number) => self.schedule(number),
+                Message::Request(request) => self.submit(request),
+                Message::Send(node, request) => self.send_to_node(&node, request),
+                Message::Here(request) => self.stage(request),
+                Message::Replies(reply_batch) => {
+                    let mut start = 0;
+                    for (waiter, end) in reply_batch.entries {
+                        let reply = reply_batch.bytes.get(start..end).unwrap_or_default();
+                        match waiter {
+                            Waiter::Client(connection, seq) => {
+                                self.connections.deliver(connection, seq, reply);
+                            }
+                            Waiter::Peer(link, id) => self.inbound.deliver(link, id, reply),
+                            Waiter::SentOn(link, id) => {
+                                if let Some(request) = self.outbound.answered(link, id) {
+                                    self.deliver(request.reply_to, reply);
+                                }
+                            }
+                            Waiter::Flight(flight, holder) => {
+                                self.flights.take(flight, holder, reply);
+                            }
+                        }
+                        start = end;
+                    }
+                }
+                Message::Returned(number, mut replies) => {
+                    self.settle(&mut replies);
+                    self.schedule(number);
+                }
+                Message::Page(number, page) => self.enqueue_page(number, page),
+                Message::Inspect(look) => look(self),
+                Message::Drain(done) => {
+                    self.connections.stop_reading();
+                    self.draining = Some(done);
+                }
+                Message::End => self.ended = true,
+            }
+        }
+    }
+
+    pub(crate) fn enqueue_page(&mut self, number: usize, page: Box<PageRequest>) {
+        let runtime = Arc::clone(&self.runtime);
+        match runtime.scheduler.cells().lock(number) {
+            Some(mut cell) => {
+                if let Err(page) = cell.add_page(page) {
+                    drop(page.reply.send(Err(Failure::Moving {
+                        partition: page.command.scope.range,
+                    })));
+                    return;
+                }
+            }
+            None => {
+                let failure = Failure::Usage("no such vnode here".into());
+                return drop(page.reply.send(Err(failure)));
+            }
+        }
+        self.schedule(number);
+    }
+
+    /// One pass: each due vnode once, replies out, each connection written once at most.
+    pub(crate) fn pass(&mut self) {
+        let runtime = Arc::clone(&self.runtime);
+        let now = Instant::now();
+        for _ in 0..ROUNDS {
+            self.run_due(&runtime, now);
+            self.settle_own();
+            self.release();
+            self.land();
+            // What was refused at once, because its node cannot be reached, answers a flight, too.
+            self.settle_own();
+            if self.is_through() {
+                break;
+            }
+        }
+        for (executor, reply_batch) in self.reply_batches.iter_mut().enumerate() {
+            if !reply_batch.entries.is_empty()
+                && let Some(inbox) = self.runtime.scheduler.inboxes().get(executor)
+            {
+                let next = reply_batch.alike();
+                inbox.send(Message::Replies(std::mem::replace(reply_batch, next)));
+            }
+        }
+        self.outbound.flush();
+        self.inbound.flush(now);
+        self.connections.flush(now);
+        // What comes from a busy node in one pass says little of how much is under way there.
+        self.crowd = self.crowd * 7 / 8;
+        self.share(now);
+    }
+
+    /// Whether another pass would find nothing to do.
+    pub(crate) fn is_through(&self) -> bool {
+        self.due.is_empty() && self.flights.answers.is_empty()
+    }
+
+    /// Whether few clients have something to say, here and at the nodes that this one works with.
+    pub(crate) fn has_little_to_do(&self) -> bool {
+        let few = [self.due.len(), self.connections.count_dirty(), self.crowd];
+        few.iter().all(|count| *count <= LITTLE)
+    }
+
+    /// Whether something is not written yet, because it had better go out with more.
+    pub(crate) fn holds(&self) -> bool {
+        self.connections.count_dirty() > 0 || self.inbound.has_dirty()
+    }
+
+    pub(crate) fn settle_own(&mut self) {
+        while !self.replies.is_empty() {
+            let mut replies = std::mem::take(&mut self.replies);
+            self.settle(&mut replies);
+            // To send what was written may have been refused meanwhile, and that is a reply, too.
+            if self.replies.is_empty() {
+                self.replies = replies;
+            }
+        }
+    }
+
+    /// Sends replies on, or keeps those whose commit is not durable yet.
+    pub(crate) fn settle(&mut self, replies: &mut Replies) {
+        let mut delivery = Delivery {
+            index: self.index,
+            connections: &mut self.connections,
+            inbound: &mut self.inbound,
+            outbound: &self.outbound,
+            flights: &mut self.flights,
+            reply_batches: &mut self.reply_batches,
+        };
+        let acknowledge = &self.acknowledge;
+        let waits = |after, on_disk, is_seen: bool| match acknowledge.verdict_for(after, on_disk) {
+            Verdict::Now => false,
+            Verdict::Wait => true,
+            Verdict::Failed => !is_seen,
+        };
+        replies.drain(|reply, bytes| match reply.after {
+            Some(after) if waits(after, reply.on_disk, reply.is_seen) => {
+                self.parked.push_back(Parked {
+                    after,
+                    on_disk: reply.on_disk,
+                    is_seen: reply.is_seen,
+                    to: reply.to,
+                    reply: bytes.to_vec(),
+                })
+            }
+            _ => delivery.deliver(reply.to, bytes),
+        });
+        for written in std::mem::take(&mut replies.written) {
+            self.replicate(written);
+        }
+        if !replies.looked.is_empty() {
+            self.look_around(std::mem::take(&mut replies.looked));
+        }
+        for (request, failure) in std::mem::take(&mut replies.unstored) {
+            let mut error = Vec::new();
+            failure.write(&mut error);
+            self.run_elsewhere(request, &error);
+        }
+    }
+
+    /// Sends the parked replies whose commit has become durable.
+    pub(crate) fn release(&mut self) {
+        if self.parked.is_empty() {
+            return;
+        }
+        let mut delivery = Delivery {
+            index: self.index,
+            connections: &mut self.connections,
+            inbound: &mut self.inbound,
+            outbound: &self.outbound,
+            flights: &mut self.flights,
+            reply_batches: &mut self.reply_batches,
+        };
+        // Commits of several vnodes are parked in the order of their commits, but for those that came home late.
+        let (mut rest, mut hurry) = (VecDeque::new(), false);
+        for parked in self.parked.drain(..) {
+            match self.acknowledge.verdict_for(parked.after, parked.on_disk) {
+                Verdict::Now => delivery.deliver(parked.to, &parked.reply),
+                Verdict::Failed if parked.is_seen => delivery.deliver(parked.to, &parked.reply),
+                Verdict::Wait => {
+                    hurry |= parked.on_disk;
+                    rest.push_back(parked);
+                }
+                Verdict::Failed => {
+                    let mut error = Vec::new();
+                    Failure::NotDurable.write(&mut error);
+                    delivery.deliver(parked.to, &error);
+                }
+            }
+        }
+        self.parked = rest;
+        if hurry {
+            self.acknowledge.hurry();
+        }
+    }
+
+    /// Sends a reply on that came from another node.
+    pub(crate) fn deliver(&mut self, to: ReplyTo, reply: &[u8]) {
+        let mut delivery = Delivery {
+            index: self.index,
+            connections: &mut self.connections,
+            inbound: &mut self.inbound,
+            outbound: &self.outbound,
+            flights: &mut self.flights,
+            reply_batches: &mut self.reply_batches,
+        };
+        delivery.deliver(to, reply);
+    }
+
+    pub(crate) fn idle(&self) -> bool {
+        self.parked.is_empty()
+            && self.due.is_empty()
+            && !self.waits_for_others()
+            && self.connections.idle()
+            && self.inbound.idle()
+    }
+
+    /// Gives half of the clients and links to another executor when this one has had no time left.
+    pub(crate) fn share(&mut self, now: Instant) {
+        let inboxes = self.runtime.scheduler.inboxes();
+        let Some(own) = inboxes.get(self.index) else {
+            return;
+        };
+        let lacked = self.meter.look(now, own);
+        let gift = Gift::of(lacked, self.connections.count(), self.inbound.count());
+        if (gift.clients || gift.links)
+            && let Some(other) = load::with_half_its_time(inboxes, self.index)
+        {
+            // Every other one: those that came one after the other often have something to say at the same time.
+            let odd = |nth: usize| nth % 2 == 1;
+            if gift.clients {
+                self.connections.move_to(other, odd);
+            }
+            if gift.links {
+                self.inbound.move_to(other, odd);
+            }
+        }
+    }
+
+    /// Ends the guests of this executor's share of the cells, in a bounded time.
+    pub(crate) fn terminate(&mut self) {
+        let cells = self.runtime.scheduler.cells();
+        let until = Instant::now() + TERMINATE_WITHIN;
+        for number in cells.numbers() {
+            if self.runtime.scheduler.executor_of(number) == self.index {
+                let left = until.saturating_duration_since(Instant::now());
+                cells.terminate(number, "the node drains", left);
+            }
+        }
+    }
+}
+
+/// A connection that is to be served.
+pub(crate) enum Arrival {
+    Client(Detached),
+    /// From another executor.
+    Moved(Box<client::Moving>),
+    /// A link.
+    Peer(Box<Arriving>),
+}

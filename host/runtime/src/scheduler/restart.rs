@@ -1,0 +1,40 @@
+//! Retries vnodes whose guest failed to start.
+//!
+//! A command retries its own vnode, but a node with failed vnodes is not ready, and a load balancer
+//! sends it no commands.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vnode::Vnode;
+
+use crate::Runtime;
+use crate::blocking::run_blocking;
+
+/// Pause after each round and each failure, so that a broken guest costs little.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// Runs for as long as the node does.
+pub async fn restart_failed(runtime: Arc<Runtime>) {
+    loop {
+        for cell in failed_cells(&runtime) {
+            let shared = Arc::clone(&runtime);
+            let started =
+                run_blocking(move || shared.scheduler.cells().with(cell, Vnode::try_start)).await;
+            runtime.scheduler.wake(cell);
+            if !matches!(started, Ok(Some(true))) {
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// A vnode that waits for another version of its guest is left to the rollout.
+fn failed_cells(runtime: &Runtime) -> Vec<usize> {
+    let cells = runtime.scheduler.cells().views(runtime.ring_size());
+    cells
+        .filter(|cell| cell.owned && cell.figures.down.is_some() && !cell.figures.withheld)
+        .map(|cell| runtime.scheduler.cell(cell.service, cell.partition))
+        .collect()
+}

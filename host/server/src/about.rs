@@ -1,0 +1,175 @@
+//! What built-in commands tell of the node: plain data, and counters that others keep.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use vnode_protocol::resp::facts::{ClusterCounters, CommandCounters, Counters, GuestCounters};
+use vnode_protocol::resp::value::Value;
+use vnode_ring::{MemberStatus, PartitionId};
+use vnode_runtime::client::info::{Identity, NodeInfo};
+use vnode_runtime::registry::command_table::CommandTable;
+use vnode_runtime::replication::hints;
+use vnode_runtime::replication::transfer::Kind;
+use vnode_runtime::scheduler::cell::CellView;
+
+use crate::coordinator::Coordinator;
+use crate::health::verdict;
+use crate::metrics::{CommandTotals, peak_bytes, resident_bytes};
+use crate::stats::Stats;
+
+/// One node, as its clients may see it.
+pub struct About {
+    /// Name of the node.
+    pub node: String,
+    /// Differs with each start.
+    pub run_id: String,
+    /// The process.
+    pub process_id: u32,
+    /// Port of the RESP door.
+    pub tcp_port: u16,
+    /// When the node started.
+    pub started: Instant,
+    /// Names and values for CONFIG GET.
+    pub settings: Vec<(String, String)>,
+    /// Most clients at once.
+    pub clients_max: usize,
+    /// Clients so far; gives each its id.
+    pub clients: AtomicU64,
+    /// Clients for whom there was no room.
+    pub refused: AtomicU64,
+    /// The last seconds.
+    pub stats: Arc<Stats>,
+    /// Knows the cluster, the services and the clients.
+    pub coordinator: Arc<Coordinator>,
+}
+
+impl About {
+    fn cluster(&self) -> ClusterCounters {
+        let view = self.coordinator.runtime.view();
+        let members = view.map().members().iter();
+        let hints = hints::due(&self.coordinator.runtime).into_iter();
+        let fallbacks: BTreeSet<PartitionId> = hints.map(|hint| hint.partition).collect();
+        let transfers = self.coordinator.handoff.transfers();
+        let sent = Kind::ALL.map(|kind| transfers.count(kind).0);
+        let received = transfers
+            .incoming(self.coordinator.runtime.clock.steady_ms())
+            .count();
+        ClusterCounters {
+            ring_ready: view.claimant().is_some(),
+            ring_size: view.ring().size().get().into(),
+            epoch: view.map().epoch(),
+            members_valid: members
+                .clone()
+                .filter(|(_, member)| member.status == MemberStatus::Valid)
+                .count(),
+            members_up: members.filter(|(name, _)| view.is_seen(name)).count(),
+            partitions_primary: view.ring().partitions_of(view.me()).count(),
+            partitions_fallback: fallbacks.len(),
+            transfers_running: sent.iter().sum::<u64>() + received as u64,
+        }
+    }
+}
+
+impl NodeInfo for About {
+    fn identity(&self) -> Identity<'_> {
+        Identity {
+            node: &self.node,
+            run_id: &self.run_id,
+            process_id: self.process_id,
+            tcp_port: self.tcp_port,
+        }
+    }
+
+    fn next_client(&self) -> u64 {
+        self.clients.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    fn uptime_seconds(&self) -> u64 {
+        self.started.elapsed().as_secs()
+    }
+
+    fn settings(&self) -> Vec<(String, String)> {
+        self.settings.clone()
+    }
+
+    fn counters(&self, command_table: &CommandTable) -> Counters {
+        let inboxes = self.coordinator.runtime.scheduler.inboxes().iter();
+        let traffic = inboxes.clone().map(|inbox| inbox.traffic());
+        let (input_bytes_total, output_bytes_total) =
+            traffic.fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1));
+        let mut all = Counters {
+            clients: inboxes.map(|inbox| inbox.connected()).sum(),
+            input_bytes_total,
+            output_bytes_total,
+            clients_max: self.clients_max,
+            memory_bytes: resident_bytes(),
+            memory_peak_bytes: peak_bytes(),
+            connections_total: self.clients.load(Ordering::Relaxed),
+            connections_rejected_total: self.refused.load(Ordering::Relaxed),
+            commands_per_second: self.stats.last_commands(),
+            cluster: self.cluster(),
+            ..Counters::default()
+        };
+        let cells = self.coordinator.runtime.scheduler.cells();
+        let here: Vec<CellView> = cells.views(self.coordinator.runtime.ring_size()).collect();
+        let services = self.coordinator.runtime.services().iter().enumerate();
+        for ((number, service), descriptor) in services.zip(command_table.catalog().services()) {
+            let guest_version = command_table
+                .guest_version(number)
+                .unwrap_or(service.first());
+            let vnodes = here.iter().filter(|vnode| vnode.service == number);
+            let owned = vnodes.clone().filter(|vnode| vnode.owned);
+            let rows = owned.clone().map(|vnode| vnode.figures.store.live).sum();
+            let mut guest = GuestCounters {
+                name: descriptor.name.clone(),
+                version: descriptor.version.clone(),
+                digest: guest_version.digest().to_string(),
+                vnodes: owned.count(),
+                restarts_total: vnodes.map(|vnode| vnode.figures.restarts).sum(),
+                // With more replicas a vnode has rows of other vnodes' keys, too.
+                keys: (service.placement.n == 1).then_some(rows),
+                ..GuestCounters::default()
+            };
+            for (command, spec) in (0..).zip(&descriptor.commands) {
+                let totals = CommandTotals::of(service, command);
+                guest.traps_total += totals.trap + totals.timeout;
+                let answered = CommandTotals::answered(service, command);
+                all.commands_total += answered.calls();
+                all.errors_total += answered.calls() - answered.ok;
+                if totals.calls() > 0 {
+                    all.commands.push(CommandCounters {
+                        name: format!("{}.{}", descriptor.name, spec.name).to_ascii_lowercase(),
+                        calls: totals.calls(),
+                        usec: totals.duration_us,
+                        rejected: totals.busy,
+                        failed: totals.error + totals.trap + totals.timeout,
+                    });
+                }
+            }
+            all.guests.push(guest);
+        }
+        all
+    }
+
+    fn status(&self) -> Value {
+        let view = self.coordinator.runtime.view();
+        let problems = self.coordinator.health.problems();
+        Value::map([
+            ("verdict", Value::bulk(verdict(&problems))),
+            (
+                "problems",
+                Value::array(problems.into_iter().map(|problem| problem.text)),
+            ),
+            (
+                "members",
+                Value::Int(i64::try_from(view.nodes().len()).unwrap_or(i64::MAX)),
+            ),
+            (
+                "partitions",
+                Value::Int(i64::from(view.ring().size().get())),
+            ),
+        ])
+    }
+}

@@ -1,0 +1,71 @@
+//! Connects the data plane and the managers of a node with its control plane.
+
+mod view_changes;
+
+use std::sync::Arc;
+
+use vnode::service::Service;
+use vnode_cluster::Cluster;
+use vnode_handoff::HandoffManager;
+use vnode_handoff::resize::{KeepRing, Resizer};
+use vnode_handoff::status::TransferReport;
+use vnode_ring::View;
+use vnode_rollout::RolloutManager;
+use vnode_runtime::{Limits, Runtime, Stamps};
+use vnode_store::{Acknowledge, Engine};
+use vnode_wasm::component_store::ComponentStore;
+
+use crate::health::HealthReport;
+
+/// The parts that act on a node's vnodes. It has no state of its own: it passes new views and the
+/// RPCs of other nodes on to them.
+pub struct Coordinator {
+    pub(crate) runtime: Arc<Runtime>,
+    pub(crate) handoff: Arc<HandoffManager>,
+    pub(crate) resizer: Arc<Resizer>,
+    pub(crate) rollouts: Arc<RolloutManager>,
+    pub(crate) health: Arc<HealthReport>,
+}
+
+impl Coordinator {
+    /// Creates the parts for `services` on `executors` executors.
+    pub fn new(
+        services: Vec<Arc<Service>>,
+        view: View,
+        executors: usize,
+        limits: Limits,
+        acknowledge: Acknowledge,
+        stamps: Stamps,
+        (cluster, components, engine, keep_ring): (
+            Arc<Cluster>,
+            Arc<ComponentStore>,
+            Arc<Engine>,
+            KeepRing,
+        ),
+    ) -> Arc<Coordinator> {
+        let below = (cluster, engine, acknowledge);
+        let runtime = Runtime::new(services, view, executors, limits, stamps, below);
+        let handoff = Arc::new(HandoffManager::new(Arc::clone(&runtime)));
+        Arc::new(Coordinator {
+            resizer: Arc::new(Resizer::new(Arc::clone(&handoff), keep_ring)),
+            rollouts: Arc::new(RolloutManager::new(Arc::clone(&runtime), components)),
+            health: Arc::new(HealthReport::new(
+                Arc::clone(&runtime),
+                Arc::clone(&handoff),
+            )),
+            handoff,
+            runtime,
+        })
+    }
+
+    /// Describes the transfers of this node and of the cluster.
+    pub(crate) fn transfer_report(&self) -> TransferReport<'_> {
+        TransferReport::new(&self.resizer)
+    }
+}
+
+impl AsRef<Arc<Runtime>> for Coordinator {
+    fn as_ref(&self) -> &Arc<Runtime> {
+        &self.runtime
+    }
+}

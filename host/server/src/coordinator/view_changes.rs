@@ -1,0 +1,122 @@
+//! Applies the control plane's decisions to the vnodes of this node.
+//!
+//! `publish` is synchronous and ordered: it opens the partitions that arrive, publishes the view,
+//! and then closes those that leave.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vnode_cluster::Vnodes;
+use vnode_handoff::transfers::Phase;
+use vnode_handoff::transitions;
+use vnode_ring::{NodeName, PartitionId, View};
+use vnode_rollout::driver;
+use vnode_runtime::registry;
+use vnode_runtime::replication::hints;
+use vnode_runtime::replication::transfer::Which;
+
+use crate::coordinator::Coordinator;
+
+/// How often it is looked whether a vnode is back in its cell.
+const BACK_POLL: Duration = Duration::from_millis(1);
+/// How often commands that wait for a frozen partition are looked at.
+const LATE_POLL: Duration = Duration::from_millis(100);
+
+impl Vnodes for Coordinator {
+    fn view(&self) -> Arc<View> {
+        self.runtime.view()
+    }
+
+    fn publish(&self, view: View) {
+        let (old, view) = (self.runtime.view(), Arc::new(view));
+        self.runtime.replica_state.follow(&view);
+        self.handoff
+            .transfers()
+            .set_cluster_limits(view.map().transfer_limits());
+        let versions = view.map().versions();
+        for text in driver::news(old.map().versions(), versions) {
+            let feed = self.runtime.cluster.feed();
+            feed.add("rollout", None, view.map().epoch(), text);
+        }
+        if old.ring().size() != view.ring().size() {
+            return transitions::flip(&self.handoff, old.ring().size(), view);
+        }
+        let changed = view
+            .ring()
+            .size()
+            .partitions()
+            .filter(|partition| old.owns(*partition) != view.owns(*partition));
+        let (comes, goes): (Vec<_>, Vec<_>) = changed.partition(|partition| view.owns(*partition));
+        for partition in comes {
+            transitions::take_over(&self.handoff, partition);
+        }
+        if old.map().versions() != view.map().versions() {
+            registry::refresh_commands(&self.runtime, view.map());
+        }
+        self.runtime.router.publish(Arc::clone(&view));
+        for partition in goes {
+            transitions::give_up(&self.handoff, partition, view.ring().owner(partition));
+        }
+    }
+
+    fn freeze(&self, partition: PartitionId) {
+        self.runtime.scheduler.set_frozen(partition, true);
+        // Nobody may know for long whether the cluster agreed. Whoever waits for a command is told in time all the same.
+        let runtime = Arc::clone(&self.runtime);
+        if let Ok(tasks) = tokio::runtime::Handle::try_current() {
+            tasks.spawn(async move {
+                let scheduler = &runtime.scheduler;
+                tokio::time::sleep(LATE_POLL).await;
+                while scheduler.is_frozen(partition) {
+                    scheduler
+                        .cells_of(partition)
+                        .for_each(|cell| scheduler.wake(cell));
+                    tokio::time::sleep(LATE_POLL).await;
+                }
+            });
+        }
+    }
+
+    fn thaw(&self, partition: PartitionId) {
+        self.runtime.scheduler.set_frozen(partition, false);
+        let (which, mut transfers) = (Which::ownership(partition), self.handoff.transfers());
+        let flips = transfers.all().get(&which).map(|one| one.phase) == Some(Phase::Flip);
+        if flips {
+            transfers.enter(which, Phase::Dual, self.runtime.clock.steady_ms());
+            transfers.explain(
+                which,
+                "the cluster has not agreed on the flip; it is tried again",
+            );
+        }
+    }
+
+    async fn carried(&self) {
+        self.handoff.next_carried().await;
+    }
+
+    fn holds_hints(&self) -> bool {
+        !hints::due(&self.runtime).is_empty() || self.handoff.has_unserved_rows()
+    }
+
+    fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool {
+        self.handoff.is_carried(partition, to)
+    }
+
+    async fn carry_rest(&self, partition: PartitionId, to: &NodeName) -> bool {
+        let scheduler = &self.runtime.scheduler;
+        for number in scheduler.cells_of(partition) {
+            while scheduler
+                .cells()
+                .lock(number)
+                .is_some_and(|cell| cell.is_taken())
+            {
+                tokio::time::sleep(BACK_POLL).await;
+            }
+        }
+        self.handoff.carry_rest(partition, to).await
+    }
+
+    async fn answer(&self, request: Vec<u8>) -> Vec<u8> {
+        crate::rpc::answer(self, &request).await
+    }
+}

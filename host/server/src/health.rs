@@ -1,0 +1,348 @@
+//! What is wrong with a node and its cluster, in words for operators. Every door tells the same.
+
+pub mod gossip;
+pub(crate) mod readiness;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use vnode_handoff::HandoffManager;
+use vnode_ring::{ClusterMap, MemberStatus, View};
+use vnode_runtime::Runtime;
+use vnode_runtime::peer::health::PeerReport;
+use vnode_store::Health;
+
+use crate::supervisor::Supervisor;
+
+/// Something that somebody should look at.
+pub struct Problem {
+    /// Names its kind; never changes.
+    pub code: &'static str,
+    /// The node or service that it is about; empty for this node.
+    about: String,
+    /// What it is, with names and numbers.
+    pub text: String,
+    /// What helps.
+    pub hint: String,
+    /// Whether this node serves nothing because of it.
+    stops: bool,
+    /// When it was first seen, milliseconds since 1970.
+    pub since_ms: u64,
+}
+
+impl Problem {
+    pub(crate) fn new(
+        code: &'static str,
+        text: impl Into<String>,
+        hint: impl Into<String>,
+    ) -> Problem {
+        Problem {
+            code,
+            about: String::new(),
+            text: text.into(),
+            hint: hint.into(),
+            stops: false,
+            since_ms: 0,
+        }
+    }
+
+    pub(crate) fn about(self, name: &str) -> Problem {
+        let about = name.to_owned();
+        Problem { about, ..self }
+    }
+
+    fn stopping(self, stops: bool) -> Problem {
+        Problem { stops, ..self }
+    }
+}
+
+/// How a node with these problems is, in a word: `ok`, `degraded` or `down`.
+pub fn verdict(problems: &[Problem]) -> &'static str {
+    match problems {
+        [] => "ok",
+        some if some.iter().any(|problem| problem.stops) => "down",
+        _ => "degraded",
+    }
+}
+
+/// Since when there is a problem of that code about that node or service, milliseconds since 1970.
+pub(crate) type Known = BTreeMap<(&'static str, String), u64>;
+
+/// Collects the problems of a node and its cluster.
+pub struct HealthReport {
+    pub(crate) runtime: Arc<Runtime>,
+    handoff: Arc<HandoffManager>,
+    /// Runs the background loops, whose failures are among the problems.
+    pub(crate) supervisor: Supervisor,
+    first_seen: Mutex<Known>,
+}
+
+impl HealthReport {
+    pub(crate) fn new(runtime: Arc<Runtime>, handoff: Arc<HandoffManager>) -> HealthReport {
+        HealthReport {
+            runtime,
+            handoff,
+            supervisor: Supervisor::default(),
+            first_seen: Mutex::default(),
+        }
+    }
+
+    /// The problems that other members have reported lately.
+    fn reported_by_peers(&self) -> Vec<Problem> {
+        let reports = self.runtime.peer_health.reports(&self.runtime.view());
+        let all = reports
+            .iter()
+            .flat_map(|PeerReport { node, problems, .. }| {
+                problems.iter().map(move |(text, hint)| {
+                    let text = format!("{node}: {text}");
+                    Problem::new("member_degraded", text, hint.as_str()).about(node.as_str())
+                })
+            });
+        all.collect()
+    }
+
+    /// What is wrong as this node sees it, the worst first. Nothing while all is well.
+    pub fn problems(&self) -> Vec<Problem> {
+        let view = self.runtime.view();
+        let mut problems: Vec<Problem> = self.draining_now().into_iter().collect();
+        problems.extend(self.runtime.cluster.is_orphaned().then(membership_lost));
+        problems.extend(self.ailments(&view));
+        problems.extend(self.reported_by_peers());
+        problems.extend(unreachable(&view));
+        problems.extend(given_up(&view));
+        problems.extend(self.joining());
+        problems.extend(missing_services(&view));
+        if view.claimant().is_none() {
+            problems.push(Problem::new(
+                "no_claimant",
+                "no claimant is known: changes of the cluster wait, commands go on",
+                "start the voters that are down: a majority has to be up; if it is lost for good, end a survivor and ask `host recover --data DIR`",
+            ));
+        }
+        problems.extend(paused_rollouts(&view));
+        let moving = view.map().transfers().len();
+        if let Some(why) = self.handoff.transfers().paused()
+            && moving > 0
+        {
+            let text =
+                format!("{moving} partitions wait for their new owners: transfers are paused");
+            problems.push(Problem::new("transfers_paused", text, why));
+        }
+        self.date(&mut problems);
+        problems
+    }
+
+    /// Adds to the feed of events that commands of a service have trapped, if some have.
+    pub fn tell_of_traps(&self, service: &str, commands: u64) {
+        let text = match commands {
+            0 => return,
+            1 => format!("a command of {service} trapped; the log of this node has its last words"),
+            some => format!(
+                "{some} commands of {service} trapped; the log of this node has their last words"
+            ),
+        };
+        let view = self.runtime.view();
+        let (feed, epoch) = (self.runtime.cluster.feed(), view.map().epoch());
+        feed.add("trap", Some(view.me().as_str()), epoch, text);
+    }
+
+    /// Fills in since when they are known, and forgets those that are gone.
+    fn date(&self, problems: &mut [Problem]) {
+        let now = self.runtime.clock.now_ms();
+        let mut known = self
+            .first_seen
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let before = std::mem::take(&mut *known);
+        for problem in problems {
+            let named = (problem.code, problem.about.clone());
+            problem.since_ms = before.get(&named).copied().unwrap_or(now);
+            known.insert(named, problem.since_ms);
+        }
+    }
+
+    fn draining_now(&self) -> Option<Problem> {
+        self.runtime.router.is_draining().then(|| {
+            Problem::new(
+                "draining",
+                "the node is draining: it finishes what is under way and ends",
+                "wait for it to end, or start it again afterwards",
+            )
+            .stopping(true)
+        })
+    }
+
+    /// What is wrong with this node itself. The others hear of it, too.
+    pub(crate) fn ailments(&self, view: &View) -> Vec<Problem> {
+        let mut problems: Vec<_> = failed_tasks(&self.supervisor).collect();
+        if let Some(budget) = self
+            .runtime
+            .engine
+            .memory_budget()
+            .filter(|budget| budget.is_full())
+        {
+            problems.push(Problem::new(
+                "memory_full",
+                budget.refusal().to_string(),
+                "delete keys, add nodes or raise --memory-max; tombstones take room until --tombstone-grace has passed",
+            ));
+        }
+        if let Health::ReadOnly { path, why } = self.runtime.engine.health() {
+            problems.push(Problem::new(
+                "storage_read_only",
+                format!("writes are refused: {why} ({})", path.display()),
+                "make room on the disk or replace it; reads go on",
+            ));
+        }
+        problems.extend(readiness::replica_problem(&self.runtime.replica_state));
+        let cells = self.runtime.scheduler.cells().views(view.ring().size());
+        let (mut down, mut runs) = (Vec::new(), false);
+        for cell in cells {
+            match cell.figures.down {
+                Some(why) => down.push((cell.service, cell.partition, why)),
+                None => runs |= cell.owned,
+            }
+        }
+        if let Some((service, partition, why)) = down.first()
+            && let Some(service) = self.runtime.services().get(*service)
+        {
+            let (count, service) = (down.len(), service.name());
+            problems.push(
+                Problem::new(
+                    "vnodes_down",
+                    format!(
+                        "{count} vnodes do not start, the first is {service} {partition}: {why}"
+                    ),
+                    "look at the guest's init; the node keeps trying to start them",
+                )
+                .stopping(!runs),
+            );
+        }
+        problems
+    }
+
+    fn joining(&self) -> Option<Problem> {
+        let awaits = self.runtime.cluster.awaits();
+        let text = format!(
+            "this node has asked to join a cluster and waits for its map: {}",
+            awaits.join(", ")
+        );
+        let hint =
+            "start one of these members; `host cluster leave` gives the join up and ends this node";
+        (!awaits.is_empty()).then(|| Problem::new("joining", text, hint))
+    }
+}
+
+fn failed_tasks(supervisor: &Supervisor) -> impl Iterator<Item = Problem> {
+    let failed = supervisor.panics().into_iter();
+    let recent = failed.filter(|(_, panics)| panics.is_recent());
+    recent.map(|(task, panics)| {
+        let (count, message) = (panics.count, panics.last_message);
+        Problem::new(
+            "task_failed",
+            format!("the {task} task panicked and was restarted ({count} so far): {message}"),
+            "this is a bug: report it with the log, and restart the node if it continues",
+        )
+        .about(task)
+    })
+}
+
+fn membership_lost() -> Problem {
+    Problem::new(
+        "membership_lost",
+        "another cluster counts this node as a member, but its data directory has no record of \
+         that: it was emptied or is not mounted",
+        "restart the node on its old directory, or with --join to take its old place and refill",
+    )
+    .stopping(true)
+}
+
+fn unreachable(view: &View) -> impl Iterator<Item = Problem> {
+    let members = view.map().members().iter();
+    let gone =
+        members.filter(|(name, member)| !view.is_seen(name) && member.status != MemberStatus::Down);
+    gone.map(|(name, _)| {
+        let partitions = view.ring().partitions_of(name).count();
+        let hint = match view.claimant() {
+            None => "start it again".into(),
+            Some(_) => format!(
+                "start it again; if it is gone for good: host cluster down {name}, then replace or force-remove it"
+            ),
+        };
+        Problem::new(
+            "member_unreachable",
+            format!("{name} is unreachable: {partitions} partitions are on fallbacks"),
+            hint,
+        )
+        .about(name.as_str())
+    })
+}
+
+/// Those that an operator has called down and that still own something.
+fn given_up(view: &View) -> impl Iterator<Item = Problem> {
+    let members = view.map().members().iter();
+    let down = members.filter(|(_, member)| member.status == MemberStatus::Down);
+    down.filter_map(|(name, _)| {
+        let partitions = view.ring().partitions_of(name).count();
+        (partitions > 0).then(|| {
+            Problem::new(
+                "member_down",
+                format!("{name} is down: {partitions} partitions are on fallbacks"),
+                format!("host cluster force-replace {name} NODE, or force-remove {name}, then plan and commit; or start it again"),
+            )
+            .about(name.as_str())
+        })
+    })
+}
+
+fn missing_services(view: &View) -> impl Iterator<Item = Problem> {
+    lacking(view.map()).into_iter().map(|(service, lacking)| {
+        Problem::new(
+            "service_missing",
+            format!(
+                "{} does not serve {service}, which other members do: commands fail where it has a replica",
+                lacking.join(", ")
+            ),
+            format!("start it again with the guest of {service}, too"),
+        )
+        .about(service)
+    })
+}
+
+fn paused_rollouts(view: &View) -> impl Iterator<Item = Problem> {
+    let versions = view.map().versions().iter();
+    versions.filter_map(|(service, versions)| {
+        let rollout = versions.under_way()?;
+        let (to, why) = (&rollout.to.version, rollout.paused.as_ref()?);
+        Some(
+            Problem::new(
+                "rollout_paused",
+                format!("the rollout of {service} to {to} is paused: {why}"),
+                "`host guest advance` goes on, `host guest rollback` goes back",
+            )
+            .about(service),
+        )
+    })
+}
+
+/// The services that some members serve and others do not, with those others.
+pub(crate) fn lacking(map: &ClusterMap) -> BTreeMap<&str, Vec<&str>> {
+    let members = map.members().iter();
+    let serving = members.filter(|(_, member)| member.status == MemberStatus::Valid);
+    let serving: Vec<_> = serving.collect();
+    let services = serving
+        .iter()
+        .flat_map(|(_, member)| member.card.guests.keys());
+    let services: BTreeSet<&str> = services.map(String::as_str).collect();
+    let lacks = |service: &str| {
+        let without = serving
+            .iter()
+            .filter(|(_, member)| !member.card.guests.contains_key(service));
+        without.map(|(name, _)| name.as_str()).collect()
+    };
+    let all = services
+        .into_iter()
+        .map(|service| (service, lacks(service)));
+    all.filter(|(_, lacking): &(_, Vec<&str>)| !lacking.is_empty())
+        .collect()
+}

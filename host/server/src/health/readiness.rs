@@ -1,0 +1,57 @@
+//! Whether a node should get clients, and whether an operator may stop the next one.
+
+use vnode_runtime::Runtime;
+use vnode_runtime::replication::state::ReplicaState;
+use vnode_store::Health;
+
+use crate::health::Problem;
+
+/// The checks of `/readyz` by name, each with whether it passes.
+pub(crate) fn checks(runtime: &Runtime) -> Vec<(&'static str, bool)> {
+    let view = runtime.view();
+    let mut vnodes = runtime.scheduler.cells().views(view.ring().size());
+    vec![
+        ("draining", !runtime.router.is_draining()),
+        ("cluster", !runtime.cluster.is_orphaned()),
+        ("storage", matches!(runtime.engine.health(), Health::Good)),
+        // Until then commands for the vnodes of a dead peer fail, which other nodes know better.
+        ("peers", view.unheard().is_empty()),
+        (
+            "vnodes",
+            !vnodes.any(|one| one.owned && one.figures.down.is_some()),
+        ),
+        ("replicas", runtime.replica_state.is_ready()),
+    ]
+}
+
+/// Whether all checks pass.
+pub(crate) fn is_ready(runtime: &Runtime) -> bool {
+    checks(runtime).iter().all(|(_, passes)| *passes)
+}
+
+/// What status says while replicas lack rows.
+pub(crate) fn replica_problem(state: &ReplicaState) -> Option<Problem> {
+    let (code, text) = match (state.incomplete().len(), state.awaited().first()) {
+        _ if state.is_quarantined() => (
+            "restored_copy",
+            "the data directory is an older copy and is being checked for deleted keys".into(),
+        ),
+        (0, None) => return None,
+        (0, Some(peer)) => (
+            "replicas_incomplete",
+            format!("{peer} still holds writes that this node missed"),
+        ),
+        (count, _) => (
+            "replicas_incomplete",
+            format!(
+                "{count} partitions are incomplete until they are refilled from other replicas"
+            ),
+        ),
+    };
+    let wait = || "stop no other node until `host cluster wait` returns".into();
+    Some(Problem::new(
+        code,
+        text,
+        state.obstacle().unwrap_or_else(wait),
+    ))
+}

@@ -1,0 +1,74 @@
+//! JSON in requests, whatever they call it: `curl -d` says that all is a form.
+
+use axum::extract::{FromRequest, Request};
+use axum::http::{StatusCode, header};
+use serde::de::DeserializeOwned;
+use tokio_stream::StreamExt;
+use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
+
+use super::problem::Problem;
+
+/// Limit of bodies that carry no client data. Parsing may take many times their size.
+const ADMIN_BYTES_MAX: usize = 64 * 1024;
+/// Characters kept of a parser's error, which may quote the body.
+const ERROR_CHARS_MAX: usize = 500;
+/// Windows tools put this byte order mark in front of UTF-8 text.
+const BOM: &[u8] = "\u{feff}".as_bytes();
+
+/// What a request says. No body says as much as `{}`.
+pub(super) struct Sent<T, const BYTES_MAX: usize = ADMIN_BYTES_MAX>(pub(super) T);
+
+impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
+    for Sent<T, BYTES_MAX>
+{
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
+        let body = read(request, BYTES_MAX).await?;
+        let json = match body.strip_prefix(BOM).unwrap_or(&body) {
+            [] => b"{}",
+            json => json,
+        };
+        serde_json::from_slice(json).map(Sent).map_err(|error| {
+            let status = match error.is_data() {
+                true => StatusCode::UNPROCESSABLE_ENTITY,
+                false => StatusCode::BAD_REQUEST,
+            };
+            let error = error.to_string();
+            let detail = format!("the body cannot be taken: {error:.ERROR_CHARS_MAX$}");
+            Problem::new(status, detail)
+        })
+    }
+}
+
+/// Reads a body into one buffer. One that is too long is read on for a while and discarded, since
+/// most clients look at the answer only when they have sent everything.
+async fn read(request: Request, bytes_max: usize) -> Result<Vec<u8>, Problem> {
+    let announced = request.headers().get(header::CONTENT_LENGTH);
+    let announced = announced.and_then(|length| length.to_str().ok()?.parse().ok());
+    let announced: usize = announced.unwrap_or(0);
+    let mut parts = request.into_body().into_data_stream();
+    let mut body = (announced <= bytes_max).then(Vec::new);
+    let mut received = 0;
+    while received <= 2 * REQUEST_BYTES_MAX
+        && let Some(part) = parts.next().await
+    {
+        let part = part.map_err(|error| {
+            let detail = format!("the body cannot be read: {error}");
+            Problem::new(StatusCode::BAD_REQUEST, detail)
+        })?;
+        received += part.len();
+        body = body.filter(|_| received <= bytes_max);
+        if let Some(body) = &mut body {
+            if received > ADMIN_BYTES_MAX {
+                // The client really sends much: allocate once instead of doubling.
+                body.reserve_exact(announced.saturating_sub(body.len()));
+            }
+            body.extend_from_slice(&part);
+        }
+    }
+    body.ok_or_else(|| {
+        let detail = format!("the body is longer than {bytes_max} bytes");
+        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, detail).code("TOOBIG")
+    })
+}

@@ -1,0 +1,98 @@
+//! HTTP while a node is starting: alive, not ready, and why.
+//!
+//! One server runs for the life of the node and switches to the full API, so that no connection
+//! is dropped at the switch.
+
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::{Json, Router};
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::sync::{oneshot, watch};
+use vnode_config::Config;
+use vnode_ring::NodeName;
+
+use super::join::PEER_HEADER;
+use super::problem::Problem;
+use super::{serve, views};
+use crate::node::Shared;
+
+const HINT: &str = "the node keeps trying; check that the nodes behind --join are running and \
+                    reachable (a new cluster needs all of them), or omit --join to serve alone";
+
+/// The HTTP server of a node.
+pub(crate) struct Server {
+    name: NodeName,
+    config: Config,
+    peer_address: String,
+    started: SystemTime,
+    /// Why the node does not serve yet.
+    reason: watch::Receiver<String>,
+    api: OnceLock<TowerToHyperService<Router>>,
+}
+
+impl Server {
+    pub(crate) fn new(
+        name: NodeName,
+        config: Config,
+        peer_address: String,
+        reason: watch::Receiver<String>,
+    ) -> Server {
+        Server {
+            name,
+            config,
+            peer_address,
+            started: SystemTime::now(),
+            reason,
+            api: OnceLock::new(),
+        }
+    }
+
+    /// Serves until `stop` fires, then finishes the requests in progress.
+    pub(crate) async fn run(self: Arc<Self>, listener: TcpListener, stop: oneshot::Receiver<()>) {
+        let router = Router::new().fallback(handle).with_state(Arc::clone(&self));
+        serve::serve(listener, router, &self.config.limits, stop).await;
+    }
+
+    /// Switches to the full API.
+    pub(crate) fn open(&self, node: Arc<Shared>) {
+        self.api
+            .get_or_init(|| TowerToHyperService::new(super::router(node)));
+    }
+
+    fn status(&self, reason: &str) -> Value {
+        let since = views::rfc3339(self.started);
+        json!({
+            "verdict": "down",
+            "problems": [{ "code": "joining", "text": reason, "since": since, "hint": HINT }],
+            "as_seen_by": self.name,
+            "epoch": 0,
+            "version": env!("CARGO_PKG_VERSION"),
+            "uptime_seconds": self.started.elapsed().unwrap_or_default().as_secs(),
+            "storage": views::storage(&self.config),
+        })
+    }
+}
+
+async fn handle(State(server): State<Arc<Server>>, request: Request) -> Response {
+    if let Some(api) = server.api.get() {
+        return api.call(request).await.into_response();
+    }
+    let reason = server.reason.borrow().clone();
+    let unavailable = StatusCode::SERVICE_UNAVAILABLE;
+    match request.uri().path() {
+        "/healthz" => "ok\n".into_response(),
+        "/readyz" => (unavailable, "[-]cluster failed\nnot ready\n").into_response(),
+        "/v1/status" => Json(server.status(&reason)).into_response(),
+        _ => {
+            let problem = Problem::new(unavailable, reason).code("LOADING").hint(HINT);
+            ([(PEER_HEADER, server.peer_address.clone())], problem).into_response()
+        }
+    }
+}

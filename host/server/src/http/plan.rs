@@ -1,0 +1,323 @@
+//! Plans by HTTP: what the staged changes would do, what that would cost, and doing it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use serde_json::{Value, json};
+use vnode_handoff::partition_sizes::{self, PartitionSizes};
+use vnode_handoff::unserved::objection;
+use vnode_ring::{
+    Change, Cure, MapError, MapEvent, Move, NodeName, Plan, PlanId, Resize, Spread, Stage, View,
+};
+use vnode_runtime::replication::transfer::Amount;
+
+use super::Node;
+use super::cluster::{change, propose, refused, share};
+use super::problem::Problem;
+use crate::health::lacking;
+use crate::node::Shared;
+
+/// What a node sends to others while it serves on: seen with objects of 100 bytes on two cores. Larger ones go faster.
+const RATE_BYTES_PER_SECOND: u64 = 25_000_000;
+
+/// `GET /v1/plan`.
+pub(super) async fn plan(State(node): Node) -> Result<Json<Value>, Problem> {
+    let view = node.runtime().view();
+    let plan = view.map().plan().map_err(refused)?;
+    *node.shown_plan.lock().unwrap_or_else(|e| e.into_inner()) = Some(plan.id);
+    let senders = plan.moves.iter().filter(|step| !step.lossy);
+    let mut senders: BTreeSet<NodeName> = senders.map(|step| step.from.clone()).collect();
+    if begun(&plan).is_some() {
+        // Every node copies what it has.
+        senders.extend(view.map().members().keys().cloned());
+    }
+    let holdings = partition_sizes::collect(node.runtime(), &senders).await;
+    let mut body = plan_body(&view, &plan, &holdings);
+    if let Some(why) = objection(node.handoff(), &plan).await
+        && let Some(Value::Array(warnings)) = body.get_mut("warnings")
+    {
+        warnings.push(why.into());
+    }
+    Ok(Json(body))
+}
+
+/// The resize that the plan begins, if it begins one.
+fn begun(plan: &Plan) -> Option<&Resize> {
+    plan.after.resize().filter(|resize| resize.is_filling())
+}
+
+/// What each node copies of its own rows when the ring is resized, as far as they have said.
+fn copies(resize: &Resize, holdings: &BTreeMap<NodeName, PartitionSizes>) -> Value {
+    let (mut all, mut longest) = (Amount::default(), 0);
+    for said in holdings.values() {
+        let bytes = said.values().map(|amount| amount.bytes).sum::<u64>();
+        all.objects += said.values().map(|amount| amount.objects).sum::<u64>();
+        all.bytes += bytes;
+        longest = longest.max(bytes);
+    }
+    json!({
+        "from": resize.from, "to": resize.to,
+        "objects": all.objects, "bytes": all.bytes, "estimated_seconds": seconds(longest),
+    })
+}
+
+/// What an operator should know before a commit.
+fn warnings(view: &View, plan: &Plan) -> Vec<String> {
+    let lacking = lacking(&plan.after).into_iter().map(|(service, nodes)| {
+        let nodes = nodes.join(", ");
+        format!(
+            "{nodes} does not serve {service}, which other members do, and its partitions may wait for that; start it again with that guest, too"
+        )
+    });
+    let given_up = plan.changes.iter().filter(|staged| {
+        let forced = matches!(
+            staged.change,
+            Change::ForceRemove | Change::ForceReplace { .. }
+        );
+        forced && view.is_seen(&staged.node)
+    });
+    let given_up = given_up.map(|staged| {
+        format!(
+            "{} is up, and its data is given up; `leave` or `replace` would hand it over",
+            staged.node
+        )
+    });
+    let away = plan
+        .after
+        .members()
+        .keys()
+        .filter(|node| !view.is_seen(node));
+    let away = away.filter_map(|node| {
+        let gets = plan.moves.iter().filter(|step| step.to == *node).count();
+        let gives = plan.moves.iter().filter(|step| step.from == *node).count();
+        let does = match (gets, gives) {
+            (0, 0) => return None,
+            (_, 0) => format!("gets {gets}"),
+            (0, _) => format!("gives {gives}"),
+            _ => format!("gets {gets} and gives {gives}"),
+        };
+        Some(format!("{node} is not up and {does} partitions: their transfers wait until it is, or is removed by force"))
+    });
+    let moving = view.map().versions().iter();
+    let moving = moving.filter_map(|(service, versions)| Some((service, versions.under_way()?)));
+    let moving = moving
+        .filter(|(_, rollout)| rollout.stage != Stage::Done)
+        .map(|(service, rollout)| {
+            format!(
+                "a rollout of {service} to {} is under way ({}): what moves now is missing among what it is judged by",
+                rollout.to.version, rollout.stage
+            )
+        });
+    lacking.chain(given_up).chain(away).chain(moving).collect()
+}
+
+/// What some of the moves carry, as far as their owners have said.
+#[derive(Clone, Copy, Default)]
+struct Load {
+    partitions: usize,
+    unknown: usize,
+    objects: u64,
+    bytes: u64,
+}
+
+impl Load {
+    fn add(&mut self, holding: Option<Amount>) {
+        self.partitions += 1;
+        match holding {
+            Some(holding) => {
+                self.objects += holding.objects;
+                self.bytes += holding.bytes;
+            }
+            None => self.unknown += 1,
+        }
+    }
+}
+
+/// To the millisecond.
+fn seconds(bytes: u64) -> f64 {
+    let ms = bytes.saturating_mul(1000) / RATE_BYTES_PER_SECOND;
+    ms as f64 / 1e3
+}
+
+/// What a move carries: nothing that is known of one whose owner is given up or does not answer.
+fn held(step: &Move, holdings: &BTreeMap<NodeName, PartitionSizes>) -> Option<Amount> {
+    let said = holdings.get(&step.from).filter(|_| !step.lossy)?;
+    Some(said.get(&step.partition).copied().unwrap_or_default())
+}
+
+fn plan_body(view: &View, plan: &Plan, holdings: &BTreeMap<NodeName, PartitionSizes>) -> Value {
+    let map = view.map();
+    let future = &plan.owners;
+    let mut names: Vec<&NodeName> = map.members().keys().collect();
+    names.retain(|name| {
+        view.ring().owners().contains(name) || plan.after.members().contains_key(*name)
+    });
+    let members: Vec<Value> = names
+        .into_iter()
+        .map(|name| {
+            let now = view.ring().partitions_of(name).count();
+            let next = future.iter().filter(|owner| *owner == name).count();
+            json!({
+                "name": name,
+                "status": plan.after.members().get(name).map(|member| member.status),
+                "ring_share": share(now, view),
+                "next_share": next as f64 / future.len().max(1) as f64,
+                "partitions": now,
+                "next_partitions": next,
+            })
+        })
+        .collect();
+    let mut pairs: BTreeMap<(&NodeName, &NodeName, bool), Load> = BTreeMap::new();
+    // Each node sends one partition after another, and all of them do so at once.
+    let mut senders: BTreeMap<&NodeName, u64> = BTreeMap::new();
+    let mut total = Load::default();
+    for step in &plan.moves {
+        let held = held(step, holdings);
+        let pair = (&step.from, &step.to, step.lossy);
+        pairs.entry(pair).or_default().add(held);
+        if !step.lossy {
+            total.add(held);
+            *senders.entry(&step.from).or_default() += held.unwrap_or_default().bytes;
+        }
+    }
+    let longest = senders.values().copied().max().unwrap_or_default();
+    let pairs: Vec<Value> = pairs
+        .into_iter()
+        .map(|((from, to, lossy), load)| {
+            json!({
+                "from": from, "to": to, "lossy": lossy,
+                "partitions": load.partitions, "unknown_partitions": load.unknown,
+                "objects": load.objects, "bytes": load.bytes,
+                "estimated_seconds": seconds(load.bytes),
+            })
+        })
+        .collect();
+    let moves: Vec<Value> = plan
+        .moves
+        .iter()
+        .map(|step| {
+            let held = held(step, holdings);
+            json!({
+                "partition": step.partition, "from": step.from, "to": step.to, "lossy": step.lossy,
+                "objects": held.map(|held| held.objects), "bytes": held.map(|held| held.bytes),
+            })
+        })
+        .collect();
+    let mut after = plan.after.members().values();
+    let located = after.any(|member| member.location.is_some());
+    let cures = plan.safety.cures.iter().map(|one| cure(one, located));
+    json!({
+        "id": plan.id.to_string(),
+        "epoch": map.epoch(),
+        "changes": plan.changes.iter().map(change).collect::<Vec<_>>(),
+        "warnings": warnings(view, plan),
+        "members": members,
+        "transfers": pairs,
+        "moves": moves,
+        "resize": begun(plan).map(|resize| copies(resize, holdings)),
+        "total": {
+            "partitions": total.partitions, "unknown_partitions": total.unknown,
+            "objects": total.objects, "bytes": total.bytes,
+            "estimated_seconds": seconds(longest), "rate_bytes_per_second": RATE_BYTES_PER_SECOND,
+        },
+        "safety": {
+            "n": map.n(),
+            "nodes": spread(&plan.safety.nodes),
+            "locations": spread(&plan.safety.locations),
+            "cures": cures.collect::<Vec<_>>(),
+        },
+    })
+}
+
+fn spread(spread: &Spread) -> Value {
+    json!({
+        "wanted": spread.wanted,
+        "bad": spread.bad,
+        "unavoidable": spread.unavoidable,
+        "bad_after_loss": spread.after_loss,
+    })
+}
+
+/// A cure in words. Where nodes have locations it matters in which the new ones are.
+fn cure(cure: &Cure, located: bool) -> String {
+    match cure {
+        Cure::AddNodes { count, location } => {
+            let place = match location {
+                Some(location) => format!(" in {location}"),
+                None if located && *count == 1 => " in a new location".into(),
+                None if located => ", each in a new location".into(),
+                None => String::new(),
+            };
+            format!(
+                "{count} more node{}{place}",
+                if *count == 1 { "" } else { "s" }
+            )
+        }
+        Cure::SmallerN { n } => format!("n={n}"),
+    }
+}
+
+/// `POST /v1/plan/{id}/commit`; the id `shown` is that of the plan shown here last.
+pub(super) async fn commit(
+    State(node): Node,
+    Path(id): Path<String>,
+) -> Result<Json<Value>, Problem> {
+    let shown = *node.shown_plan.lock().unwrap_or_else(|e| e.into_inner());
+    let id: PlanId = match (id.as_str(), shown) {
+        ("shown", Some(shown)) => shown,
+        ("shown", None) => {
+            let detail = "no plan was shown by this node, or nothing was staged then";
+            return Err(Problem::new(StatusCode::CONFLICT, detail)
+                .hint("look at it first: `host cluster plan`"));
+        }
+        (text, _) => text.parse().map_err(|error: vnode_ring::NotPlanId| {
+            Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string())
+                .hint("`host cluster plan` names it")
+        })?,
+    };
+    let plan = current(&node, id).await?;
+    if let Some(why) = objection(node.handoff(), &plan).await {
+        let hint = "then plan and commit again; `host cluster force-remove` gives a node's rows up";
+        return Err(Problem::new(StatusCode::CONFLICT, why).hint(hint));
+    }
+    let epoch = propose(&node, plan.commit()).await?;
+    Ok(Json(json!({ "id": id.to_string(), "epoch": epoch })))
+}
+
+/// The cluster's plan, which has to have that name.
+async fn current(node: &Shared, id: PlanId) -> Result<Plan, Problem> {
+    let plan = || node.runtime().view().map().plan();
+    if let Some(plan) = plan().ok().filter(|plan| plan.id == id) {
+        return Ok(plan);
+    }
+    // Another node may have shown it, and this one not know yet what it follows from. It does when it has proposed something, if only
+    // what changes nothing.
+    propose(node, MapEvent::TransfersRenewed(BTreeMap::new())).await?;
+    let plan = plan().map_err(refused)?;
+    if plan.id != id {
+        let (found, current) = (id, plan.id);
+        return Err(refused(MapError::StalePlan { found, current }));
+    }
+    Ok(plan)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cure_says_where_new_nodes_have_to_be() {
+        let nodes = |count, location: Option<&str>, located| {
+            let location = location.map(str::to_owned);
+            cure(&Cure::AddNodes { count, location }, located)
+        };
+        assert_eq!(nodes(1, None, false), "1 more node");
+        assert_eq!(nodes(2, None, false), "2 more nodes");
+        assert_eq!(nodes(1, None, true), "1 more node in a new location");
+        assert_eq!(nodes(2, None, true), "2 more nodes, each in a new location");
+        assert_eq!(nodes(1, Some("b"), true), "1 more node in b");
+        assert_eq!(cure(&Cure::SmallerN { n: 2 }, true), "n=2");
+    }
+}

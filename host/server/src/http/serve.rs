@@ -1,0 +1,156 @@
+//! Connections of the HTTP door: how many there may be, and how long one may take to say what it wants.
+
+use std::collections::VecDeque;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::middleware::{Next, from_fn};
+use axum::response::{IntoResponse, Response};
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::graceful::GracefulShutdown;
+use hyper_util::service::TowerToHyperService;
+use tokio::net::TcpListener;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::task::JoinHandle;
+use tokio_stream::StreamExt;
+use vnode_config::Limits;
+
+use super::Node;
+use super::problem::Problem;
+use crate::node::http_connections_max;
+
+/// How long the door waits before it accepts again when the system refuses: mostly no file descriptor is left.
+const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+
+/// The whole body of a request has so many times as long as each part of it: a component may take a while on a slow line, and nobody
+/// may hold a connection for ever by a byte now and then.
+const WHOLE_BODY: u32 = 20;
+
+/// Connections beyond the limit that are open at once.
+const OVERFLOW_MAX: usize = 32;
+/// Time that one of them has at least, before a newer one takes its place.
+const OVERFLOW_GRACE: Duration = Duration::from_millis(50);
+
+/// Serves the routes on the listener until `end` says so, and what has begun to its end.
+///
+/// A connection beyond the limit gets one read-only request, so idle clients cannot lock out health
+/// checks. One that does not send the head of a request within `request_read_timeout` is closed.
+pub(super) async fn serve(
+    listener: TcpListener,
+    router: Router,
+    limits: &Limits,
+    end: oneshot::Receiver<()>,
+) {
+    let open = GracefulShutdown::new();
+    tokio::select! {
+        // It also ends when nobody can say so any more.
+        _ = end => {}
+        never = accept(&listener, router, limits, &open) => match never {},
+    }
+    drop(listener);
+    open.shutdown().await;
+}
+
+async fn accept(
+    listener: &TcpListener,
+    router: Router,
+    limits: &Limits,
+    open: &GracefulShutdown,
+) -> std::convert::Infallible {
+    let read_only = router.clone().layer(from_fn(refuse_changes));
+    let places = Arc::new(Semaphore::new(http_connections_max(limits)));
+    let mut overflow = Overflow::default();
+    loop {
+        let stream = match listener.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                tracing::warn!(%error, "an HTTP connection cannot be accepted");
+                tokio::time::sleep(ACCEPT_RETRY).await;
+                continue;
+            }
+        };
+        let place = Arc::clone(&places).try_acquire_owned().ok();
+        let within_limit = place.is_some();
+        let routes = if within_limit { &router } else { &read_only };
+        let service = TowerToHyperService::new(routes.clone());
+        let connection = http1::Builder::new()
+            .keep_alive(within_limit)
+            .timer(TokioTimer::new())
+            .header_read_timeout(limits.request_read_timeout)
+            .serve_connection(TokioIo::new(stream), service);
+        let connection = open.watch(connection);
+        let task = tokio::spawn(async move {
+            if let Err(error) = connection.await {
+                tracing::debug!(%error, "an HTTP connection broke");
+            }
+            drop(place);
+        });
+        if !within_limit {
+            overflow.add(task).await;
+        }
+    }
+}
+
+/// The connections beyond the limit, oldest first, with the times at which they were accepted.
+#[derive(Default)]
+struct Overflow(VecDeque<(Instant, JoinHandle<()>)>);
+
+impl Overflow {
+    /// Adds a connection. If that makes too many, returns once the oldest is closed.
+    async fn add(&mut self, task: JoinHandle<()>) {
+        self.0.retain(|(_, task)| !task.is_finished());
+        self.0.push_back((Instant::now(), task));
+        if self.0.len() > OVERFLOW_MAX
+            && let Some((accepted, mut oldest)) = self.0.pop_front()
+        {
+            let grace = OVERFLOW_GRACE.saturating_sub(accepted.elapsed());
+            if tokio::time::timeout(grace, &mut oldest).await.is_err() {
+                oldest.abort();
+                drop(oldest.await);
+            }
+        }
+    }
+}
+
+/// Refuses what must not be cut off halfway, as a connection beyond the limit may be.
+async fn refuse_changes(request: Request, next: Next) -> Response {
+    if request.method().is_safe() {
+        return next.run(request).await;
+    }
+    let detail = "too many HTTP connections (connections_max)";
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
+        .code("BUSY")
+        .hint("close idle connections and retry, or raise connections_max and the open-file limit")
+        .into_response()
+}
+
+/// Answers in the stead of a route for which the rest of a request does not come.
+pub(super) async fn in_time(State(node): Node, request: Request, next: Next) -> Response {
+    let patience = node.config.limits.request_read_timeout;
+    let late = Arc::new(AtomicBool::new(false));
+    let seen = Arc::clone(&late);
+    let until = Instant::now() + patience * WHOLE_BODY;
+    let request = request.map(|body| {
+        let parts = body.into_data_stream().timeout(patience);
+        Body::from_stream(parts.map(move |part| match part {
+            Ok(part) if Instant::now() < until => part,
+            _ => {
+                seen.store(true, Ordering::Relaxed);
+                Err(axum::Error::new(std::io::Error::from(ErrorKind::TimedOut)))
+            }
+        }))
+    });
+    let answer = next.run(request).await;
+    if !late.load(Ordering::Relaxed) {
+        return answer;
+    }
+    let detail = format!("the body did not come in time (request_read_timeout is {patience:?})");
+    Problem::new(StatusCode::REQUEST_TIMEOUT, detail).into_response()
+}

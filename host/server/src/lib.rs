@@ -1,0 +1,12 @@
+//! A running node: assembles the data plane and its managers, and serves HTTP and metrics.
+
+pub mod about;
+pub mod coordinator;
+pub mod health;
+pub mod http;
+pub mod metrics;
+pub mod node;
+mod rpc;
+pub mod stats;
+mod supervisor;
+pub mod vnodes;

@@ -1,0 +1,540 @@
+//! The node's metrics in Prometheus' text format, prefix `vnode_`.
+//!
+//! Counters live where they are counted, one set for each executor and service, and are added up here when somebody
+//! asks. Nothing here waits for an executor, so metrics come even while every guest loops.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet, text,
+};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::{Registry, Unit};
+use vnode::guest_version::{Counters, GuestVersion};
+use vnode::service::{DURATION_BUCKETS_US, Ended, Service};
+use vnode_handoff::transfers::Totals;
+use vnode_rollout::swap::PAUSE_BUCKETS_US;
+use vnode_runtime::clock::now_ms;
+use vnode_runtime::replication::transfer::Kind;
+use vnode_store::{Engine, Health, MemoryBudget};
+
+use crate::coordinator::Coordinator;
+use crate::health::readiness;
+
+/// What one command did on all executors.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CommandTotals {
+    /// Replies of the guest.
+    pub ok: u64,
+    /// Refusals and other failures.
+    pub error: u64,
+    /// Traps.
+    pub trap: u64,
+    /// Deadlines.
+    pub timeout: u64,
+    /// Those that never had their turn.
+    pub busy: u64,
+    /// Counts for `DURATION_BUCKETS_US` and one more.
+    pub durations: [u64; DURATION_BUCKETS_US.len() + 1],
+    /// Sum of the durations, microseconds.
+    pub duration_us: u64,
+}
+
+impl CommandTotals {
+    /// Adds up what all versions did under the number of a command.
+    pub fn of(service: &Service, command: u16) -> CommandTotals {
+        let mut totals = CommandTotals::default();
+        for counters in service.counters() {
+            totals.count(&counters, command);
+        }
+        totals
+    }
+
+    /// The outcomes that this node's clients saw, with the durations that its vnodes measured.
+    pub(crate) fn answered(service: &Service, command: u16) -> CommandTotals {
+        let total = |ended| service.traffic.total(command.into(), ended);
+        CommandTotals {
+            ok: total(Ended::Ok),
+            error: total(Ended::Error),
+            trap: total(Ended::Trap),
+            timeout: total(Ended::Timeout),
+            busy: total(Ended::Busy),
+            ..CommandTotals::of(service, command)
+        }
+    }
+
+    /// Adds what one version did.
+    fn count(&mut self, counters: &Counters, command: u16) {
+        let totals = self;
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        for stats in counters.of(command) {
+            totals.ok += read(&stats.ok);
+            totals.error += read(&stats.error);
+            totals.trap += read(&stats.trap);
+            totals.timeout += read(&stats.timeout);
+            totals.busy += read(&stats.busy);
+            totals.duration_us += read(&stats.duration_us);
+            for (total, bucket) in totals.durations.iter_mut().zip(&stats.durations) {
+                *total += read(bucket);
+            }
+        }
+    }
+
+    /// What one version did under the number of a command.
+    fn of_version(guest_version: &GuestVersion, command: u16) -> CommandTotals {
+        let mut totals = CommandTotals::default();
+        totals.count(guest_version.counters(), command);
+        totals
+    }
+
+    /// How they ended, for the label.
+    fn outcomes(&self) -> [(&'static str, u64); 5] {
+        [
+            ("ok", self.ok),
+            ("error", self.error),
+            ("trap", self.trap),
+            ("timeout", self.timeout),
+            ("busy", self.busy),
+        ]
+    }
+
+    /// Adds those of another command.
+    pub fn add(&mut self, other: &CommandTotals) {
+        self.ok += other.ok;
+        self.error += other.error;
+        self.trap += other.trap;
+        self.timeout += other.timeout;
+        self.busy += other.busy;
+        self.duration_us += other.duration_us;
+        for (total, more) in self.durations.iter_mut().zip(&other.durations) {
+            *total += more;
+        }
+    }
+
+    /// Commands that ended, however.
+    pub fn calls(&self) -> u64 {
+        self.ok + self.error + self.trap + self.timeout + self.busy
+    }
+}
+
+/// A registry of one node.
+pub struct Metrics {
+    registry: Registry,
+}
+
+impl Metrics {
+    /// Metrics of the node that these belong to.
+    pub fn new(coordinator: Arc<Coordinator>, engine: Arc<Engine>, started: Instant) -> Metrics {
+        let mut registry = Registry::with_prefix("vnode");
+        registry.register_collector(Box::new(NodeCollector {
+            coordinator,
+            engine,
+            started,
+        }));
+        Metrics { registry }
+    }
+
+    /// The whole text.
+    pub fn text(&self) -> Result<String, fmt::Error> {
+        let mut text = String::new();
+        text::encode(&mut text, &self.registry)?;
+        Ok(text)
+    }
+}
+
+struct NodeCollector {
+    coordinator: Arc<Coordinator>,
+    engine: Arc<Engine>,
+    started: Instant,
+}
+
+impl fmt::Debug for NodeCollector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("NodeCollector")
+    }
+}
+
+impl Collector for NodeCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        self.commands(&mut encoder)?;
+        self.durations(&mut encoder)?;
+        self.transfers(&mut encoder)?;
+        self.node(&mut encoder)
+    }
+}
+
+impl NodeCollector {
+    fn each_command(
+        &self,
+        mut each: impl FnMut(&[(&str, &str)], &CommandTotals) -> fmt::Result,
+    ) -> fmt::Result {
+        for service in self.coordinator.runtime.services() {
+            for (command, spec) in (0..).zip(service.commands()) {
+                let totals = CommandTotals::answered(service, command);
+                let labels = [("service", service.name()), ("command", &spec.name)];
+                each(&labels, &totals)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The same for each version that is here. There are as many as vnodes run or may go back to.
+    fn each_command_of_versions(
+        &self,
+        mut each: impl FnMut(&[(&str, &str)], &CommandTotals) -> fmt::Result,
+    ) -> fmt::Result {
+        for service in self.coordinator.runtime.services() {
+            for guest_version in service.guest_versions() {
+                for number in 0..u16::try_from(service.commands().len()).unwrap_or(u16::MAX) {
+                    let Some(spec) = guest_version.command(number) else {
+                        continue;
+                    };
+                    let labels = [
+                        ("service", service.name()),
+                        ("version", guest_version.version()),
+                        ("digest", guest_version.digest()),
+                        ("command", &spec.name),
+                    ];
+                    each(&labels, &CommandTotals::of_version(&guest_version, number))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn commands(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "Commands of guests, by the reply that a client of this node got";
+        let mut family = encoder.encode_descriptor("commands", help, None, MetricType::Counter)?;
+        self.each_command(|labels, totals| outcomes(&mut family, labels, totals))?;
+        let help = "Commands of guests, by the version that ran them and how they ended";
+        let name = "version_commands";
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        self.each_command_of_versions(|labels, totals| outcomes(&mut family, labels, totals))
+    }
+
+    fn durations(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let unit = Some(&Unit::Seconds);
+        let help = "Time from a command's arrival to its reply";
+        let name = "command_duration";
+        let mut family = encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?;
+        self.each_command(|labels, totals| duration(&mut family, labels, totals))?;
+        let help = "Time from a command's arrival to its reply, by the version that ran it";
+        let name = "version_command_duration";
+        let mut family = encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?;
+        self.each_command_of_versions(|labels, totals| duration(&mut family, labels, totals))
+    }
+
+    fn transfers(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let transfers = self.coordinator.handoff.transfers();
+        let help = "Transfers that this node sends or makes";
+        let mut family = encoder.encode_descriptor("transfers", help, None, MetricType::Gauge)?;
+        for kind in Kind::ALL {
+            let (running, waiting) = transfers.count(kind);
+            for (state, count) in [("running", running), ("waiting", waiting)] {
+                let labels = [("kind", kind.as_str()), ("state", state)];
+                let count = i64::try_from(count).unwrap_or(i64::MAX);
+                family.encode_family(&labels)?.encode_gauge(&count)?;
+            }
+        }
+        type Of = fn(&Totals) -> u64;
+        let counters: [(&str, &str, Of); 4] = [
+            ("transfer_bytes", "Bytes of rows sent", |totals| {
+                totals.sent.bytes
+            }),
+            ("transfer_rows", "Rows sent", |totals| totals.sent.objects),
+            (
+                "transfers_finished",
+                "Transfers that came to their end",
+                |totals| totals.finished,
+            ),
+            (
+                "transfers_failed",
+                "Tries of transfers that failed",
+                |totals| totals.failed,
+            ),
+        ];
+        for (name, help, of) in counters {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+            for kind in Kind::ALL {
+                let total = of(&transfers.totals(kind));
+                family
+                    .encode_family(&[("kind", kind.as_str())])?
+                    .encode_counter::<NoLabelSet, _, u64>(&total, None)?;
+            }
+        }
+        let help = "Age of the transfer that waits longest";
+        let oldest = transfers.oldest_wait(now_ms()) / 1000;
+        let gauge = ConstGauge::new(i64::try_from(oldest).unwrap_or(i64::MAX));
+        let unit = Some(&Unit::Seconds);
+        gauge.encode(encoder.encode_descriptor(
+            "transfer_oldest_wait",
+            help,
+            unit,
+            gauge.metric_type(),
+        )?)
+    }
+
+    fn pauses(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "Time that the commands of a vnode waited because it got another version";
+        let unit = Some(&Unit::Seconds);
+        let (counts, total_us) = self.coordinator.rollouts.pauses().counts();
+        encoder
+            .encode_descriptor("swap_pause", help, unit, MetricType::Histogram)?
+            .encode_histogram::<NoLabelSet>(
+                total_us as f64 / 1e6,
+                counts.iter().sum(),
+                &buckets(&PAUSE_BUCKETS_US, counts),
+                None,
+            )
+    }
+
+    /// What shadows have made of the commands of vnodes on this node: tried versions, and the old one on the canaries of rollouts.
+    fn shadows(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "Commands that another version ran beside the serving one, by how that compared";
+        let name = "shadow_commands";
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        for ((service, command), seen) in self.coordinator.rollouts.shadowed() {
+            let outcomes = [
+                ("equal", seen.compared - seen.differ),
+                ("different", seen.differ),
+                ("trap", seen.traps),
+                ("overrun", seen.overruns),
+            ];
+            for (outcome, count) in outcomes {
+                let labels = [
+                    ("service", service.as_str()),
+                    ("command", command.as_str()),
+                    ("outcome", outcome),
+                ];
+                family
+                    .encode_family(&labels)?
+                    .encode_counter::<NoLabelSet, _, u64>(&count, None)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn node(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let connections: usize = self
+            .coordinator
+            .runtime
+            .scheduler
+            .inboxes()
+            .iter()
+            .map(|inbox| inbox.connected())
+            .sum();
+        let memory = self.engine.memory_budget();
+        let writable = matches!(self.engine.health(), Health::Good)
+            && !memory.is_some_and(MemoryBudget::is_full);
+        let ready = readiness::is_ready(&self.coordinator.runtime);
+        let incomplete = self.coordinator.runtime.replica_state.incomplete().len();
+        let gauges = [
+            (
+                "resp_connections",
+                "Clients connected by RESP",
+                i64::try_from(connections).unwrap_or(i64::MAX),
+            ),
+            (
+                "partitions",
+                "Partitions that this node owns, counted for each service",
+                {
+                    let view = self.coordinator.runtime.view();
+                    let owned = view.ring().partitions_of(view.me()).count();
+                    let vnodes = self.coordinator.runtime.services().len() * owned;
+                    i64::try_from(vnodes).unwrap_or(i64::MAX)
+                },
+            ),
+            ("ready", "1 while /readyz answers 200", i64::from(ready)),
+            (
+                "incomplete_partitions",
+                "Owned partitions that may lack rows until they are refilled",
+                i64::try_from(incomplete).unwrap_or(i64::MAX),
+            ),
+            (
+                "storage_writable",
+                "1 while the store takes writes",
+                i64::from(writable),
+            ),
+            (
+                "storage_used_bytes",
+                "Size of the store, on disk or in memory",
+                i64::try_from(self.engine.used_bytes()).unwrap_or(i64::MAX),
+            ),
+            (
+                "storage_max_bytes",
+                "Size at which a memory store refuses writes; 0 without a limit",
+                i64::try_from(memory.and_then(MemoryBudget::max).unwrap_or(0)).unwrap_or(i64::MAX),
+            ),
+            (
+                "resident_memory_bytes",
+                "Resident memory of the process",
+                i64::try_from(resident_bytes()).unwrap_or(i64::MAX),
+            ),
+            (
+                "uptime_seconds",
+                "Time since the node started",
+                i64::try_from(self.started.elapsed().as_secs()).unwrap_or(i64::MAX),
+            ),
+        ];
+        for (name, help, value) in gauges {
+            let gauge = ConstGauge::new(value);
+            gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
+        }
+        let help = "Rows sent to a replica that lacked them, by what noticed";
+        let mut family =
+            encoder.encode_descriptor("healed_rows", help, None, MetricType::Counter)?;
+        for (noticed, rows) in self.coordinator.runtime.repairs.counts() {
+            family
+                .encode_family(&[("noticed", noticed)])?
+                .encode_counter::<NoLabelSet, _, u64>(&rows, None)?;
+        }
+        let help = "Marks of deleted keys that were removed from all replicas";
+        encoder
+            .encode_descriptor("reaped_tombstones", help, None, MetricType::Counter)?
+            .encode_counter::<NoLabelSet, _, u64>(
+                &self.coordinator.runtime.repairs.reaped_tombstones(),
+                None,
+            )?;
+        let help = "Panics of background tasks, each followed by a restart of the task";
+        let panics = self.coordinator.health.supervisor.panics();
+        let panics: u64 = panics.values().map(|task| task.count).sum();
+        encoder
+            .encode_descriptor("task_panics", help, None, MetricType::Counter)?
+            .encode_counter::<NoLabelSet, _, u64>(&panics, None)?;
+        self.shadows(encoder)?;
+        self.pauses(encoder)?;
+        let help = "1 for each version of a guest that this node runs";
+        let mut family = encoder.encode_descriptor("guest_info", help, None, MetricType::Gauge)?;
+        for service in self.coordinator.runtime.services() {
+            for guest_version in service.guest_versions() {
+                let labels = [
+                    ("service", service.name()),
+                    ("version", guest_version.guest.descriptor().version.as_str()),
+                    ("digest", guest_version.guest.digest()),
+                ];
+                family.encode_family(&labels)?.encode_gauge(&1_i64)?;
+            }
+        }
+        let help = "1, with the version of the host";
+        encoder
+            .encode_descriptor("build_info", help, None, MetricType::Gauge)?
+            .encode_family(&[("version", env!("CARGO_PKG_VERSION"))])?
+            .encode_gauge(&1_i64)
+    }
+}
+
+/// A counter for each way in which commands ended.
+fn outcomes(
+    family: &mut MetricEncoder<'_>,
+    labels: &[(&str, &str)],
+    totals: &CommandTotals,
+) -> fmt::Result {
+    for (outcome, count) in totals.outcomes() {
+        let labels = [labels, &[("outcome", outcome)]].concat();
+        family
+            .encode_family(&labels)?
+            .encode_counter::<NoLabelSet, _, u64>(&count, None)?;
+    }
+    Ok(())
+}
+
+/// A histogram of how long commands took.
+fn duration(
+    family: &mut MetricEncoder<'_>,
+    labels: &[(&str, &str)],
+    totals: &CommandTotals,
+) -> fmt::Result {
+    family
+        .encode_family(&labels.to_vec())?
+        .encode_histogram::<NoLabelSet>(
+            totals.duration_us as f64 / 1e6,
+            totals.durations.iter().sum(),
+            &buckets(&DURATION_BUCKETS_US, totals.durations),
+            None,
+        )
+}
+
+/// What is in each bucket, with its upper bound in seconds; the last has none.
+fn buckets(bounds_us: &[u64], counts: impl IntoIterator<Item = u64>) -> Vec<(f64, u64)> {
+    let bounds = bounds_us.iter().map(|us| *us as f64 / 1e6);
+    let bounds = bounds.chain(std::iter::once(f64::INFINITY));
+    bounds.zip(counts).collect()
+}
+
+/// Prometheus' older text format, of the newer one: there the name of a counter has its ending in the lines about it, too.
+pub fn classic(text: &str) -> String {
+    let counter = |line: &str| {
+        let family = line.strip_prefix("# TYPE ")?.strip_suffix(" counter")?;
+        Some(family.to_owned())
+    };
+    let counters: BTreeSet<String> = text.lines().filter_map(counter).collect();
+    let mut classic = String::with_capacity(text.len());
+    for line in text.lines().filter(|line| *line != "# EOF") {
+        let mut words = line.splitn(4, ' ');
+        let named = (words.next(), words.next(), words.next());
+        match (named, words.next()) {
+            ((Some("#"), Some(about), Some(family)), Some(rest)) if counters.contains(family) => {
+                classic.push_str(&format!("# {about} {family}_total {rest}"));
+            }
+            _ => classic.push_str(line),
+        }
+        classic.push('\n');
+    }
+    classic
+}
+
+/// Resident memory of this process, bytes; 0 where the system does not tell.
+pub fn resident_bytes() -> u64 {
+    let pages = std::fs::read_to_string("/proc/self/statm")
+        .ok()
+        .and_then(|statm| statm.split(' ').nth(1)?.parse::<u64>().ok())
+        .unwrap_or(0);
+    pages * 4096
+}
+
+/// The most that it ever was, bytes; 0 where the system does not tell.
+pub fn peak_bytes() -> u64 {
+    let kilobytes = std::fs::read_to_string("/proc/self/status")
+        .ok()
+        .and_then(|status| {
+            let line = status
+                .lines()
+                .find_map(|line| line.strip_prefix("VmHWM:"))?;
+            line.trim().strip_suffix(" kB")?.parse::<u64>().ok()
+        })
+        .unwrap_or(0);
+    kilobytes * 1024
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_older_format_names_counters_as_their_samples() {
+        let newer = "\
+# HELP vnode_commands Commands, by outcome.
+# TYPE vnode_commands counter
+vnode_commands_total{outcome=\"ok\"} 7
+# HELP vnode_ready 1 while it does.
+# TYPE vnode_ready gauge
+vnode_ready 1
+# EOF
+";
+        let older = "\
+# HELP vnode_commands_total Commands, by outcome.
+# TYPE vnode_commands_total counter
+vnode_commands_total{outcome=\"ok\"} 7
+# HELP vnode_ready 1 while it does.
+# TYPE vnode_ready gauge
+vnode_ready 1
+";
+        assert_eq!(classic(newer), older);
+    }
+}

@@ -1,0 +1,547 @@
+//! A node: builds every part, holds them together, and takes them down in order.
+//!
+//! Nothing is global, so several nodes can live in one process. What may refuse a start (ports, components, data
+//! directory) is asked in an order that leaves nothing written when the answer is no.
+
+mod banner;
+pub(crate) mod capacity;
+mod frontends;
+mod guests;
+mod joining;
+mod limits;
+mod listener;
+mod membership;
+mod open_files;
+#[cfg(feature = "sim")]
+pub mod simulated;
+mod socket;
+mod startup;
+mod storage;
+mod tasks;
+mod threads;
+mod turns;
+
+use std::net::{SocketAddr, TcpListener};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use tokio::runtime::Builder;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::oneshot;
+use vnode::service::Service;
+use vnode_cluster::join::JoinError;
+use vnode_cluster::tls::{Tls, TlsError};
+use vnode_cluster::{Cluster, ClusterError};
+use vnode_config::{Config, StorageKind};
+use vnode_handoff::HandoffManager;
+use vnode_handoff::resize::KeepRing;
+use vnode_ring::{HashId, IndexError, NodeName, PlanId, RingError};
+use vnode_rollout::RolloutManager;
+use vnode_runtime::clock::now_ms;
+use vnode_runtime::scheduler::inbox::Message;
+use vnode_runtime::{Runtime, Stamps};
+use vnode_store::data_dir::{DataDir, DataDirError};
+use vnode_store::{Acknowledge, Engine, StoreError};
+use vnode_wasm::Placement;
+use vnode_wasm::component_store::ComponentStore;
+
+use self::frontends::Frontends;
+use self::limits::limits;
+use self::membership::Membership;
+use self::startup::Startup;
+use self::storage::open_store;
+use crate::about::About;
+use crate::coordinator::Coordinator;
+use crate::health::HealthReport;
+use crate::metrics::Metrics;
+use crate::stats::Stats;
+
+pub use guests::{BUILT_IN, GuestError, component, inspect};
+pub(crate) use open_files::http_connections_max;
+
+/// Time for the last HTTP answers of a node that ends.
+const HTTP_END_WITHIN: Duration = Duration::from_secs(1);
+/// How often a node that drains looks whether its vnodes are done.
+const DRAIN_POLL: Duration = Duration::from_millis(5);
+
+/// Why a node did not start. Says what, where and what next.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    /// A guest cannot be served.
+    #[error(transparent)]
+    Guest(#[from] GuestError),
+    /// An address cannot be listened on.
+    #[error(
+        "cannot listen on {address} for {purpose}\n  next: stop what listens there, or choose another port with --port or --{purpose}"
+    )]
+    Listen {
+        /// The address.
+        address: SocketAddr,
+        /// `resp`, `http` or `peer`.
+        purpose: &'static str,
+        /// Why.
+        source: std::io::Error,
+    },
+    /// The data directory refuses.
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    /// The data directory, or the cluster that is to be joined, has another ring.
+    #[error(
+        "{setting} is {found} in {place}, and {wanted} is asked for\n  next: leave the setting out, or start a new cluster in another directory"
+    )]
+    OtherRing {
+        /// The setting.
+        setting: &'static str,
+        /// What the directory says.
+        found: String,
+        /// What the settings say.
+        wanted: String,
+        /// The directory or the cluster.
+        place: String,
+    },
+    /// The certificates cannot be used.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// The node cannot take part in its cluster.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// The node that this one was to join does not let it.
+    #[error(
+        "cannot join through {address}: {source}\n  next: check the address, and that a member listens there; or leave --join out"
+    )]
+    Join {
+        /// The address.
+        address: String,
+        /// Why not.
+        source: Box<JoinError>,
+    },
+    /// The ring size is not one.
+    #[error(transparent)]
+    Index(#[from] IndexError),
+    /// The name is not one.
+    #[error(transparent)]
+    Name(#[from] RingError),
+    /// The store does not open.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The operating system refuses something that every node needs.
+    #[error("cannot {what}")]
+    System {
+        /// What was tried.
+        what: &'static str,
+        /// Why not.
+        source: std::io::Error,
+    },
+}
+
+fn system(what: &'static str) -> impl FnOnce(std::io::Error) -> NodeError {
+    move |source| NodeError::System { what, source }
+}
+
+/// What every part of a running node may look at.
+pub struct Shared {
+    /// Name of the node.
+    pub name: NodeName,
+    /// Random name of this start of the node, hexadecimal.
+    pub run_id: String,
+    /// Its settings.
+    pub config: Config,
+    /// Services, routing and executors.
+    pub coordinator: Arc<Coordinator>,
+    /// What the node knows of its cluster, and can ask of it.
+    pub cluster: Arc<Cluster>,
+    /// The plan that this node has shown last.
+    pub shown_plan: Mutex<Option<PlanId>>,
+    /// The last minutes, second by second.
+    pub stats: Arc<Stats>,
+    /// The store.
+    pub engine: Arc<Engine>,
+    /// Prometheus.
+    pub metrics: Metrics,
+    /// Addresses that clients use.
+    pub addresses: Addresses,
+    /// When it started.
+    pub started: Instant,
+    /// Where a front door asks for the end of the node.
+    pub drain: tokio::sync::Notify,
+}
+
+impl Shared {
+    /// The data plane.
+    pub fn runtime(&self) -> &Arc<Runtime> {
+        &self.coordinator.runtime
+    }
+
+    pub(crate) fn handoff(&self) -> &Arc<HandoffManager> {
+        &self.coordinator.handoff
+    }
+
+    pub(crate) fn rollouts(&self) -> &Arc<RolloutManager> {
+        &self.coordinator.rollouts
+    }
+
+    pub(crate) fn health(&self) -> &Arc<HealthReport> {
+        &self.coordinator.health
+    }
+}
+
+/// Where a node listens.
+#[derive(Clone, Copy, Debug)]
+pub struct Addresses {
+    /// Redis clients.
+    pub resp: SocketAddr,
+    /// HTTP.
+    pub http: SocketAddr,
+    /// Other nodes.
+    pub peer: SocketAddr,
+}
+
+/// A running node.
+pub struct Node {
+    shared: Arc<Shared>,
+    control: tokio::runtime::Runtime,
+    executors: Vec<JoinHandle<()>>,
+    frontends: Frontends,
+    started_in: Duration,
+    new_directory: bool,
+    /// Listened for from the start: whoever reads that the node is ready may end it at once.
+    terminate: Signal,
+    _data_dir: Arc<Mutex<DataDir>>,
+}
+
+impl Node {
+    /// Starts a node and returns when it serves. With `--join` that includes waiting for its cluster.
+    #[allow(clippy::disallowed_methods, reason = "not simulated")]
+    pub fn start(mut config: Config) -> Result<Node, NodeError> {
+        let started = Instant::now();
+        open_files::fit(&mut config.limits).map_err(system("open enough files"))?;
+        let (resp, http, peer) = (
+            listen(config.resp, "resp")?,
+            listen(config.http, "http")?,
+            listen(config.peer, "peer")?,
+        );
+        let addresses = addresses(&resp, &http, &peer)?;
+        let name = config.node_name(addresses.peer);
+        let node = NodeName::new(&name)?;
+        let tls = config.tls_dir.as_deref();
+        let tls = tls.map(|directory| Tls::load(directory, &node));
+        let tls = tls.transpose()?.map(Arc::new);
+        let path = config.data_dir(&name);
+        let new_directory = !path.join("node.toml").exists();
+        let control = Builder::new_multi_thread()
+            .worker_threads(2)
+            .thread_name("control")
+            // Rollouts and shadows start guests on this runtime's blocking threads.
+            .thread_stack_size(config.limits.thread_stack_bytes())
+            .enable_all()
+            .build()
+            .map_err(system("start the control threads"))?;
+        let (mut terminate, frontends) = {
+            let _context = control.enter();
+            (
+                signal(SignalKind::terminate()).map_err(system("listen for SIGTERM"))?,
+                Frontends::new(&config, node.clone(), addresses, (resp, http))?,
+            )
+        };
+        let mut startup = Startup {
+            control: &control,
+            terminate: &mut terminate,
+            frontends: &frontends,
+            name: node.clone(),
+            tls: tls.clone(),
+            addresses,
+            peer,
+            search: None,
+        };
+        if new_directory {
+            // First, so that a node that finds no cluster leaves no directory behind.
+            startup.ring_to_join(&config)?;
+        }
+        let (mut data_dir, components, guests) = guests::load(&config, &path, &name)?;
+        let (size, hash) =
+            membership::ring_of(&config, &mut data_dir, || startup.ring_to_join(&config))?;
+        let engine = Arc::new(open_store(&config, &data_dir)?);
+        let services = services(&config, guests, hash);
+        let local = membership::LocalNode {
+            path: data_dir.cluster_path(),
+            node: node.clone(),
+            addresses,
+            ring: (size, hash),
+            tls,
+        };
+        let opened = membership::open(&config, local, &services, membership::rng()?);
+        let membership = startup.run(opened)?;
+        membership::keep_ring(&mut data_dir, membership.first_view().ring().size())?;
+        let data_dir = Arc::new(Mutex::new(data_dir));
+        let acknowledge = engine.acknowledge();
+        let stamps = Stamps {
+            first_id: vnode::seed(now_ms() ^ u64::from(std::process::id()) << 40),
+            clock: Box::new(now_ms),
+        };
+        let parts = Parts {
+            config,
+            services,
+            components: Arc::new(components),
+            engine: Arc::clone(&engine),
+            keep_ring: membership::ring_keeper(&data_dir),
+            acknowledge,
+            addresses,
+            started,
+        };
+        let (shared, about) = parts.assemble(&membership, stamps);
+        let greeter = Arc::new(membership.greeter());
+        let executors = threads::start(
+            &shared.config,
+            &shared.coordinator,
+            &about,
+            &engine,
+            &greeter,
+        )?;
+        startup.enter_cluster(membership, &shared, &data_dir)?;
+        control.block_on(async { tasks::start_statistics(&shared) });
+        frontends.serve(Arc::clone(&shared), about);
+        Ok(Node {
+            shared,
+            control,
+            executors,
+            frontends,
+            started_in: started.elapsed(),
+            new_directory,
+            terminate,
+            _data_dir: data_dir,
+        })
+    }
+
+    /// What its parts share.
+    pub fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    /// How long the start took.
+    pub fn started_in(&self) -> Duration {
+        self.started_in
+    }
+
+    /// Whether this start made the data directory.
+    pub fn is_new_directory(&self) -> bool {
+        self.new_directory
+    }
+
+    /// Waits until a signal or a front door asks the node to end.
+    pub fn wait(&mut self) {
+        let (terminate, shared) = (&mut self.terminate, &self.shared);
+        self.control.block_on(async {
+            tokio::select! {
+                _ = terminate.recv() => {}
+                _ = tokio::signal::ctrl_c() => {}
+                () = shared.drain.notified() => {}
+            }
+        });
+    }
+
+    /// Ends the node: refuses new work, finishes what is under way, flushes. Whatever is not done after the drain
+    /// timeout is left to a crash-safe store.
+    pub fn drain(self) -> Result<(), NodeError> {
+        let coordinator = Arc::clone(&self.shared.coordinator);
+        coordinator.runtime.router.drain();
+        self.frontends.close_resp();
+        let timeout = self.shared.config.limits.drain_timeout;
+        let drained = self.control.block_on(async {
+            let mut waiting = Vec::new();
+            for inbox in coordinator.runtime.scheduler.inboxes() {
+                let (done, drained) = oneshot::channel();
+                inbox.send(Message::Drain(done));
+                waiting.push(drained);
+            }
+            tokio::time::timeout(timeout, async {
+                for drained in waiting {
+                    drop(drained.await);
+                }
+                // No Redis client waits for anything now; requests by HTTP may.
+                while !coordinator.runtime.router.is_idle()
+                    || !coordinator.runtime.scheduler.cells().idle()
+                {
+                    tokio::time::sleep(DRAIN_POLL).await;
+                }
+            })
+            .await
+        });
+        match drained {
+            Ok(()) => {
+                let http = self.frontends.close_http();
+                let answered = async { tokio::time::timeout(HTTP_END_WITHIN, http).await };
+                drop(self.control.block_on(answered));
+                for inbox in coordinator.runtime.scheduler.inboxes() {
+                    inbox.send(Message::End);
+                }
+                for executor in self.executors {
+                    drop(executor.join());
+                }
+            }
+            Err(_) => tracing::warn!(
+                ?timeout,
+                "commands were still under way when the drain timeout passed"
+            ),
+        }
+        self.shared.engine.close()?;
+        self.control.shutdown_timeout(Duration::from_millis(200));
+        Ok(())
+    }
+}
+
+/// Runs a node until a signal or a front door ends it. Prints the banner to stdout.
+pub fn run(config: Config) -> Result<(), NodeError> {
+    use std::io::Write;
+    if config.storage == StorageKind::Disk {
+        use_small_pages();
+    }
+    let mut node = match Node::start(config) {
+        Err(error) if startup::was_terminated(&error) => return Ok(()),
+        started => started?,
+    };
+    // Nobody may be reading; that is no reason not to serve.
+    drop(std::io::stdout().write_all(banner::banner(&node).as_bytes()));
+    drop(std::io::stdout().flush());
+    node.wait();
+    tracing::info!("draining");
+    node.drain()
+}
+
+/// Has the system hand out memory in its smallest pages from now on, where it knows of others. What is written waits in memory for its
+/// table and is freed then, so memory is new again and again, and a data thread stands still while two megabytes are zeroed.
+fn use_small_pages() {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+        tracing::debug!(%error, "memory is still handed out in huge pages");
+    }
+}
+
+fn listen(address: SocketAddr, purpose: &'static str) -> Result<TcpListener, NodeError> {
+    socket::bind(address).map_err(|source| NodeError::Listen {
+        address,
+        purpose,
+        source,
+    })
+}
+
+fn addresses(
+    resp: &TcpListener,
+    http: &TcpListener,
+    peer: &TcpListener,
+) -> Result<Addresses, NodeError> {
+    let of = |listener: &TcpListener| listener.local_addr().map_err(system("read an address"));
+    Ok(Addresses {
+        resp: of(resp)?,
+        http: of(http)?,
+        peer: of(peer)?,
+    })
+}
+
+/// What a node is made of before anything of it runs.
+struct Parts {
+    config: Config,
+    services: Vec<Arc<Service>>,
+    components: Arc<ComponentStore>,
+    engine: Arc<Engine>,
+    keep_ring: KeepRing,
+    acknowledge: Acknowledge,
+    addresses: Addresses,
+    started: Instant,
+}
+
+impl Parts {
+    /// Puts the parts together that every node has, on threads or not.
+    fn assemble(self, membership: &Membership, stamps: Stamps) -> (Arc<Shared>, Arc<About>) {
+        let first_view = membership.first_view();
+        let name = first_view.me().clone();
+        let config = self.config;
+        let coordinator = Coordinator::new(
+            self.services,
+            first_view,
+            config.executor_count(),
+            limits(&config),
+            self.acknowledge,
+            stamps,
+            (
+                Arc::clone(membership.cluster()),
+                self.components,
+                Arc::clone(&self.engine),
+                self.keep_ring,
+            ),
+        );
+        coordinator
+            .rollouts
+            .open_versions(coordinator.runtime.view().map());
+        let run_id = format!(
+            "{:016x}{:016x}",
+            coordinator.runtime.router.next_id(),
+            coordinator.runtime.clock.now_ms()
+        );
+        let about = Arc::new(About {
+            node: name.to_string(),
+            run_id: run_id.clone(),
+            process_id: std::process::id(),
+            tcp_port: self.addresses.resp.port(),
+            started: self.started,
+            settings: vnode_config::SETTINGS
+                .iter()
+                .map(|setting| (setting.key.to_owned(), (setting.show)(&config)))
+                .chain(storage::redis_maxmemory(&self.engine))
+                .collect(),
+            clients_max: config.limits.connections_max,
+            clients: AtomicU64::new(0),
+            refused: AtomicU64::new(0),
+            stats: Arc::default(),
+            coordinator: Arc::clone(&coordinator),
+        });
+        let shared = Arc::new(Shared {
+            name,
+            run_id,
+            metrics: Metrics::new(
+                Arc::clone(&coordinator),
+                Arc::clone(&self.engine),
+                self.started,
+            ),
+            coordinator,
+            cluster: Arc::clone(membership.cluster()),
+            shown_plan: Mutex::default(),
+            stats: Arc::clone(&about.stats),
+            engine: self.engine,
+            addresses: self.addresses,
+            started: self.started,
+            drain: tokio::sync::Notify::new(),
+            config,
+        });
+        (shared, about)
+    }
+}
+
+fn services(
+    config: &Config,
+    guests: Vec<Arc<vnode_wasm::Guest>>,
+    hash: HashId,
+) -> Vec<Arc<Service>> {
+    let service = |(index, guest): (usize, Arc<vnode_wasm::Guest>)| {
+        let descriptor = guest.descriptor();
+        let replication = config.service_replication(&descriptor.name, descriptor.quorum);
+        let placement = Placement {
+            service: descriptor.name.as_str().into(),
+            hash,
+            n: u16::try_from(replication.n).unwrap_or(u16::MAX),
+        };
+        let index = u16::try_from(index).unwrap_or(u16::MAX);
+        let within = config.service_timeout(&descriptor.name);
+        let executors = config.executor_count();
+        Arc::new(Service::new(
+            index,
+            guest,
+            placement,
+            replication,
+            within,
+            executors,
+        ))
+    };
+    guests.into_iter().enumerate().map(service).collect()
+}

@@ -1,0 +1,130 @@
+//! Whether the operating system lets this process run a number of guest instances.
+//!
+//! Each instance takes memory mappings and address space. A process that runs out of either fails
+//! at its next allocation, wherever that is, so the need is checked beforehand.
+
+use bytesize::ByteSize;
+use vnode_config::Config;
+
+/// Stack, data image, heap and reserved remainder of a linear memory.
+const MAPPINGS_PER_INSTANCE: u64 = 4;
+/// Stacks and guard pages of a data thread and a slow thread.
+const MAPPINGS_PER_EXECUTOR: u64 = 8;
+/// For the program, its heap and compiled guests.
+const MAPPINGS_RESERVED: u64 = 4096;
+/// The same in bytes of address space.
+const ADDRESS_SPACE_RESERVED: u64 = 2 << 30;
+/// Half of what a 64-bit process can address.
+const ADDRESS_SPACE_MAX: u64 = 1 << 46;
+
+/// A limit that the vnodes would exceed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Shortage {
+    #[error("{vnodes} vnodes need about {needed} memory mappings, and vm.max_map_count is {limit}")]
+    Mappings {
+        vnodes: u64,
+        needed: u64,
+        limit: u64,
+    },
+    #[error(
+        "{vnodes} vnodes need about {needed} of address space, and this process may use {limit}"
+    )]
+    AddressSpace {
+        vnodes: u64,
+        needed: ByteSize,
+        limit: ByteSize,
+    },
+}
+
+impl Shortage {
+    /// What the operator can do.
+    pub(crate) fn hint(&self) -> String {
+        let remedy = match self {
+            Self::Mappings { needed, .. } => {
+                format!(
+                    "run `sysctl -w vm.max_map_count={}`",
+                    (2 * needed).next_power_of_two()
+                )
+            }
+            Self::AddressSpace { .. } => "raise `ulimit -v` or lower --memory-per-vnode".into(),
+        };
+        format!("{remedy}, or use a smaller ring or fewer services")
+    }
+}
+
+impl From<Shortage> for super::NodeError {
+    fn from(shortage: Shortage) -> Self {
+        let why = format!("{shortage}\n  next: {}", shortage.hint());
+        super::system("start the vnodes")(std::io::Error::other(why))
+    }
+}
+
+/// The limits of a process; `None` where there is none.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Capacity {
+    mappings: Option<u64>,
+    address_space: Option<u64>,
+}
+
+impl Capacity {
+    pub(crate) fn of_process() -> Self {
+        let mappings = std::fs::read_to_string("/proc/sys/vm/max_map_count").ok();
+        let address_space = rlimit::Resource::AS.get_soft().ok();
+        Self {
+            mappings: mappings.and_then(|text| text.trim().parse().ok()),
+            address_space: address_space.filter(|limit| *limit < ADDRESS_SPACE_MAX),
+        }
+    }
+
+    /// Whether instances must reserve no more address space than they may use.
+    pub(super) fn limits_address_space(self) -> bool {
+        self.address_space.is_some()
+    }
+
+    /// Checks that every service can run on that many partitions.
+    pub(crate) fn check(self, config: &Config, partitions: usize) -> Result<(), Shortage> {
+        let vnodes = (config.vnodes.len() * partitions) as u64;
+        let threads = config.executor_count() as u64 * MAPPINGS_PER_EXECUTOR;
+        let needed = MAPPINGS_RESERVED + threads + vnodes * MAPPINGS_PER_INSTANCE;
+        if let Some(limit) = self.mappings.filter(|limit| *limit < needed) {
+            return Err(Shortage::Mappings {
+                vnodes,
+                needed,
+                limit,
+            });
+        }
+        let needed = ByteSize(ADDRESS_SPACE_RESERVED + vnodes * config.memory_per_vnode as u64);
+        let limit = ByteSize(self.address_space.unwrap_or(ADDRESS_SPACE_MAX));
+        match needed > limit {
+            true => Err(Shortage::AddressSpace {
+                vnodes,
+                needed,
+                limit,
+            }),
+            false => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vnode_config::GuestSource;
+
+    #[test]
+    fn linux_by_default_has_mappings_for_three_services_on_the_largest_ring() {
+        let check = |services, mappings| {
+            let mut config = Config::default();
+            config.vnodes = vec![GuestSource::parse("kv"); services];
+            Capacity {
+                mappings: Some(mappings),
+                address_space: None,
+            }
+            .check(&config, 4096)
+        };
+        assert_eq!(check(3, 65_530), Ok(()));
+        let hint = check(4, 65_530).unwrap_err().hint();
+        assert!(hint.contains("vm.max_map_count=262144"), "{hint}");
+        assert_eq!(check(4, 262_144), Ok(()));
+    }
+}

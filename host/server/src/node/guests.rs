@@ -1,0 +1,264 @@
+//! The guests of a node: where their bytes come from, and what is kept of them.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use vnode_config::{Config, GuestSource};
+use vnode_ring::RingSize;
+use vnode_store::data_dir::DataDir;
+use vnode_wasm::component_store::ComponentStore;
+use vnode_wasm::{CompileCache, Engine, Guest, Limits, LoadError};
+
+use super::capacity::Capacity;
+use crate::node::NodeError;
+
+/// Guests that are part of the program: name and component.
+pub const BUILT_IN: &[(&str, &[u8])] = &[
+    ("kv", include_bytes!(concat!(env!("GUESTS"), "/kv.wasm"))),
+    (
+        "ping",
+        include_bytes!(concat!(env!("GUESTS"), "/ping.wasm")),
+    ),
+    (
+        "counter",
+        include_bytes!(concat!(env!("GUESTS"), "/counter.wasm")),
+    ),
+];
+
+/// Why a guest is not served.
+#[derive(Debug, thiserror::Error)]
+pub enum GuestError {
+    /// No guest was named.
+    #[error(
+        "a node needs a guest\n  next: --vnode FILE.wasm, or one that is built in: {}",
+        names()
+    )]
+    None,
+    /// No built-in guest has that name.
+    #[error(
+        "no guest named {name:?} is built in\n  next: one of {}, or a path with a / or .wasm in it",
+        names()
+    )]
+    NotBuiltIn {
+        /// The name.
+        name: String,
+    },
+    /// The file cannot be read.
+    #[error("cannot read the component\n  in: {}\n  next: check the path; `host build` makes a component of a guest project", path.display())]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        source: std::io::Error,
+    },
+    /// The component is refused.
+    #[error(
+        "{source}\n  in: {from}\n  next: `host new NAME` makes a project whose component loads; guest-sdk/README.md and wit/ say what is asked of one"
+    )]
+    Load {
+        /// The file or name.
+        from: String,
+        /// Why.
+        source: LoadError,
+    },
+    /// Two guests have one name.
+    #[error(
+        "two guests are named {name:?}: {first} and {second}\n  next: one service has one guest; give only one of them"
+    )]
+    Twice {
+        /// The name.
+        name: String,
+        /// The first.
+        first: String,
+        /// The second.
+        second: String,
+    },
+    /// The machine cannot run compiled guests.
+    #[error("guests cannot run on this machine: {0}")]
+    Engine(String),
+    /// The cache of compiled guests cannot be opened.
+    #[error("cannot open the cache of compiled guests\n  in: {}", path.display())]
+    Cache {
+        /// The folder.
+        path: PathBuf,
+        /// Why.
+        source: std::io::Error,
+    },
+}
+
+fn names() -> String {
+    let names: Vec<&str> = BUILT_IN.iter().map(|(name, _)| *name).collect();
+    names.join(", ")
+}
+
+/// Loads every guest of the settings and opens the data directory.
+///
+/// A new directory is made only when all guests are known to be good; an existing one is opened first, because its
+/// cache spares the compiling. So does a cache that somebody has brought to where the new one is to be.
+pub(super) fn load(
+    config: &Config,
+    path: &Path,
+    name: &str,
+) -> Result<(DataDir, ComponentStore, Vec<Arc<Guest>>), NodeError> {
+    let sources = read(&config.vnodes)?;
+    let engine = engine(config)?;
+    if path.join("node.toml").exists() {
+        let data_dir = DataDir::open(path, name)?;
+        let components = components_in(config, engine, &data_dir)?;
+        let guests = load_all(config, &components, &sources)?;
+        keep(&components, &sources, &guests);
+        return Ok((data_dir, components, guests));
+    }
+    // A new node owns the whole ring, and its directory would fix the ring's size.
+    Capacity::of_process().check(config, config.ring_size as usize)?;
+    let brought = DataDir::brought_cache(path);
+    let first = components(config, engine.clone(), PathBuf::new(), brought)?;
+    let guests = load_all(config, &first, &sources)?;
+    let data_dir = DataDir::open(path, name)?;
+    let components = components_in(config, engine, &data_dir)?;
+    keep(&components, &sources, &guests);
+    Ok((data_dir, components, guests))
+}
+
+/// Loads one guest for a look at it. Nothing is written.
+pub fn inspect(config: &Config, source: &GuestSource) -> Result<Arc<Guest>, GuestError> {
+    let sources = read(std::slice::from_ref(source))?;
+    let components = components(config, engine(config)?, PathBuf::new(), None)?;
+    load_all(config, &components, &sources)?
+        .pop()
+        .ok_or(GuestError::None)
+}
+
+fn read(sources: &[GuestSource]) -> Result<Vec<(String, Vec<u8>)>, GuestError> {
+    if sources.is_empty() {
+        return Err(GuestError::None);
+    }
+    sources
+        .iter()
+        .map(|source| Ok((source.to_string(), component(source)?)))
+        .collect()
+}
+
+/// The bytes of a component, unchecked.
+///
+/// # Errors
+/// When there is none.
+pub fn component(source: &GuestSource) -> Result<Vec<u8>, GuestError> {
+    match source {
+        GuestSource::File(path) => std::fs::read(path).map_err(|source| GuestError::Read {
+            path: path.clone(),
+            source,
+        }),
+        GuestSource::BuiltIn(name) => BUILT_IN
+            .iter()
+            .find(|(built_in, _)| built_in == name)
+            .map(|(_, bytes)| bytes.to_vec())
+            .ok_or_else(|| GuestError::NotBuiltIn { name: name.clone() }),
+    }
+}
+
+fn engine(config: &Config) -> Result<Engine, GuestError> {
+    let limits = &config.limits;
+    let limits = Limits {
+        memory_bytes_max: config.memory_per_vnode,
+        table_elements_max: limits.table_elements_max,
+        stack_bytes_max: limits.stack_bytes_max,
+        command_budget: config.command_budget,
+        host_calls_max: u32::try_from(limits.host_calls_max).unwrap_or(u32::MAX),
+        reply_bytes_max: limits.reply_bytes_max,
+        component_bytes_max: limits.component_bytes_max,
+        key_bytes_max: limits.key_bytes_max,
+        value_bytes_max: limits.value_bytes_max,
+    };
+    let instances_max = match Capacity::of_process().limits_address_space() {
+        // Makes each instance reserve only the memory that it may use.
+        true => usize::MAX,
+        // The ring may be resized while the node runs.
+        false => config.vnodes.len() * RingSize::MAX as usize,
+    };
+    Engine::new(limits, instances_max).map_err(|error| GuestError::Engine(format!("{error:#}")))
+}
+
+/// Loading runs each guest's `describe`, for which the caller's stack may be too small.
+fn load_all(
+    config: &Config,
+    components: &ComponentStore,
+    sources: &[(String, Vec<u8>)],
+) -> Result<Vec<Arc<Guest>>, GuestError> {
+    std::thread::scope(|scope| {
+        std::thread::Builder::new()
+            .name("load-guests".into())
+            .stack_size(config.limits.thread_stack_bytes())
+            .spawn_scoped(scope, || load_each(components, sources))
+            .map_err(|error| GuestError::Engine(error.to_string()))?
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+fn load_each(
+    components: &ComponentStore,
+    sources: &[(String, Vec<u8>)],
+) -> Result<Vec<Arc<Guest>>, GuestError> {
+    let mut guests: Vec<Arc<Guest>> = Vec::new();
+    for (from, bytes) in sources {
+        let guest = components.load(bytes).map_err(|source| GuestError::Load {
+            from: from.clone(),
+            source,
+        })?;
+        let name = &guest.descriptor().name;
+        let twin = guests
+            .iter()
+            .position(|other| other.descriptor().name.eq_ignore_ascii_case(name));
+        if let Some((first, _)) = twin.and_then(|twin| sources.get(twin)) {
+            return Err(GuestError::Twice {
+                name: name.clone(),
+                first: first.clone(),
+                second: from.clone(),
+            });
+        }
+        guests.push(guest);
+    }
+    Ok(guests)
+}
+
+fn components_in(
+    config: &Config,
+    engine: Engine,
+    data_dir: &DataDir,
+) -> Result<ComponentStore, GuestError> {
+    let (folder, cache) = (data_dir.guests_path(), data_dir.cache_path());
+    components(config, engine, folder, Some(cache))
+}
+
+/// The components of a node, kept in `folder` and compiled in `cache`.
+fn components(
+    config: &Config,
+    engine: Engine,
+    folder: PathBuf,
+    cache: Option<PathBuf>,
+) -> Result<ComponentStore, GuestError> {
+    let last_write = config.services.iter();
+    let last_write = last_write
+        .filter(|(_, settings)| settings.last_write_wins)
+        .map(|(name, _)| name.clone());
+    let open = |path: PathBuf| {
+        CompileCache::open(&path).map_err(|source| GuestError::Cache { path, source })
+    };
+    let cache = cache.map(open).transpose()?;
+    Ok(ComponentStore::new(
+        engine,
+        folder,
+        cache,
+        last_write.collect(),
+    ))
+}
+
+/// Keeps the components by digest: what a partition ran can be looked at, and given to other nodes.
+fn keep(components: &ComponentStore, sources: &[(String, Vec<u8>)], guests: &[Arc<Guest>]) {
+    for (guest, (_, bytes)) in guests.iter().zip(sources) {
+        if let Err(error) = components.keep(guest, bytes) {
+            tracing::warn!(%error, "the component is not kept");
+        }
+    }
+}

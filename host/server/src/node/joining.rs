@@ -1,0 +1,196 @@
+//! What `--join` does: finding the cluster at start, and finding members that have moved later.
+//!
+//! The decisions are made in [`vnode_cluster::join`]. This module runs the retry loops around them.
+
+mod auto_commit;
+mod seeds;
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use vnode_cluster::Vnodes;
+use vnode_cluster::join::{Decision, Discovery, JoinError, Target};
+use vnode_cluster::tls::Tls;
+use vnode_config::{Config, Origin};
+use vnode_handoff::partition_sizes;
+use vnode_ring::{HashId, NodeName, RingSize};
+use vnode_runtime::peer::net;
+
+use self::seeds::Seeds;
+use super::{Addresses, NodeError, Shared, membership, system};
+
+/// The pause between two rounds of probes.
+const ROUND_PAUSE: Duration = Duration::from_millis(250);
+/// The longest such pause for a member, while another one stays unreachable. An emptied member
+/// must hear a probe within the quiet period before it founds a cluster.
+const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// How long a node waits for its cluster before it warns, and between warnings.
+const WARN_AFTER: Duration = Duration::from_secs(30);
+/// How long an admitted node waits for its join to complete before it serves anyway.
+const COMPLETE_WITHIN: Duration = Duration::from_secs(30);
+/// How often it checks.
+const COMPLETE_POLL: Duration = Duration::from_millis(10);
+
+/// A starting node's search for its cluster.
+pub(super) struct Search {
+    seeds: Seeds,
+    discovery: Arc<Discovery>,
+    /// Answers probes on the peer port until the node is a member.
+    listener: JoinSet<()>,
+    /// A decision that has not been carried out yet.
+    outcome: Option<Outcome>,
+    /// Tells clients why the node does not serve yet.
+    reason: watch::Sender<String>,
+    warn_at: Instant,
+}
+
+enum Outcome {
+    Join(Target),
+    Found,
+}
+
+impl Search {
+    /// Starts answering probes. Needs a tokio runtime.
+    pub(super) fn start(
+        config: &Config,
+        (name, tls): (NodeName, Option<Arc<Tls>>),
+        (peer, addresses): (&TcpListener, Addresses),
+        new_directory: bool,
+        reason: watch::Sender<String>,
+    ) -> Result<Search, NodeError> {
+        let seeds = Seeds::new(config, addresses);
+        let is_set = |key| config.origin(key) != Origin::Default;
+        let discovery = Arc::new(Discovery::new(
+            name,
+            tls,
+            config.advertised(addresses.peer),
+            seeds.names().to_vec(),
+            !new_directory || is_set("ring_size") || is_set("hash"),
+        ));
+        let peer = peer.try_clone().and_then(net::listen);
+        let peer = peer.map_err(system("listen for other nodes"))?;
+        let mut listener = JoinSet::new();
+        listener.spawn(Arc::clone(&discovery).serve(peer, membership::rng()?));
+        Ok(Search {
+            seeds,
+            discovery,
+            listener,
+            outcome: None,
+            reason,
+            warn_at: Instant::now() + WARN_AFTER,
+        })
+    }
+
+    /// The ring of the cluster to join, or `None` if this node is to found one.
+    pub(super) async fn ring(&mut self) -> Result<Option<(RingSize, HashId)>, NodeError> {
+        let outcome = self.decide().await?;
+        self.report("it is loading its guests and opening its store");
+        Ok(match self.outcome.insert(outcome) {
+            Outcome::Join(target) => Some(target.ring),
+            Outcome::Found => None,
+        })
+    }
+
+    /// Returns once the node has joined or founded its cluster and the peer port is free.
+    pub(super) async fn finish(mut self, node: &Shared) -> Result<(), NodeError> {
+        while let Outcome::Join(Target { address, .. }) = self.decide().await? {
+            let has_rows = partition_sizes::has_rows(node.runtime());
+            match node.cluster.join_at_start(&address, has_rows).await {
+                Ok(()) | Err(JoinError::AlreadyMember) => break,
+                Err(error) if error.is_transient() => self.report(&error.to_string()),
+                Err(error) => return Err(self.refused(error)),
+            }
+            sleep(ROUND_PAUSE).await;
+        }
+        // Before other nodes get in: the vnodes still have the view of a cluster of one.
+        if let Some(view) = node.cluster.first_view() {
+            Vnodes::publish(&*node.coordinator, view);
+        }
+        self.report("it is catching up with the cluster's log");
+        self.listener.shutdown().await;
+        Ok(())
+    }
+
+    async fn decide(&mut self) -> Result<Outcome, NodeError> {
+        if let Some(outcome) = self.outcome.take() {
+            return Ok(outcome);
+        }
+        loop {
+            let survey = self.seeds.survey(&self.discovery.begin_round()).await;
+            let decision = self.discovery.decide(survey, Instant::now());
+            match decision.map_err(|error| self.refused(error))? {
+                Decision::Join(target) => return Ok(Outcome::Join(target)),
+                Decision::Found => return Ok(Outcome::Found),
+                Decision::Wait(why) => self.report(&why),
+            }
+            sleep(ROUND_PAUSE).await;
+        }
+    }
+
+    fn report(&mut self, why: &str) {
+        let reason = format!("this node is joining its cluster: {why}");
+        let previous = self.reason.send_replace(reason.clone());
+        if Instant::now() >= self.warn_at && previous == reason {
+            self.warn_at = Instant::now() + WARN_AFTER;
+            tracing::warn!("{reason}");
+        } else if previous != reason {
+            tracing::info!("{reason}");
+        }
+    }
+
+    fn refused(&self, error: JoinError) -> NodeError {
+        NodeError::Join {
+            address: self.seeds.names().join(","),
+            source: Box::new(error),
+        }
+    }
+}
+
+/// Commits the node's join if `--auto-commit` says so, and waits until the join is complete.
+pub(super) async fn complete(node: &Arc<Shared>) {
+    let held_back = Arc::new(AtomicBool::new(false));
+    if node.config.auto_commit {
+        tokio::spawn(auto_commit::commit(
+            Arc::clone(node),
+            Arc::clone(&held_back),
+        ));
+    }
+    let is_complete = || {
+        let commits = node.config.auto_commit && !held_back.load(Ordering::Relaxed);
+        // Clients are answered from the view, which follows the map with a delay.
+        let view = node.runtime().view();
+        !(commits && auto_commit::is_due(view.map(), &node.name)) && node.cluster.is_established()
+    };
+    let deadline = Instant::now() + COMPLETE_WITHIN;
+    while !is_complete() {
+        if Instant::now() >= deadline {
+            tracing::warn!(
+                "the join is not complete after {COMPLETE_WITHIN:?}; check that a majority of the \
+                 members is up and can reach this node at its --advertise address"
+            );
+            return;
+        }
+        sleep(COMPLETE_POLL).await;
+    }
+}
+
+/// Looks for unreachable members at other addresses, for as long as the node runs.
+pub(super) async fn find_moved_members(node: Arc<Shared>) {
+    let (cluster, seeds) = (&node.cluster, Seeds::new(&node.config, node.addresses));
+    let mut pause = ROUND_PAUSE;
+    loop {
+        pause = match cluster.begin_search() {
+            Some(prober) => {
+                cluster.end_search(&seeds.survey(&prober).await);
+                (pause * 2).min(SEARCH_PAUSE_MAX)
+            }
+            None => ROUND_PAUSE,
+        };
+        sleep(pause).await;
+    }
+}

@@ -1,0 +1,273 @@
+//! The node's place in its cluster, as it starts: which ring, which map, and the door for other nodes.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use vnode::service::Service;
+use vnode_cluster::liveness::Liveness;
+use vnode_cluster::peers::Doors;
+use vnode_cluster::tls::Tls;
+use vnode_cluster::wire::Purpose;
+use vnode_cluster::{Cluster, ClusterError, Founding, Greeter, driver};
+use vnode_config::{Config, Origin};
+use vnode_handoff::resize::KeepRing;
+use vnode_ring::{Addresses as Reached, GuestCard, HashId, NodeName, RingSize, View};
+use vnode_runtime::peer::inbound::Arriving;
+use vnode_runtime::peer::net::{self, TcpListener};
+use vnode_runtime::scheduler::inbox::Message;
+use vnode_runtime::scheduler::load;
+use vnode_store::data_dir::{DataDir, DataDirError};
+
+use super::{Addresses, NodeError, Shared, system, tasks};
+use crate::supervisor::essential;
+
+/// Time for the other members to say whether this node is one still, before it serves.
+const ASKED_WITHIN: Duration = Duration::from_secs(2);
+
+/// A node's place in its cluster, before it takes part.
+pub(super) struct Membership {
+    cluster: Arc<Cluster>,
+    gone: mpsc::Receiver<NodeName>,
+    first_view: View,
+    rng: SmallRng,
+}
+
+/// What a node brings along when it opens its cluster.
+pub(super) struct LocalNode {
+    /// Where it keeps what it knows of the cluster.
+    pub(super) path: PathBuf,
+    pub(super) node: NodeName,
+    pub(super) addresses: Addresses,
+    pub(super) ring: (RingSize, HashId),
+    pub(super) tls: Option<Arc<Tls>>,
+}
+
+/// Opens the cluster of the data directory, or begins one.
+pub(super) async fn open(
+    config: &Config,
+    local: LocalNode,
+    services: &[Arc<Service>],
+    mut rng: SmallRng,
+) -> Result<Membership, NodeError> {
+    let guest = |service: &Arc<Service>| {
+        let card = GuestCard {
+            version: service.first().guest.descriptor().version.clone(),
+            digest: service.first().guest.digest().to_owned(),
+        };
+        (service.name().to_owned(), card)
+    };
+    let LocalNode {
+        path,
+        node,
+        addresses,
+        ring,
+        tls,
+    } = local;
+    let founding = Founding {
+        name: node,
+        addresses: Reached {
+            resp: addresses.resp.to_string(),
+            http: addresses.http.to_string(),
+            peer: config.advertised(addresses.peer),
+        },
+        guests: services.iter().map(guest).collect(),
+        location: config.location.clone(),
+        n: u16::try_from(config.replication.n).unwrap_or(u16::MAX),
+        replicas: services
+            .iter()
+            .map(|service| (service.name().to_owned(), service.n()))
+            .collect(),
+        ring,
+        tls,
+    };
+    let opening = SmallRng::from_rng(&mut rng);
+    let (cluster, gone) = Cluster::open(path, founding, opening).await?;
+    let Some(first_view) = cluster.first_view() else {
+        // An open cluster knows its map.
+        let contacts = Vec::new();
+        return Err(ClusterError::NobodyAnswers { contacts }.into());
+    };
+    Ok(Membership {
+        cluster,
+        gone,
+        first_view,
+        rng,
+    })
+}
+
+impl Membership {
+    pub(super) fn cluster(&self) -> &Arc<Cluster> {
+        &self.cluster
+    }
+
+    /// The view of a node that has heard of nobody yet.
+    pub(super) fn first_view(&self) -> View {
+        self.first_view.clone()
+    }
+
+    pub(super) fn greeter(&self) -> Greeter {
+        Greeter::new(&self.cluster)
+    }
+
+    /// Lets other nodes in and begins to follow the cluster. Needs a tokio runtime.
+    pub(super) fn take_part(
+        self,
+        listener: TcpListener,
+        shared: &Arc<Shared>,
+    ) -> Result<(), NodeError> {
+        let cluster = self.cluster;
+        let incarnation = cluster.next_incarnation(shared.runtime().clock.now_ms())?;
+        let liveness = Arc::new(Liveness::start(
+            Arc::clone(cluster.peers()),
+            self.gone,
+            incarnation,
+            self.rng,
+        ));
+        let sight = liveness.sight();
+        let doors = doors(&cluster, &liveness, shared);
+        let coordinator = Arc::clone(&shared.coordinator);
+        // First of all: it holds back what was offered before this node ended.
+        let tended = driver::tend(
+            Arc::clone(&cluster),
+            Arc::clone(&coordinator),
+            sight.clone(),
+        );
+        let peers = Arc::clone(cluster.peers()).serve(listener, doors);
+        tokio::spawn(essential("peer listener", peers));
+        let views = driver::publish(cluster, coordinator, sight.clone());
+        tokio::spawn(essential("cluster view", views));
+        tasks::start(shared, sight);
+        let shared = Arc::clone(shared);
+        tokio::spawn(async move {
+            essential("membership", tended).await;
+            shared.drain.notify_one();
+        });
+        Ok(())
+    }
+}
+
+fn doors(cluster: &Arc<Cluster>, liveness: &Arc<Liveness>, shared: &Arc<Shared>) -> Doors {
+    let (answers, hears) = (Arc::clone(cluster), Arc::clone(liveness));
+    let coordinator = Arc::clone(&shared.coordinator);
+    let asked = Arc::clone(&coordinator);
+    Doors {
+        request: Arc::new(move |hello, request| {
+            let (cluster, coordinator) = (Arc::clone(&answers), Arc::clone(&asked));
+            Box::pin(async move { cluster.answer(&hello.node, &request, &*coordinator).await })
+        }),
+        message: Arc::new(move |_, packet| hears.hear(packet)),
+        connection: Arc::new(move |hello, stream| {
+            if hello.purpose != Purpose::Requests {
+                return;
+            }
+            let inbox = load::first_with_time(coordinator.runtime.scheduler.inboxes());
+            match (stream.map(net::detach), inbox) {
+                (Ok(stream), Some(inbox)) => {
+                    let arriving = Arriving::new(hello.node.to_string(), stream);
+                    inbox.send(Message::Peer(Box::new(arriving)));
+                }
+                (Err(error), _) => tracing::warn!(%error, "a link of a node could not be taken"),
+                (_, None) => {}
+            }
+        }),
+    }
+}
+
+/// Asks the other members before this node serves. One that was removed while it was away refuses commands: nobody would ever learn what
+/// clients write here until it has found out and ends. One with another n than theirs does not start. Where no member answers soon it
+/// serves on, as a minority does.
+pub(super) async fn check_with_others(shared: &Shared) -> Result<(), ClusterError> {
+    let Some(map) = shared.cluster.map() else {
+        return Ok(());
+    };
+    let (is_forgotten, replicas) = tokio::join!(
+        timeout(ASKED_WITHIN, shared.cluster.is_forgotten(&map)),
+        timeout(ASKED_WITHIN, shared.cluster.check_replicas()),
+    );
+    if is_forgotten.unwrap_or(false) {
+        shared.runtime().router.drain();
+    }
+    replicas.unwrap_or(Ok(()))
+}
+
+/// Size and hash of the ring: what the data directory says, else the cluster that is to be joined, else the settings. The data
+/// directory then keeps them.
+pub(super) fn ring_of(
+    config: &Config,
+    data_dir: &mut DataDir,
+    to_join: impl FnOnce() -> Result<Option<(RingSize, HashId)>, NodeError>,
+) -> Result<(RingSize, HashId), NodeError> {
+    let wanted_hash = match config.hash {
+        vnode_config::HashId::V1 => HashId::V1,
+        vnode_config::HashId::EtfSha1 => HashId::EtfSha1,
+    };
+    let identity = data_dir.identity().clone();
+    let (mut size, mut hash) = (RingSize::new(config.ring_size)?, wanted_hash);
+    let mut place = format!("the data directory {}", data_dir.path().display());
+    if let (Some(known), Some(known_hash)) = (identity.ring_size, &identity.hash) {
+        size = RingSize::of_generation(known.into(), identity.ring_generation)?;
+        hash = known_hash.parse()?;
+    } else if let Some(found) = to_join()? {
+        (size, hash) = found;
+        let address = config.join.as_deref().unwrap_or_default();
+        place = format!("the cluster of {address}");
+    }
+    let other = |setting, found: String, wanted: String| NodeError::OtherRing {
+        setting,
+        found,
+        wanted,
+        place: place.clone(),
+    };
+    let asked = |key| config.origin(key) != Origin::Default;
+    // Once it was resized, the setting is that of the beginning.
+    let resized = size.generation() > 0;
+    if asked("ring_size") && !resized && u32::from(size.get()) != config.ring_size {
+        let wanted = config.ring_size.to_string();
+        return Err(other("ring_size", size.to_string(), wanted));
+    }
+    if asked("hash") && hash != wanted_hash {
+        return Err(other("hash", hash.to_string(), wanted_hash.to_string()));
+    }
+    data_dir.update(|identity| {
+        identity.ring_size = Some(size.get());
+        identity.ring_generation = size.generation();
+        identity.hash = Some(hash.to_string());
+    })?;
+    Ok((size, hash))
+}
+
+/// Has the data directory know the ring of the map, by whose numbers rows lie: should the node begin a cluster of its own, its ring is
+/// that.
+pub(super) fn keep_ring(data_dir: &mut DataDir, size: RingSize) -> Result<(), DataDirError> {
+    data_dir.update(|identity| {
+        identity.ring_size = Some(size.get());
+        identity.ring_generation = size.generation();
+    })
+}
+
+/// The same, while the node runs.
+pub(super) fn ring_keeper(data_dir: &Arc<Mutex<DataDir>>) -> KeepRing {
+    let data_dir = Arc::downgrade(data_dir);
+    Box::new(move |size| match data_dir.upgrade() {
+        Some(data_dir) => {
+            let data_dir = data_dir.lock();
+            keep_ring(&mut data_dir.unwrap_or_else(PoisonError::into_inner), size)
+        }
+        // The node has ended, and another process may have the directory.
+        None => Ok(()),
+    })
+}
+
+/// Random numbers that nobody else has.
+#[allow(clippy::disallowed_methods, reason = "not simulated")]
+pub(super) fn rng() -> Result<SmallRng, NodeError> {
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed)
+        .map_err(|error| system("draw random numbers")(std::io::Error::other(error.to_string())))?;
+    Ok(SmallRng::from_seed(seed))
+}

@@ -1,0 +1,80 @@
+//! Divides the process's file descriptors, so that clients cannot take the ones the node needs.
+
+use std::io::{Error, Result};
+
+use vnode_config::Limits;
+
+/// The lowest limit that leaves room for the store, a few peers and a few clients.
+const LIMIT_MIN: usize = 256;
+/// Half of the limit, up to this many, is kept for the store, peers and health checks.
+const RESERVE_MAX: usize = 4096;
+/// If the rest is too little for both ports, HTTP gets one descriptor in this many.
+const HTTP_SHARE: usize = 8;
+
+/// How many client connections each port accepts.
+#[derive(Debug, PartialEq, Eq)]
+struct Budget {
+    resp: usize,
+    http: usize,
+}
+
+impl Budget {
+    fn new(limit: usize, connections_max: usize) -> Budget {
+        let clients = limit - (limit / 2).min(RESERVE_MAX);
+        let resp = connections_max.min(clients - clients / HTTP_SHARE);
+        let http = connections_max.min(clients - resp);
+        Budget { resp, http }
+    }
+}
+
+/// Raises the soft limit to the hard one, and lowers `connections_max` if it still does not fit.
+pub(super) fn fit(limits: &mut Limits) -> Result<()> {
+    if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
+        tracing::debug!(%error, "the open-file limit cannot be raised");
+    }
+    let limit = soft_limit();
+    if limit < LIMIT_MIN {
+        return Err(Error::other(format!(
+            "the open-file limit is {limit}, and a node needs {LIMIT_MIN}\n  \
+             next: raise it with `ulimit -n` or LimitNOFILE="
+        )));
+    }
+    let Budget { resp, .. } = Budget::new(limit, limits.connections_max);
+    if resp < limits.connections_max {
+        tracing::warn!(
+            "connections_max is lowered from {} to {resp} to fit the open-file limit of {limit}; \
+             raise that with `ulimit -n` or LimitNOFILE=",
+            limits.connections_max
+        );
+        limits.connections_max = resp;
+    }
+    Ok(())
+}
+
+/// How many connections the HTTP port keeps open.
+pub(crate) fn http_connections_max(limits: &Limits) -> usize {
+    Budget::new(soft_limit(), limits.connections_max).http
+}
+
+fn soft_limit() -> usize {
+    let limits = rlimit::Resource::NOFILE.get().ok();
+    let soft = limits.and_then(|(soft, _)| usize::try_from(soft).ok());
+    soft.unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_ports_together_leave_the_reserve() {
+        for (limit, resp, http) in [
+            (1024, 448, 64),
+            (20_000, 10_000, 5904),
+            (usize::MAX, 10_000, 10_000),
+        ] {
+            assert_eq!(Budget::new(limit, 10_000), Budget { resp, http });
+            assert_eq!(Budget::new(limit, resp), Budget { resp, http });
+        }
+    }
+}

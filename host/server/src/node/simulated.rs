@@ -1,0 +1,137 @@
+//! A node in the simulator: the parts of every node on one thread, with its network, clocks, chance and stores handed in.
+//!
+//! What is left out is what a simulated machine does not have: threads, signals, HTTP, and a directory for rows.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Instant;
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+use vnode_config::Config;
+use vnode_ring::{HashId, NodeName, RingSize};
+use vnode_runtime::Stamps;
+use vnode_runtime::peer::net::TcpListener;
+use vnode_runtime::scheduler::blocking_pool::BlockingPool;
+use vnode_runtime::scheduler::executor::Executor;
+use vnode_runtime::scheduler::vnodes;
+use vnode_store::{Engine, Simulated};
+use vnode_wasm::Guest;
+use vnode_wasm::component_store::ComponentStore;
+
+use super::listener::accept;
+use super::membership::{self, LocalNode};
+use super::{Addresses, GuestError, NodeError, Parts, Shared, services, system, threads};
+
+/// What a node is given in place of what it takes from its machine.
+pub struct Setup {
+    /// Its settings. One executor is run, however many they ask for.
+    pub config: Config,
+    /// Its guests. Several nodes may share them.
+    pub guests: Vec<Arc<Guest>>,
+    /// Where it keeps what it knows of its cluster.
+    pub path: PathBuf,
+    /// Where it listens; nobody does at the HTTP address.
+    pub addresses: Addresses,
+    /// All chance.
+    pub rng: SmallRng,
+    /// Its wall clock, milliseconds since 1970.
+    pub clock: Box<dyn Fn() -> u64 + Send + Sync>,
+    /// Its disk.
+    pub storage: Simulated,
+}
+
+/// Runs a node until it is no member of its cluster any more. `ready` is shown it before it takes part.
+///
+/// # Errors
+/// As for [`Node::start`](super::Node::start).
+#[allow(clippy::disallowed_methods, reason = "the uptime is only shown")]
+pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), NodeError> {
+    let Setup {
+        mut config,
+        guests,
+        path,
+        addresses,
+        mut rng,
+        clock,
+        storage,
+    } = setup;
+    config.executors = 1;
+    let node = NodeName::new(&config.node_name(addresses.peer))?;
+    let ring = (RingSize::new(config.ring_size)?, HashId::V1);
+    let components = guests.first().map(|guest| {
+        let folder = path.join("guests");
+        ComponentStore::new(guest.engine().clone(), folder, None, Default::default())
+    });
+    let components = components.ok_or(GuestError::None)?;
+    let services = services(&config, guests, ring.1);
+    let first_id = rng.random();
+    let local = LocalNode {
+        path: path.clone(),
+        node,
+        addresses,
+        ring,
+        tls: None,
+    };
+    let opening = SmallRng::from_rng(&mut rng);
+    let membership = membership::open(&config, local, &services, opening).await?;
+    let engine = Arc::new(Engine::simulated_in(storage, path));
+    let acknowledge = engine.acknowledge();
+    let parts = Parts {
+        config,
+        services,
+        components: Arc::new(components),
+        engine: Arc::clone(&engine),
+        keep_ring: Box::new(|_| Ok(())),
+        acknowledge: acknowledge.clone(),
+        addresses,
+        started: Instant::now(),
+    };
+    let (shared, about) = parts.assemble(&membership, Stamps { first_id, clock });
+    let coordinator = &shared.coordinator;
+    for (service, partition) in threads::places(coordinator) {
+        let cell = coordinator
+            .runtime
+            .scheduler
+            .cell(usize::from(service.index), partition);
+        let store = engine.open(service.name(), partition.id())?;
+        let vnode = vnodes::create(
+            &coordinator.runtime,
+            &service,
+            (coordinator.runtime.ring_size(), partition),
+            store,
+        )?;
+        coordinator.runtime.scheduler.cells().place(cell, vnode);
+    }
+    ready(&shared);
+    let peer = listen(addresses.peer)
+        .await
+        .map_err(system("listen for other nodes"))?;
+    let resp = listen(addresses.resp).await.map_err(system("listen"))?;
+    let greeter = Arc::new(membership.greeter());
+    membership.take_part(peer, &shared)?;
+    // A simulated node has no node.toml to raise.
+    let prepare = |_| std::io::Result::Ok(());
+    tokio::spawn(vnode_cluster::features::track(
+        Arc::clone(&shared.cluster),
+        prepare,
+    ));
+    tokio::spawn(accept(resp, Arc::clone(&about)));
+    let pool = BlockingPool::start(0).map_err(system("start the slow threads"))?;
+    tokio::task::spawn_local(Executor::run(
+        0,
+        Arc::clone(coordinator),
+        about,
+        acknowledge,
+        pool,
+        greeter,
+    ));
+    shared.drain.notified().await;
+    Ok(())
+}
+
+/// The simulator lets nobody name the machine that he is.
+async fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await
+}

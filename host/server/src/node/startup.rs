@@ -1,0 +1,114 @@
+//! The steps of a node's start that depend on other nodes. SIGTERM interrupts each of them.
+
+use std::io::ErrorKind;
+use std::net::TcpListener;
+use std::sync::{Arc, Mutex};
+
+use tokio::runtime::Runtime;
+use tokio::signal::unix::Signal;
+use vnode_cluster::tls::Tls;
+use vnode_config::Config;
+use vnode_ring::{HashId, NodeName, RingSize};
+use vnode_runtime::peer::net;
+use vnode_store::data_dir::{DataDir, track_feature_level};
+
+use super::frontends::Frontends;
+use super::joining::{self, Search};
+use super::membership::{self, Membership};
+use super::{Addresses, NodeError, Shared, system};
+use crate::supervisor::essential;
+
+pub(super) struct Startup<'a> {
+    pub(super) control: &'a Runtime,
+    pub(super) terminate: &'a mut Signal,
+    pub(super) frontends: &'a Frontends,
+    pub(super) name: NodeName,
+    pub(super) tls: Option<Arc<Tls>>,
+    pub(super) addresses: Addresses,
+    pub(super) peer: TcpListener,
+    /// Set once the node has begun to look for its cluster.
+    pub(super) search: Option<Search>,
+}
+
+impl Startup<'_> {
+    /// For a node without a ring: the ring of the cluster that it will join, if any.
+    pub(super) fn ring_to_join(
+        &mut self,
+        config: &Config,
+    ) -> Result<Option<(RingSize, HashId)>, NodeError> {
+        if config.join.is_none() {
+            return Ok(None);
+        }
+        let mut search = self.take_search(config, true)?;
+        let ring = self.run(search.ring())?;
+        self.search = Some(search);
+        Ok(ring)
+    }
+
+    /// Joins a cluster if the node has to, and starts taking part in it.
+    pub(super) fn enter_cluster(
+        mut self,
+        membership: Membership,
+        node: &Arc<Shared>,
+        data_dir: &Arc<Mutex<DataDir>>,
+    ) -> Result<(), NodeError> {
+        let has_seeds = node.config.join.is_some();
+        let joins = self.search.is_some() || (has_seeds && node.cluster.is_standalone());
+        if joins {
+            let search = self.take_search(&node.config, false)?;
+            self.run(search.finish(node))?;
+        }
+        let completes = joins || (has_seeds && node.cluster.is_joining());
+        if completes {
+            self.frontends.answer_loading();
+        }
+        let peer = self.peer.try_clone();
+        self.run(async {
+            // A founder raises the level here, before anybody can join it.
+            let feature_level = track_feature_level(data_dir, &node.cluster);
+            tokio::spawn(essential("feature level", feature_level));
+            let peer = peer.and_then(net::listen);
+            membership.take_part(peer.map_err(system("listen for other nodes"))?, node)?;
+            let supervisor = &node.health().supervisor;
+            supervisor.spawn("member discovery", node, joining::find_moved_members);
+            membership::check_with_others(node).await?;
+            if completes {
+                joining::complete(node).await;
+            }
+            Ok(())
+        })
+    }
+
+    /// Runs a step to completion, unless SIGTERM arrives first.
+    pub(super) fn run<T>(
+        &mut self,
+        step: impl Future<Output = Result<T, NodeError>>,
+    ) -> Result<T, NodeError> {
+        let step = Box::pin(step);
+        self.control.block_on(async {
+            tokio::select! {
+                outcome = step => outcome,
+                _ = self.terminate.recv() => Err(system("finish starting")(ErrorKind::Interrupted.into())),
+            }
+        })
+    }
+
+    fn take_search(&mut self, config: &Config, new_directory: bool) -> Result<Search, NodeError> {
+        if let Some(search) = self.search.take() {
+            return Ok(search);
+        }
+        let _context = self.control.enter();
+        Search::start(
+            config,
+            (self.name.clone(), self.tls.clone()),
+            (&self.peer, self.addresses),
+            new_directory,
+            self.frontends.answer_loading(),
+        )
+    }
+}
+
+/// Whether a start failed only because SIGTERM arrived.
+pub(super) fn was_terminated(error: &NodeError) -> bool {
+    matches!(error, NodeError::System { source, .. } if source.kind() == ErrorKind::Interrupted)
+}

@@ -1,0 +1,52 @@
+//! Dispatches the RPCs of other nodes to the managers that handle them.
+
+#[cfg(test)]
+mod golden;
+
+use serde::Serialize;
+use vnode_handoff::{partition_sizes, repair, restore, survey};
+use vnode_runtime::peer::rpc::{Rpc, from_bytes, to_bytes};
+use vnode_runtime::replication::lineage;
+use vnode_runtime::router::coverage;
+
+use crate::coordinator::Coordinator;
+use crate::vnodes;
+
+/// Answers one encoded request.
+pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
+    let Coordinator {
+        runtime,
+        handoff,
+        rollouts,
+        ..
+    } = node;
+    let request = match from_bytes(request) {
+        Ok(request) => request,
+        Err(failure) => return to_bytes(&Err::<(), String>(failure.to_string())),
+    };
+    match request {
+        Rpc::Page(page) => coverage::answer_page(runtime, page).await,
+        Rpc::Receive(receive) => to_bytes(&handoff.receive(receive)),
+        Rpc::Repair(partition) => to_bytes(&repair::start_here(handoff, partition)),
+        Rpc::Holdings => to_bytes(&partition_sizes::local(runtime)),
+        Rpc::Samples(service, digests) => to_bytes(&rollouts.samples_here(&service, &digests)),
+        Rpc::Gate(service) => to_bytes(&rollouts.gate_here(&service)),
+        Rpc::Compared(service, id) => to_bytes(&rollouts.compared_here(&service, id)),
+        Rpc::Component(part) => to_bytes(&rollouts.component_part(part).await),
+        Rpc::Transfers => to_bytes(&node.transfer_report().transfers_here()),
+        Rpc::Vnodes => to_bytes(&vnodes::local(runtime)),
+        Rpc::Hear(report) => {
+            runtime.peer_health.record(report);
+            to_bytes(&())
+        }
+        Rpc::Report => understood(survey::report(handoff)),
+        Rpc::Lineage(theirs, action) => understood(lineage::answer(runtime, &theirs, action).await),
+        Rpc::Manifest(manifest) => understood(runtime.replica_state.expect(manifest)),
+        Rpc::Verify(request) => understood(restore::verify(handoff, &request).await),
+    }
+}
+
+/// Encodes the answer to an RPC that older releases do not know, and answer with `Err`.
+fn understood<T: Serialize>(answer: T) -> Vec<u8> {
+    to_bytes(&Ok::<T, String>(answer))
+}

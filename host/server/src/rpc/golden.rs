@@ -1,0 +1,41 @@
+//! Golden bytes of the RPCs between coordinators.
+
+#[path = "../../../../tests/golden/vectors.rs"]
+mod vectors;
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use vnode_handoff::{partition_sizes, status};
+use vnode_ring::rollout::gate::Sample;
+use vnode_ring::rollout::shadow::Compared;
+use vnode_rollout::driver;
+use vnode_runtime::peer::rpc::{Rpc, from_bytes, to_bytes};
+use vnode_runtime::router::remote_coverage;
+
+use self::vectors::Vectors;
+use crate::vnodes;
+
+fn check<T: Serialize + DeserializeOwned>(kind: &str) {
+    Vectors::load("coordinator.txt").check(kind, |bytes| {
+        let value: T = from_bytes(bytes).unwrap();
+        (serde_json::json!(value), to_bytes(&value))
+    });
+}
+
+#[test]
+fn requests() {
+    check::<Rpc>("request");
+}
+
+#[test]
+fn responses() {
+    check::<remote_coverage::Answer>("page");
+    check::<partition_sizes::PartitionSizes>("holdings");
+    check::<[Sample; 2]>("samples");
+    check::<Option<driver::Gate>>("gate");
+    check::<BTreeMap<String, Compared>>("compared");
+    check::<Vec<status::TransferStatus>>("transfers");
+    check::<Vec<vnodes::VnodeStatus>>("vnodes");
+}

@@ -1,0 +1,74 @@
+//! The limit on the rows of the `memory` backend, shared by all partitions of a node.
+//!
+//! Commands are refused at the limit, before anything is written. Rows from other replicas are
+//! accepted further, so that a write which one node has accepted still reaches its quorum
+//! on nodes that filled up at the same moment.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::StoreError;
+
+/// Bytes of rows at which the store stops growing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryLimits {
+    /// For commands.
+    pub commands: u64,
+    /// For rows from other replicas.
+    pub replicas: u64,
+}
+
+/// Memory that rows use and may use.
+#[derive(Debug, Default)]
+pub struct MemoryBudget {
+    used: AtomicU64,
+    limits: Option<MemoryLimits>,
+}
+
+impl MemoryBudget {
+    pub(super) fn new(limits: Option<MemoryLimits>) -> Self {
+        Self {
+            limits,
+            ..Self::default()
+        }
+    }
+
+    /// Bytes of all rows, including their overhead.
+    pub fn used(&self) -> u64 {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    /// The limit in bytes, if there is one.
+    pub fn max(&self) -> Option<u64> {
+        self.limits.map(|limits| limits.commands)
+    }
+
+    /// Whether commands that add data are refused.
+    pub fn is_full(&self) -> bool {
+        self.max().is_some_and(|max| self.used() >= max)
+    }
+
+    /// Whether rows from other replicas are refused too.
+    pub fn is_exhausted(&self) -> bool {
+        self.limits
+            .is_some_and(|limits| self.used() >= limits.replicas)
+    }
+
+    /// The error for a write that does not fit.
+    pub fn refusal(&self) -> StoreError {
+        StoreError::OutOfMemory {
+            used: self.used(),
+            max: self.max().unwrap_or(u64::MAX),
+        }
+    }
+
+    /// Records that one partition changed its size.
+    pub(super) fn record(&self, before: usize, after: usize) {
+        if after > before {
+            self.used
+                .fetch_add((after - before) as u64, Ordering::Relaxed);
+        } else if after < before {
+            self.used
+                .fetch_sub((before - after) as u64, Ordering::Relaxed);
+        }
+    }
+}

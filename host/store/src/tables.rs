@@ -1,0 +1,594 @@
+//! Sorted tables on disk, the lowest layer of the `disk` backend. The only module that knows fjall.
+//!
+//! fjall is used for what it does well: sorted runs with checksummed blocks, Bloom filters and compaction. Its journal and
+//! its memtables stay empty: rows come in as whole sorted runs, which are durable when [`Tables::ingest`] returns.
+//! A row's key is service u16, partition u16, hash u64 (all big-endian), key; the first four bytes alone are the partition's
+//! own row with its [`Totals`].
+
+mod cancel;
+mod sample;
+
+use std::io;
+use std::ops::Bound;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+
+use fjall::compaction::Leveled;
+use fjall::config::PartitioningPolicy;
+use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
+
+use self::cancel::Cancellation;
+pub(super) use self::sample::Sample;
+use super::catalog::Place;
+use super::engine::DiskSettings;
+use super::rows::Rows;
+use super::{RowKey, StoreError, manifest};
+
+const PREFIX: usize = 12;
+/// Tables that wait to be merged; past it flushing waits for the merging.
+const RUNS_MAX: usize = 16;
+/// The same during a full compaction, when nothing else is merged: slower reads are better than
+/// refused writes.
+const RUNS_MAX_WHILE_COMPACTING: usize = 128;
+/// Lets a compaction drop every replaced row and delete its input files at once. No read uses a
+/// snapshot: each sees the newest tables and keeps their files alive while it runs. fjall's own
+/// watermark advances only with later writes, so an idle node would keep the old files.
+const GC_WATERMARK: SeqNo = SeqNo::MAX;
+
+/// In the stored bytes of a partition: they are guessed.
+const GUESSED: u64 = 1 << 63;
+
+/// What a partition's tables amount to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Totals {
+    /// Live rows.
+    pub(super) live: u64,
+    /// Bytes of keys and objects.
+    pub(super) bytes: u64,
+    /// There may be more bytes than that.
+    pub(super) guessed: bool,
+    /// Last commit of the journal that they contain.
+    pub(super) commit: u64,
+}
+
+/// The tables of a node.
+pub(super) struct Tables {
+    path: PathBuf,
+    settings: DiskSettings,
+    /// Nothing only while they are opened again.
+    open: RwLock<Option<Open>>,
+    /// Writing tables has failed. What there is of them takes room until all are opened again.
+    littered: AtomicBool,
+    /// With less room on the disk than this, merging has failed.
+    tight: AtomicU64,
+    /// A full compaction is running.
+    compacting: AtomicBool,
+    cancellation: Cancellation,
+}
+
+struct Open {
+    /// Holds the lock on the directory.
+    _database: Database,
+    rows: Keyspace,
+}
+
+impl Open {
+    fn new(
+        path: &Path,
+        settings: &DiskSettings,
+        cancellation: &Cancellation,
+    ) -> Result<Self, StoreError> {
+        manifest::check(path)?;
+        let filter = Arc::new(cancellation.clone());
+        let levels = Leveled::default().with_table_target_size(settings.table_bytes);
+        contain("open", path, || {
+            let database = Database::builder(path)
+                .cache_size(settings.block_cache_bytes)
+                .max_cached_files(Some(open_files_max()))
+                .manual_journal_persist(true)
+                // fjall's own threads would merge on a full disk again and again; `merge` knows when to stop.
+                .worker_threads_unchecked(0)
+                .with_compaction_filter_factories(Arc::new(move |_| Some(filter.clone())))
+                .open()?;
+            // Indexes and filters in parts: what is not in the cache is then read for one place, and not for a whole table.
+            let rows = database.keyspace("rows", || {
+                KeyspaceCreateOptions::default()
+                    .manual_journal_persist(true)
+                    .compaction_strategy(Arc::new(levels))
+                    .index_block_partitioning_policy(PartitioningPolicy::all(true))
+                    .filter_block_partitioning_policy(PartitioningPolicy::all(true))
+            })?;
+            Ok(Self {
+                _database: database,
+                rows,
+            })
+        })
+    }
+
+    /// Changes whenever the set of tables does.
+    fn version(&self) -> u64 {
+        self.rows.tree.current_version().id()
+    }
+}
+
+impl Tables {
+    /// Opens or creates the tables in `path`.
+    pub(super) fn open(path: &Path, settings: &DiskSettings) -> Result<Self, StoreError> {
+        let cancellation = Cancellation::default();
+        if !Self::exist(path) {
+            // fjall preallocates 64 MiB for a journal that is never used; reopening truncates it.
+            drop(Open::new(path, settings, &cancellation)?);
+        }
+        let open = Open::new(path, settings, &cancellation)?;
+        Ok(Self {
+            path: path.to_path_buf(),
+            settings: *settings,
+            open: RwLock::new(Some(open)),
+            littered: AtomicBool::new(false),
+            tight: AtomicU64::new(0),
+            compacting: AtomicBool::new(false),
+            cancellation,
+        })
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Option<Open>> {
+        self.open.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Calls fjall.
+    fn call<T>(
+        &self,
+        action: &'static str,
+        call: impl FnOnce(&Open) -> fjall::Result<T>,
+    ) -> Result<T, StoreError> {
+        match &*self.read() {
+            Some(open) => contain(action, &self.path, || call(open)),
+            None => Err(self.not_open()),
+        }
+    }
+
+    fn not_open(&self) -> StoreError {
+        self.failed("they could not be opened again after writing some had failed; see the log and mend the disk")
+    }
+
+    fn failed(&self, why: &str) -> StoreError {
+        StoreError::Failed {
+            path: self.path.clone(),
+            why: why.into(),
+        }
+    }
+
+    /// Bytes that the disk has left; the most there are if it does not say.
+    pub(super) fn room(&self) -> u64 {
+        let disk = rustix::fs::statvfs(&self.path);
+        disk.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
+    fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
+        match self.room() < bytes {
+            true => Err(self.failed(
+                "their disk has too little room left; make some, writes go on by themselves then",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether there are tables in `path`.
+    pub(super) fn exist(path: &Path) -> bool {
+        path.join("version").exists()
+    }
+
+    /// The object of a row. `scratch` is for putting the key together.
+    pub(super) fn get(
+        &self,
+        place: Place,
+        row: RowKey<'_>,
+        scratch: &mut Vec<u8>,
+    ) -> Result<Option<fjall::Slice>, StoreError> {
+        encode_key(place, row, scratch);
+        self.call("read a row from", |open| open.rows.get(&*scratch))
+    }
+
+    /// What was known of a partition when it was last flushed.
+    pub(super) fn totals(&self, place: Place) -> Result<Totals, StoreError> {
+        let key = prefix(place);
+        let Some(bytes) = self.call("read a partition from", |open| open.rows.get(key))? else {
+            return Ok(Totals::default());
+        };
+        decode_totals(&bytes).ok_or_else(|| StoreError::Corrupt {
+            path: self.path.clone(),
+            what: format!(
+                "the totals of partition {} have {} bytes",
+                place.partition,
+                bytes.len()
+            ),
+        })
+    }
+
+    /// The rows of a partition from `from` to the end of `to_hash`, in order.
+    pub(super) fn range(&self, place: Place, from: Bound<RowKey<'_>>, to_hash: u64) -> Cursor<'_> {
+        let key = |row| {
+            let mut key = Vec::new();
+            encode_key(place, row, &mut key);
+            key
+        };
+        let from = match from {
+            Bound::Included(row) => Bound::Included(key(row)),
+            Bound::Excluded(row) => Bound::Excluded(key(row)),
+            Bound::Unbounded => Bound::Included(key(RowKey { hash: 0, key: &[] })),
+        };
+        let to = match to_hash.checked_add(1) {
+            Some(hash) => key(RowKey { hash, key: &[] }),
+            None => after(place).to_vec(),
+        };
+        let empty = matches!(&from, Bound::Included(key) | Bound::Excluded(key) if *key >= to);
+        let open = self.read();
+        let iter = match &*open {
+            Some(open) if !empty => Some(open.rows.range((from, Bound::Excluded(to)))),
+            _ => None,
+        };
+        Cursor {
+            tables: self,
+            iter,
+            done: empty,
+            _open: open,
+        }
+    }
+
+    /// Adds one sorted run with the rows of several partitions, which are in ascending order. All of it is durable and
+    /// visible when this returns, none of it when it fails.
+    pub(super) fn ingest<'a>(
+        &self,
+        runs: impl Iterator<Item = (Place, Totals, &'a Rows)> + Clone,
+    ) -> Result<(), StoreError> {
+        self.check_room(runs.clone().map(|(.., rows)| rows.bytes() as u64).sum())?;
+        let written = self.call("write rows to", |open| {
+            let mut ingestion = open.rows.start_ingestion()?;
+            let mut key = Vec::new();
+            for (place, totals, rows) in runs {
+                ingestion.write(prefix(place), encode_totals(totals))?;
+                for (row, object) in rows.range(Bound::Unbounded) {
+                    encode_key(place, row, &mut key);
+                    match object {
+                        Some(object) => ingestion.write(key.as_slice(), object)?,
+                        None => ingestion.write_tombstone(key.as_slice())?,
+                    }
+                }
+            }
+            ingestion.finish()
+        });
+        self.littered.fetch_or(written.is_err(), Ordering::Relaxed);
+        written
+    }
+
+    /// Whether merging is so far behind that another run would slow reads down.
+    pub(super) fn is_behind(&self) -> bool {
+        let runs_max = match self.compacting.load(Ordering::Relaxed) {
+            true => RUNS_MAX_WHILE_COMPACTING,
+            false => RUNS_MAX,
+        };
+        self.read()
+            .as_ref()
+            .is_some_and(|open| open.rows.l0_table_count() >= runs_max)
+    }
+
+    /// Merges tables one step further, after clearing up what was written in vain. False when nothing is to be merged. For one
+    /// thread alone: to open the tables again while another one merges would have reads wait for that.
+    pub(super) fn merge(&self) -> Result<bool, StoreError> {
+        self.clear_up()?;
+        self.check_room(self.tight.load(Ordering::Relaxed))?;
+        let merged = self.compact(|rows| {
+            let strategy = Arc::clone(&rows.config.compaction_strategy);
+            rows.tree.compact(strategy, GC_WATERMARK)
+        });
+        let tight = match &merged {
+            Err(error) if is_full(error) => self.room().saturating_add(self.settings.table_bytes),
+            _ => 0,
+        };
+        self.tight.store(tight, Ordering::Relaxed);
+        merged
+    }
+
+    /// Rewrites all tables without their garbage. The new tables replace the old ones atomically.
+    /// Only for the thread that calls [`Tables::merge`].
+    pub(super) fn compact_fully(&self) -> Result<(), StoreError> {
+        self.compacting.store(true, Ordering::Relaxed);
+        let table_bytes = self.settings.table_bytes;
+        let compacted = self.compact(|rows| rows.tree.major_compact(table_bytes, GC_WATERMARK));
+        self.compacting.store(false, Ordering::Relaxed);
+        compacted.map(drop)
+    }
+
+    /// Runs a compaction and cleans up if it fails. Returns whether the tables changed.
+    fn compact(
+        &self,
+        run: impl FnOnce(&Keyspace) -> lsm_tree::Result<()>,
+    ) -> Result<bool, StoreError> {
+        let changed = self.call("merge", |open| {
+            let before = open.version();
+            run(&open.rows)?;
+            Ok(open.version() != before)
+        });
+        if self.cancellation.is_cancelled() {
+            return Ok(false);
+        }
+        if changed.is_err() {
+            self.littered.store(true, Ordering::Relaxed);
+            // At once: the journal needs the room, too.
+            self.clear_up()?;
+        }
+        changed
+    }
+
+    /// Stops the running compaction and all later ones.
+    pub(super) fn cancel_compactions(&self) {
+        self.cancellation.cancel();
+    }
+
+    /// Replaces a sample if the tables have changed since it was taken.
+    pub(super) fn refresh(&self, sample: &mut Sample) -> Result<(), StoreError> {
+        self.call("sample", |open| {
+            if sample.version != open.version() {
+                *sample = Sample::take(&open.rows.tree)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Opens the tables again if writing some has failed: only that removes what there is of them. Reads wait meanwhile.
+    fn clear_up(&self) -> Result<(), StoreError> {
+        if !self.littered.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        tracing::info!(path = %self.path.display(), "opening the tables again");
+        let mut open = self.open.write().unwrap_or_else(PoisonError::into_inner);
+        // fjall holds a lock on the directory, so the old ones have to go first.
+        *open = None;
+        *open = Some(Open::new(&self.path, &self.settings, &self.cancellation)?);
+        self.littered.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Bytes on disk.
+    pub(super) fn disk_bytes(&self) -> u64 {
+        self.read()
+            .as_ref()
+            .map_or(0, |open| open.rows.disk_space())
+    }
+}
+
+/// Table files to keep open: a quarter of the process's limit, up to fjall's default.
+fn open_files_max() -> usize {
+    let limit = rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
+    (limit / 4).clamp(16, 900) as usize
+}
+
+/// Rows of one partition in the tables.
+pub(super) struct Cursor<'t> {
+    tables: &'t Tables,
+    iter: Option<fjall::Iter>,
+    /// The range is empty whatever there is.
+    done: bool,
+    /// Keeps the tables open while they are read.
+    _open: RwLockReadGuard<'t, Option<Open>>,
+}
+
+impl Cursor<'_> {
+    /// The next row, key with its prefix and object.
+    pub(super) fn next(&mut self) -> Result<Option<(fjall::Slice, fjall::Slice)>, StoreError> {
+        match &mut self.iter {
+            Some(iter) => contain("read rows from", &self.tables.path, || {
+                iter.next().map(fjall::Guard::into_inner).transpose()
+            }),
+            None if self.done => Ok(None),
+            None => Err(self.tables.not_open()),
+        }
+    }
+}
+
+/// The row of a key in the tables; `None` when it is none.
+pub(super) fn decode_key(key: &[u8]) -> Option<RowKey<'_>> {
+    let (prefix, key) = key.split_first_chunk::<PREFIX>()?;
+    let (_, hash) = prefix.split_first_chunk::<4>()?;
+    let (hash, _) = hash.split_first_chunk()?;
+    Some(RowKey {
+        hash: u64::from_be_bytes(*hash),
+        key,
+    })
+}
+
+fn decode_place(key: &[u8]) -> Option<Place> {
+    let (service, rest) = key.split_first_chunk()?;
+    Some(Place {
+        service: u16::from_be_bytes(*service),
+        partition: u16::from_be_bytes(*rest.first_chunk()?),
+    })
+}
+
+fn encode_key(place: Place, row: RowKey<'_>, into: &mut Vec<u8>) {
+    into.clear();
+    into.reserve(PREFIX + row.key.len());
+    into.extend_from_slice(&prefix(place));
+    into.extend_from_slice(&row.hash.to_be_bytes());
+    into.extend_from_slice(row.key);
+}
+
+fn prefix(place: Place) -> [u8; 4] {
+    (u32::from(place.service) << 16 | u32::from(place.partition)).to_be_bytes()
+}
+
+/// The prefix after a partition. No service has the last number, so there is one.
+fn after(place: Place) -> [u8; 4] {
+    (u32::from(place.service) << 16 | u32::from(place.partition))
+        .saturating_add(1)
+        .to_be_bytes()
+}
+
+fn encode_totals(totals: Totals) -> Vec<u8> {
+    let bytes = totals.bytes | if totals.guessed { GUESSED } else { 0 };
+    [totals.live, bytes, totals.commit]
+        .into_iter()
+        .flat_map(u64::to_be_bytes)
+        .collect()
+}
+
+fn decode_totals(bytes: &[u8]) -> Option<Totals> {
+    let (live, rest) = bytes.split_first_chunk()?;
+    let (total, rest) = rest.split_first_chunk()?;
+    let (commit, rest) = rest.split_first_chunk()?;
+    let total = u64::from_be_bytes(*total);
+    rest.is_empty().then(|| Totals {
+        live: u64::from_be_bytes(*live),
+        bytes: total & !GUESSED,
+        guessed: total & GUESSED != 0,
+        commit: u64::from_be_bytes(*commit),
+    })
+}
+
+/// Runs a call of fjall. Its parsers check most of what they read, but some damage ends in a failed assertion there,
+/// which must not end this process.
+fn contain<T>(
+    action: &'static str,
+    path: &Path,
+    call: impl FnOnce() -> fjall::Result<T>,
+) -> Result<T, StoreError> {
+    match catch_unwind(AssertUnwindSafe(call)) {
+        Ok(result) => result.map_err(|error| explain(action, path, error)),
+        Err(_) => Err(StoreError::Corrupt {
+            path: path.to_path_buf(),
+            what: format!("cannot {action} it (an assertion failed, see the log)"),
+        }),
+    }
+}
+
+fn is_full(error: &StoreError) -> bool {
+    matches!(error, StoreError::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull)
+}
+
+/// Sorts what fjall reports into damage and everything else.
+fn explain(action: &'static str, path: &Path, error: fjall::Error) -> StoreError {
+    let source = match error {
+        fjall::Error::Io(source) | fjall::Error::Storage(fjall::LsmError::Io(source)) => source,
+        fjall::Error::Locked => {
+            return StoreError::Failed {
+                path: path.to_path_buf(),
+                why: "another process holds it; stop that one first".into(),
+            };
+        }
+        other => {
+            return StoreError::Corrupt {
+                path: path.to_path_buf(),
+                what: format!("cannot {action} it ({other})"),
+            };
+        }
+    };
+    // These are what reading a file that was cut or overwritten ends in.
+    match source.kind() {
+        io::ErrorKind::UnexpectedEof
+        | io::ErrorKind::InvalidData
+        | io::ErrorKind::InvalidInput
+        | io::ErrorKind::NotFound => StoreError::Corrupt {
+            path: path.to_path_buf(),
+            what: format!("cannot {action} it ({source})"),
+        },
+        _ => StoreError::Io {
+            action,
+            path: path.to_path_buf(),
+            source,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PLACE: Place = Place {
+        service: 0,
+        partition: 1,
+    };
+    const ROWS: u64 = 4000;
+
+    /// Tables of `ROWS` rows, of which the first half has been removed.
+    fn half_removed(path: &Path) -> Tables {
+        let tables = Tables::open(path, &DiskSettings::default()).unwrap();
+        for (count, object) in [(ROWS, Some([7; 1000].as_slice())), (ROWS / 2, None)] {
+            let mut rows = Rows::default();
+            for hash in 0..count {
+                rows.put(RowKey { hash, key: b"k" }, object);
+            }
+            tables
+                .ingest([(PLACE, Totals::default(), &rows)].into_iter())
+                .unwrap();
+        }
+        tables
+    }
+
+    fn garbage_percent(tables: &Tables) -> u64 {
+        let mut sample = Sample::default();
+        tables.refresh(&mut sample).unwrap();
+        sample.garbage_bytes * 100 / sample.table_bytes
+    }
+
+    fn count(mut cursor: Cursor<'_>) -> u64 {
+        std::iter::from_fn(|| cursor.next().unwrap()).count() as u64
+    }
+
+    #[test]
+    fn a_full_compaction_removes_the_sampled_garbage_under_a_running_scan() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = half_removed(directory.path());
+        assert!((48..=52).contains(&garbage_percent(&tables)));
+        let scan = tables.range(PLACE, Bound::Unbounded, u64::MAX);
+        tables.compact_fully().unwrap();
+        assert_eq!(garbage_percent(&tables), 0);
+        assert_eq!(count(scan), ROWS / 2);
+        let files = std::fs::read_dir(directory.path().join("keyspaces/1/tables"));
+        assert_eq!(files.unwrap().count(), 1);
+    }
+
+    #[test]
+    fn an_interrupted_compaction_changes_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = half_removed(directory.path());
+        let before = garbage_percent(&tables);
+        tables.cancel_compactions();
+        tables.compact_fully().unwrap();
+        drop(tables);
+        let tables = Tables::open(directory.path(), &DiskSettings::default()).unwrap();
+        assert_eq!(garbage_percent(&tables), before);
+        assert_eq!(
+            count(tables.range(PLACE, Bound::Unbounded, u64::MAX)),
+            ROWS / 2
+        );
+    }
+
+    #[test]
+    fn tables_that_were_not_finished_go_before_others_are_merged() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = Tables::open(directory.path(), &DiskSettings::default()).unwrap();
+        let files = || {
+            let files = std::fs::read_dir(directory.path().join("keyspaces/1/tables"));
+            files.unwrap().count()
+        };
+        let place = |partition| Place {
+            service: 0,
+            partition,
+        };
+        let row = RowKey { hash: 1, key: b"k" };
+        let mut rows = Rows::default();
+        rows.put(row, Some(b"v"));
+        let run = |partition| (place(partition), Totals::default(), &rows);
+        tables.ingest([run(1)].into_iter()).unwrap();
+        assert_eq!(files(), 1);
+        // In the wrong order, which is noticed in the middle.
+        tables.ingest([run(2), run(1)].into_iter()).unwrap_err();
+        assert_eq!(files(), 2);
+        tables.merge().unwrap();
+        assert_eq!(files(), 1);
+        let found = tables.get(place(1), row, &mut Vec::new()).unwrap();
+        assert_eq!(found.as_deref(), Some(b"v".as_slice()));
+    }
+}

@@ -1,0 +1,399 @@
+//! Many commands in one call: frames out of the mailbox, answers into effects and replies.
+//!
+//! First every answer is judged and its effects staged, then one commit, then the replies. Until the commit nothing has
+//! happened, so whatever goes wrong before it leaves all commands that the vnode had in the call to be run again.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use smallvec::SmallVec;
+use tokio::time::Instant;
+use vnode_protocol::descriptor::CommandSpec;
+use vnode_protocol::resp::wire::{self, ReplyError};
+use vnode_ring::{PartitionId, Role};
+use vnode_store::RowKey;
+use vnode_wasm::{
+    Answer, Effect, Effects, FrameHead, FrameWriter, GuestError, Refusal, Scope, VnodeState,
+    sanitize_refusal,
+};
+
+use super::call::{Call, Part, scope};
+use super::failure::Failure;
+use super::request::{Replies, Request};
+use super::service::{CommandStats, Ended};
+use super::touched::Meeting;
+use super::{Guest, Ran, Vnode, fail, finish, seeds};
+
+/// Commands of one call through the packed door.
+pub(super) const BATCH_COMMANDS_MAX: usize = 128;
+/// Bytes of one call through the packed door, arguments and values. A command begins only below it, and may go beyond by its arguments or a value.
+pub(super) const BATCH_BYTES_MAX: usize = 256 * 1024;
+
+impl Vnode {
+    /// Takes commands from the mailbox into `call`, behind those of other vnodes, and writes their frames. Stops at a command that needs
+    /// another door, at one whose keys meet those of a writer of this vnode, and at the limits. Says whether it took any.
+    pub(super) fn fill(
+        &mut self,
+        call: &mut Call,
+        mailbox: &mut VecDeque<Box<Request>>,
+        replies: &mut Replies,
+        stats: &[CommandStats],
+        budget: Duration,
+    ) -> bool {
+        if let Guest::Running(instance) = &mut self.guest {
+            instance.state().allow_values(budget);
+        }
+        call.open();
+        call.touched.clear();
+        let before = call.staged.len();
+        let mut part = Part::default();
+        while let Some(request) = mailbox.front() {
+            let first = call.staged.get(before);
+            let full = call.staged.len() >= BATCH_COMMANDS_MAX
+                || call.frames.bytes().len() + request.words.bytes() > BATCH_BYTES_MAX;
+            let apart = first.is_some_and(|first| {
+                let of = |request: &Request| (request.range, request.consistency, request.work);
+                of(request) != of(first)
+            });
+            if !request.work.runs()
+                || self.runs_typed(request)
+                || first.is_some() && (full || apart)
+            {
+                break;
+            }
+            let placement = &self.service.placement;
+            match call.touched.add(&self.guest_version, placement, request) {
+                Meeting::None => {}
+                Meeting::Replaced => part.replaces = true,
+                Meeting::Apart => break,
+            }
+            let Some(request) = mailbox.pop_front() else {
+                break;
+            };
+            match self.write_frame(&mut call.frames, &request) {
+                Ok(whole) => {
+                    part.unread |= !whole;
+                    call.staged.push_back(request);
+                }
+                // Frames of earlier commands are not touched: nothing was written before the values could be read.
+                Err(failure) => finish(&self.guest_version, replies, stats, request, Err(failure)),
+            }
+        }
+        let (Some(first), Guest::Running(own)) = (call.staged.get(before), &mut self.guest) else {
+            return false;
+        };
+        own.state().begin(scope(first));
+        part.commands = call.staged.len() - before;
+        call.parts.push_back(part);
+        true
+    }
+
+    /// Says whether all values could be read that the command may want.
+    fn write_frame(
+        &mut self,
+        frames: &mut FrameWriter,
+        request: &Request,
+    ) -> Result<bool, Failure> {
+        let (Some(spec), Some(command)) = (
+            self.guest_version.command(request.command),
+            self.guest_version.position(request.command),
+        ) else {
+            return Err(self.lacks());
+        };
+        let Guest::Running(instance) = &mut self.guest else {
+            return Err(Failure::Usage("vnode is down".into()));
+        };
+        write_frame(instance.state(), (spec, command), frames, request)
+    }
+
+    /// Nothing of what this vnode had in a call has happened: the instance goes, and the commands are to be run otherwise.
+    pub(super) fn give_up(&mut self, call: &mut Call, error: &GuestError, budget: Duration) -> Ran {
+        call.shared_instances.forget(&self.guest_version);
+        self.drop_instance(error, budget);
+        let requests = std::mem::take(&mut call.requests);
+        match error {
+            GuestError::Deadline => Ran::Overran(requests),
+            _ => Ran::Left(requests),
+        }
+    }
+
+    /// Applies what the guest answered to this vnode's commands, which are next in `call`: first every effect, then one commit, then the replies.
+    pub(super) fn settle(
+        &mut self,
+        call: &mut Call,
+        answers: &[Answer<'_>],
+        mailbox: &mut VecDeque<Box<Request>>,
+        replies: &mut Replies,
+        stats: &[CommandStats],
+        budget: Duration,
+    ) -> Ran {
+        let part = call.next_part();
+        debug_assert_eq!(answers.len(), call.requests.len(), "each has its own");
+        let answered = match self.stage(call, part, answers, budget) {
+            Ok(answered) => answered,
+            Err(error) => return self.give_up(call, &error, budget),
+        };
+        let Guest::Running(instance) = &mut self.guest else {
+            return Ran::All;
+        };
+        let committed = instance
+            .state()
+            .commit()
+            .map_err(|error| Failure::of_store(&error, self.partition));
+        // What a command has seen must not be gone after a crash either.
+        let seen = instance.state().last_commit();
+        let rest = call.requests.split_off(answered);
+        let mut written = match (call.requests.first(), &committed) {
+            (Some(first), Ok(Some(commit))) if first.replicates() => {
+                let first = (first.range, first.consistency, first.arrived);
+                Some(self.written(first, *commit))
+            }
+            _ => None,
+        };
+        let now = Instant::now();
+        let mut undone = false;
+        for ((nth, request), answer) in call.requests.drain(..).enumerate().zip(answers) {
+            let stats = stats.get(usize::from(request.command));
+            let took = now.saturating_duration_since(request.arrived);
+            let refused = call.refused.pop_front_if(|(place, _)| *place == nth);
+            let writes = matches!(answer, Answer::Ok { effects, .. } if !effects.is_empty());
+            undone |= writes && (refused.is_some() || committed.is_err());
+            let ended = match (refused, answer, &committed) {
+                (Some((_, failure)), _, _) => {
+                    fail(&self.guest_version, replies, request, &failure);
+                    failure.ended()
+                }
+                (None, Answer::Error { code, message }, _) => {
+                    let failure = refusal(code, message);
+                    fail(&self.guest_version, replies, request, &failure);
+                    Ended::Error
+                }
+                (None, _, Err(failure)) if writes => {
+                    fail(&self.guest_version, replies, request, failure);
+                    Ended::Error
+                }
+                (None, Answer::Ok { reply, .. }, committed) => {
+                    let after = if writes {
+                        committed.as_ref().ok().copied().flatten()
+                    } else {
+                        None
+                    };
+                    match &mut written {
+                        Some(written) if after.is_some() => {
+                            written.arrived = written.arrived.max(request.arrived);
+                            written.replies.add(request.reply_to, reply);
+                        }
+                        _ => {
+                            replies
+                                .push(request.reply_to, after, |out| out.extend_from_slice(reply));
+                            replies.rest_on(seen);
+                        }
+                    }
+                    Ended::Ok
+                }
+                (None, Answer::Deferred, _) => Ended::Ok,
+            };
+            if let Some(stats) = stats {
+                stats.count(ended, took);
+            }
+        }
+        replies.written.extend(written);
+        if undone {
+            // The instance must not remember it.
+            self.end();
+        }
+        self.defer(rest, mailbox, part.unread);
+        Ran::All
+    }
+
+    /// Stages the effects of all answers up to the first deferred one, but for what is refused. Returns how many commands are
+    /// answered.
+    fn stage(
+        &mut self,
+        call: &mut Call,
+        part: Part,
+        answers: &[Answer<'_>],
+        budget: Duration,
+    ) -> Result<usize, GuestError> {
+        let Guest::Running(instance) = &mut self.guest else {
+            return Err(GuestError::Contract("vnode is down".into()));
+        };
+        let reply_limits = self.guest_version.guest.reply_limits();
+        let state = instance.state();
+        // The guest may have used up its own time, and a shadow took some too.
+        state.allow_values(budget);
+        call.refused.clear();
+        for ((nth, request), answer) in call.requests.iter().enumerate().zip(answers) {
+            let refused = match answer {
+                Answer::Deferred => return Ok(nth),
+                Answer::Error { .. } => None,
+                Answer::Ok { effects, reply } => match wire::check(reply, &reply_limits) {
+                    Err(ReplyError::TooLong { max, .. }) => Some(Failure::TooBig(format!(
+                        "reply of more than {max} bytes (reply_bytes_max)"
+                    ))),
+                    Err(error) => Some(Failure::Trap {
+                        partition: self.partition,
+                        why: format!("guest broke the contract: {error}"),
+                    }),
+                    Ok(()) if effects.is_empty() => None,
+                    Ok(()) => {
+                        let spec = self.guest_version.command(request.command);
+                        state.set_scope(Scope {
+                            range: request.range,
+                            writes: spec.is_some_and(|spec| spec.writes()),
+                            now_ms: request.now_ms,
+                            seed: request.id,
+                        });
+                        let replaces = part.replaces;
+                        stage_effects(state, (spec, request), *effects, replaces, self.partition)?
+                    }
+                },
+            };
+            if let Some(failure) = refused {
+                call.refused.push_back((nth, failure));
+            }
+        }
+        Ok(call.requests.len())
+    }
+
+    /// Puts commands back at the front of the mailbox, the first of which asked for the typed door. The instance may
+    /// have run what followed it, so it goes: it must not remember what did not happen.
+    fn defer(
+        &mut self,
+        mut rest: Vec<Box<Request>>,
+        mailbox: &mut VecDeque<Box<Request>>,
+        unread: bool,
+    ) {
+        let Some(first) = rest.first_mut() else {
+            return;
+        };
+        first.alone = true;
+        if !unread {
+            self.guest_version.set_typed(first.command);
+        }
+        for request in rest.into_iter().rev() {
+            mailbox.push_front(request);
+        }
+        self.end();
+    }
+}
+
+/// Writes the frame of a command, which has that place in the guest's descriptor, with the values under its keys. Says whether all
+/// could be read that the command may want.
+pub(super) fn write_frame(
+    state: &mut VnodeState,
+    (spec, command): (&CommandSpec, u16),
+    frames: &mut FrameWriter,
+    request: &Request,
+) -> Result<bool, Failure> {
+    let mut whole = true;
+    let start = frames.bytes().len();
+    frames.command(
+        FrameHead {
+            now_ms: request.now_ms,
+            seed: seeds::of(request),
+            request_id: request.id,
+            partition: state.partition(),
+            fallback: request.role == Role::Fallback,
+            command,
+        },
+        request.words.args(),
+    );
+    let words = request.words.len();
+    frames.values(spec.key_positions(words).count());
+    let values = frames.bytes().len();
+    for (nth, position) in spec.key_positions(words).enumerate() {
+        let too_much = frames.bytes().len() - values > BATCH_BYTES_MAX;
+        if spec.blind || too_much {
+            frames.unsent();
+            whole &= !too_much;
+            continue;
+        }
+        let key = request.words.get(position);
+        let hash = request.hash_of(nth, key, state.placement());
+        let before = frames.bytes().len();
+        let read = frames.value(|out| state.read_committed(hash, key, out));
+        match read {
+            Ok(()) => {}
+            // Whoever only writes does not have to suffer from what cannot be read.
+            Err(Refusal::Join(_) | Refusal::Schema { .. } | Refusal::Migrate { .. }) => {
+                frames.truncate(before);
+                frames.unsent();
+                whole = false;
+            }
+            Err(refusal) => {
+                frames.truncate(start);
+                return Err(refusal.into());
+            }
+        }
+    }
+    Ok(whole)
+}
+
+/// Checks and stages the effects of one answer; of several on one key the last one counts. A failure means that none of
+/// them is staged. If the answer `replaces` what an earlier command of the call wrote, that is forgotten: no batch has a row twice.
+///
+/// # Errors
+/// When there was not time enough to put the values into their schema.
+fn stage_effects(
+    state: &mut VnodeState,
+    (spec, request): (Option<&CommandSpec>, &Request),
+    effects: Effects<'_>,
+    replaces: bool,
+    partition: PartitionId,
+) -> Result<Option<Failure>, GuestError> {
+    let words = request.words.len();
+    let key_of = |effect: &Effect<'_>| {
+        let position = spec?.key_positions(words).nth(effect.key)?;
+        Some(request.words.get(position))
+    };
+    for effect in effects {
+        let Some(key) = key_of(&effect) else {
+            let why = "guest broke the contract: effect on a key that the command does not have";
+            return Ok(Some(Failure::Trap {
+                partition,
+                why: why.into(),
+            }));
+        };
+        let hash = request.hash_of(effect.key, key, state.placement());
+        if let Err(refusal) = state.check_write(hash, key, effect.value) {
+            return Ok(Some(refusal.into()));
+        }
+    }
+    let mut last: SmallVec<[_; 2]> = effects
+        .filter_map(|effect| Some((key_of(&effect)?, effect)))
+        .collect();
+    if last.len() > 1 {
+        // The sort is stable, so of equal keys the first from behind is the last one.
+        last.sort_by_key(|(key, _)| *key);
+        last.reverse();
+        last.dedup_by_key(|(key, _)| *key);
+    }
+    let before = state.staged();
+    for (key, effect) in &last {
+        let hash = request.hash_of(effect.key, key, state.placement());
+        if let Err(refusal) = state.stage(hash, key, effect.value) {
+            state.unstage(before);
+            return match refusal.is_overrun() {
+                true => Err(GuestError::Deadline),
+                false => Ok(Some(refusal.into())),
+            };
+        }
+    }
+    if replaces {
+        let mut before = before;
+        for (key, effect) in last {
+            let hash = request.hash_of(effect.key, key, state.placement());
+            before = state.forget_staged(RowKey { hash, key }, before);
+        }
+    }
+    Ok(None)
+}
+
+fn refusal(code: &[u8], message: &[u8]) -> Failure {
+    let (code, message) = sanitize_refusal(
+        &String::from_utf8_lossy(code),
+        &String::from_utf8_lossy(message),
+    );
+    Failure::Refused { code, message }
+}

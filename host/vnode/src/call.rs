@@ -1,0 +1,210 @@
+//! One call through the packed door: the commands in it, of one vnode or of several that share an instance.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode_wasm::{FrameWriter, GuestError, Scope, answers};
+
+use super::batch::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
+use super::failure::Failure;
+use super::guest_version::GuestVersion;
+use super::request::{Replies, Request};
+use super::service::CommandStats;
+use super::shared_instances::{SharedInstances, is};
+use super::touched::Touched;
+use super::{Guest, Ran, Vnode};
+
+/// Vnodes whose commands together took too long have calls of their own for so long.
+const APART_FOR: Duration = Duration::from_secs(1);
+
+/// The commands of one call on their way, and memory for them. Whoever runs vnodes has one for all of them.
+#[derive(Default)]
+pub struct Call {
+    pub(super) frames: FrameWriter,
+    /// The commands whose frames these are.
+    pub(super) staged: VecDeque<Box<Request>>,
+    /// To whom they belong, in the same order.
+    pub(super) parts: VecDeque<Part>,
+    pub(super) touched: Touched,
+    pub(super) shared_instances: SharedInstances,
+    /// Editions whose vnodes share no calls, until then.
+    apart: Vec<(Weak<GuestVersion>, Instant)>,
+    /// The commands of the vnode that settles what was answered.
+    pub(super) requests: Vec<Box<Request>>,
+    /// What is refused of what the guest answered to them, by the command's place.
+    pub(super) refused: VecDeque<(usize, Failure)>,
+}
+
+/// What one vnode has in a call.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Part {
+    pub(super) commands: usize,
+    /// Some command writes what an earlier one has written.
+    pub(super) replaces: bool,
+    /// Some value could not be read, so that a deferral says nothing about the command.
+    pub(super) unread: bool,
+}
+
+impl Call {
+    /// Whether there is no room for another vnode's commands.
+    pub fn is_full(&self) -> bool {
+        self.staged.len() >= BATCH_COMMANDS_MAX || self.frames.bytes().len() > BATCH_BYTES_MAX
+    }
+
+    /// Starts a new one if the last one is over.
+    pub(super) fn open(&mut self) {
+        if self.parts.is_empty() {
+            self.frames.clear();
+            self.staged.clear();
+        }
+    }
+
+    /// Takes out what the next vnode has in it: to `requests`.
+    pub(super) fn next_part(&mut self) -> Part {
+        let part = self.parts.pop_front().unwrap_or_default();
+        self.requests.clear();
+        let count = part.commands.min(self.staged.len());
+        self.requests.extend(self.staged.drain(..count));
+        part
+    }
+
+    /// Has vnodes of that version share no calls for a while: together they took too long.
+    fn keep_apart(&mut self, guest_version: &Arc<GuestVersion>) {
+        let now = Instant::now();
+        self.apart.retain(|(_, until)| now < *until);
+        self.apart
+            .push((Arc::downgrade(guest_version), now + APART_FOR));
+    }
+
+    fn keeps_apart(&self, guest_version: &Arc<GuestVersion>) -> bool {
+        let mut apart = self.apart.iter();
+        apart.any(|(of, until)| is(of, guest_version) && Instant::now() < *until)
+    }
+}
+
+impl Vnode {
+    /// Whether its next commands can be in one call with those of other vnodes that run the same. Those that need another door cannot.
+    pub fn shares(&self, call: &Call, mailbox: &VecDeque<Box<Request>>) -> bool {
+        let serves_any = matches!(&self.guest, Guest::Running(own) if own.serves_any());
+        let typed = mailbox.front().is_some_and(|front| self.runs_typed(front));
+        serves_any && self.shadow.is_none() && !typed && !call.keeps_apart(&self.guest_version)
+    }
+
+    /// Whether it runs the same version of the same guest.
+    pub fn runs_like(&self, other: &Vnode) -> bool {
+        Arc::ptr_eq(&self.guest_version, &other.guest_version)
+    }
+
+    /// Has the guest run all commands of the call. Nothing of what it answers has happened yet.
+    pub(super) fn call(
+        &mut self,
+        call: &mut Call,
+        budget: Duration,
+    ) -> Result<Vec<u8>, GuestError> {
+        let Guest::Running(own) = &mut self.guest else {
+            return Err(GuestError::Contract("vnode is down".into()));
+        };
+        let Some(first) = call.staged.front() else {
+            return Ok(Vec::new());
+        };
+        let scope = scope(first);
+        let hand = match own.serves_any() {
+            true => call.shared_instances.of(&self.guest_version, own, budget),
+            false => None,
+        };
+        let is_own = hand.is_none();
+        let instance = match hand {
+            Some(hand) => {
+                hand.state().begin(scope);
+                hand
+            }
+            None => {
+                own.state().allow(budget);
+                own
+            }
+        };
+        instance.state().set_shared(call.parts.len() > 1);
+        let answers = instance.handle_batch((call.frames.bytes(), call.staged.len()), budget);
+        instance.state().set_shared(false);
+        if is_own && answers.is_err() {
+            // It is of no use any more, whoever's command that was.
+            self.end();
+        }
+        answers
+    }
+}
+
+/// In what a call runs that begins with this command.
+pub(super) fn scope(first: &Request) -> Scope {
+    Scope {
+        range: first.range,
+        writes: false,
+        now_ms: first.now_ms,
+        seed: first.id,
+    }
+}
+
+/// A vnode that runs commands from its mailbox.
+pub struct BatchMember {
+    /// The number of its cell.
+    pub seat: usize,
+    /// Itself.
+    pub vnode: Box<Vnode>,
+    /// Its commands that are in no call yet.
+    pub mailbox: VecDeque<Box<Request>>,
+    /// What its last run has left undone.
+    pub ran: Ran,
+}
+
+/// Runs a call that these vnodes have joined, and has each of them settle its part. False if the guest failed with the commands of several:
+/// then each has its own back, to run them by itself, so that none answers for what another one's have done.
+pub fn run_together(
+    call: &mut Call,
+    members: &mut [BatchMember],
+    replies: &mut Replies,
+    stats: &[CommandStats],
+    budget: Duration,
+) -> bool {
+    let [first, others @ ..] = &mut *members else {
+        return true;
+    };
+    if others.is_empty() {
+        let mailbox = &mut first.mailbox;
+        first.ran = first.vnode.run_call(call, mailbox, replies, stats, budget);
+        return true;
+    }
+    let commands = call.staged.len();
+    let bytes = first.vnode.call(call, budget);
+    let bytes = bytes.as_ref().map_err(GuestError::clone);
+    match bytes.and_then(|bytes| answers(bytes, commands)) {
+        Ok(answers) => {
+            let mut answers = answers.as_slice();
+            for member in members {
+                let commands = call.parts.front().map_or(0, |part| part.commands);
+                let (own, others) = answers.split_at_checked(commands).unwrap_or_default();
+                let mailbox = &mut member.mailbox;
+                let vnode = &mut member.vnode;
+                member.ran = vnode.settle(call, own, mailbox, replies, stats, budget);
+                answers = others;
+            }
+            true
+        }
+        Err(error) => {
+            let guest_version = &first.vnode.guest_version;
+            tracing::debug!(service = first.vnode.service.name(), %error, "a call of several vnodes failed; each runs its commands by itself");
+            call.shared_instances.forget(guest_version);
+            if error == GuestError::Deadline {
+                call.keep_apart(guest_version);
+            }
+            for member in members {
+                call.next_part();
+                for request in call.requests.drain(..).rev() {
+                    member.mailbox.push_front(request);
+                }
+            }
+            false
+        }
+    }
+}

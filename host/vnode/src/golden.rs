@@ -1,0 +1,115 @@
+//! Golden bytes of what replicas exchange and clients hold. Private formats have a `golden` module
+//! beside their code.
+
+#[path = "../../../tests/golden/vectors.rs"]
+mod vectors;
+
+use sha2::{Digest, Sha256};
+use vnode_ring::{
+    Actor, ClientContext, Context, Dot, HashId, Hlc, Object, ObjectRef, RingSize, Tree,
+};
+
+use crate::replica::{self, Fetched, Summed};
+use crate::request::Held;
+
+use self::vectors::Vectors;
+
+fn assert_bytes(kind: &str, bytes: &[u8]) {
+    Vectors::load("replicas.txt").assert_bytes(kind, bytes);
+}
+
+fn dot(seq: u64) -> Dot {
+    let actor = Actor(0x0102_0304_0506_0700 + seq);
+    Dot { actor, seq }
+}
+
+/// Encodes an object with these concurrent versions, each a schema and a value.
+fn object(versions: &[(u32, Option<&str>)]) -> Vec<u8> {
+    let mut object = Object::default();
+    for (seq, &(schema, value)) in (250..).zip(versions) {
+        let stamp = Hlc::next(Hlc(0), 1_700_000_000_000 + seq);
+        let value = (schema, value.map(Vec::from));
+        object
+            .put(&Context::default(), dot(seq), stamp, value)
+            .unwrap();
+    }
+    let mut bytes = Vec::new();
+    object.encode(&mut bytes);
+    assert_eq!(Object::decode(&bytes).unwrap(), object);
+    bytes
+}
+
+#[test]
+fn objects_and_their_digests() {
+    for (kind, bytes) in [
+        ("value", object(&[(1, Some("one"))])),
+        ("tombstone", object(&[(1, None)])),
+        (
+            "siblings",
+            object(&[(1, Some("")), (7, Some("two")), (1, None)]),
+        ),
+    ] {
+        assert_bytes(&format!("object-{kind}"), &bytes);
+        let digest = ObjectRef::parse(&bytes).unwrap().digest();
+        assert_bytes(&format!("digest-{kind}"), &digest.to_le_bytes());
+    }
+}
+
+#[test]
+fn context_tokens() {
+    for (kind, own) in [("token", None), ("token-own", Some(dot(3)))] {
+        let context = [dot(1), dot(300)].into_iter().collect();
+        let context = ClientContext { context, own };
+        let token = context.to_token(b"key");
+        assert_bytes(kind, &token);
+        assert_eq!(ClientContext::from_token(&token, b"key").unwrap(), context);
+    }
+}
+
+#[test]
+fn key_hashes() {
+    assert_bytes("hash-v1", &HashId::V1.hash(b"kv", b"key").0);
+    assert_bytes("hash-v1-tagged", &HashId::V1.hash(b"kv", b"a{tag}b").0);
+    assert_bytes("hash-etf-sha1", &HashId::EtfSha1.hash(b"kv", b"key").0);
+}
+
+#[test]
+fn hash_trees() {
+    let size = RingSize::new(8).unwrap();
+    let mut tree = Tree::new(size, size.at(3));
+    for (leaf, value) in [(0, Some("one")), (0, Some("two")), (700, None)] {
+        let (first, _) = tree.leaf_range(leaf).unwrap();
+        let hash = first + u64::from(value == Some("two"));
+        let bytes = object(&[(1, value)]);
+        let row = (&ObjectRef::parse(&bytes).unwrap()).into();
+        tree.update(hash, b"key", None, Some(row));
+    }
+    let leaves = tree.leaves().unwrap();
+    let mut answer = replica::DONE.to_vec();
+    leaves.encode(&mut answer);
+    assert_bytes("tree-root", &leaves.root().to_le_bytes());
+    assert_bytes("tree-leaves-sha256", &Sha256::digest(&answer));
+    assert!(matches!(replica::leaves(&answer), Some(Summed::Leaves(read)) if read == *leaves));
+}
+
+#[test]
+fn replica_requests_and_answers() {
+    assert_bytes("held", &Held { hash: 1, digest: 2 }.to_bytes());
+    assert_bytes(
+        "page-checksum",
+        &replica::page_checksum(b"rows").to_le_bytes(),
+    );
+    assert_bytes("done-traced", &replica::done(Some("1.2.3")));
+
+    let fetched = replica::fetched(b"+\xff\xff\xff\xff\0\0\0\0\x02\0\0\0ab", 3).unwrap();
+    assert_eq!(
+        *fetched,
+        [Fetched::Same, Fetched::Nothing, Fetched::Object(b"ab")]
+    );
+    let page = replica::page(b"+\x04\0\0\0nextrows");
+    assert_eq!(page, Some((&b"rows"[..], &b"next"[..])));
+    let (rows, next) = replica::listed(b"+\x01\0\0\0n\x09\0\0\0\0\0\0\0\x01\0\0\0k").unwrap();
+    assert_eq!((rows, next), ([(b"k".to_vec(), 9)].into(), &b"n"[..]));
+    assert!(matches!(replica::leaves(b"+"), Some(Summed::NotYet)));
+    assert!(matches!(replica::leaves(b"+12345678"), Some(Summed::Same)));
+}

@@ -1,0 +1,559 @@
+//! Local vnodes: one partition of one service each, with one guest instance, run serially.
+//!
+//! - [`service`] is what all vnodes of a service share, [`guest_version`] is one version of its guest.
+//! - [`request`] is one command on its way, and its reply; [`words`] are what it says, [`failure`] why there is no reply.
+//! - [`batch`] runs many commands in one [`call`], which vnodes may share.
+//! - [`shadow`] has another version run beside the one that serves, and [`comparison`] keeps what was seen of it.
+//! - `life` has the guest start, fail, give way to another version and end.
+//! - `resize targets` copies rows to the vnodes of another ring.
+//! - [`replica`] is what needs no guest: merging what other replicas have written, and showing what is here.
+//! - this file runs the commands of one vnode, in batches where the guest has the packed door. Which thread it is on is
+//!   the business of `executor`.
+//!
+//! **Invariants.** A vnode is in one place at a time, so its commands are serial. Nothing of a command is visible before
+//! its batch is applied. After a trap or a deadline the instance is dropped, its state stays, and commands that shared
+//! the call are run again, those of each vnode by themselves: none of them had been applied.
+
+pub mod args;
+mod batch;
+pub mod call;
+mod cleanup;
+pub mod comparison;
+pub mod failure;
+#[cfg(test)]
+mod golden;
+pub mod guest_version;
+mod life;
+mod outcome;
+pub mod replica;
+pub mod request;
+mod resize;
+pub mod seeds;
+pub mod service;
+mod shadow;
+mod shared_instances;
+mod touched;
+pub mod trace;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use vnode_ring::{PartitionId, Role};
+use vnode_store::Commit;
+use vnode_wasm::{Done, GuestError, Instance, Scope, TypedCommand, VnodeState, answers};
+
+use self::failure::Failure;
+use self::guest_version::GuestVersion;
+use self::request::{Consistency, HeldReplies, Replies, ReplyTo, Request, Written};
+use self::service::{CommandStats, Ended, Service};
+use self::shadow::Shadow;
+use crate::request::Given;
+
+pub use self::call::Call;
+pub use vnode_wasm::random::seed;
+
+/// Time of an old version for its end.
+const TERMINATE_WITHIN: Duration = Duration::from_millis(20);
+/// After a start that failed, commands are refused for so long before the next try.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+
+/// Where the guest of a vnode stands.
+enum Guest {
+    /// It runs.
+    Running(Box<Instance>),
+    /// It ended and has to be started. That may take long, so no executor does it.
+    Ended(Box<VnodeState>),
+    /// It did not start; the next command after a pause tries again.
+    Down {
+        state: Option<Box<VnodeState>>,
+        why: String,
+        since: Instant,
+    },
+}
+
+/// A partition of a service.
+pub struct Vnode {
+    service: Arc<Service>,
+    guest_version: Arc<GuestVersion>,
+    partition: PartitionId,
+    guest: Guest,
+    /// Another version beside the guest, whose effects are thrown away.
+    shadow: Option<Box<Shadow>>,
+    /// It waits for another version.
+    withheld: bool,
+    traps: u64,
+    restarts: u64,
+    overruns: u64,
+}
+
+/// What can be seen of a vnode.
+#[derive(Clone, Debug, Default)]
+pub struct Figures {
+    /// The version of its guest, for people.
+    pub version: Arc<str>,
+    /// Its digest.
+    pub digest: Arc<str>,
+    /// Whether it waits for another version.
+    pub withheld: bool,
+    /// Why its guest does not run, if it does not.
+    pub down: Option<Arc<str>>,
+    /// Memory of the guest, bytes.
+    pub memory_bytes: usize,
+    /// How much its store holds.
+    pub store: vnode_store::Stats,
+    /// Times that the guest trapped, ran out of time or broke the contract.
+    pub traps: u64,
+    /// Times that its instance was made again.
+    pub restarts: u64,
+    /// Times that a call was stopped on a data thread and its commands went to a slow one.
+    pub overruns: u64,
+}
+
+/// What a run left undone.
+pub enum Ran {
+    /// Nothing; more may wait in the mailbox.
+    All,
+    /// These, none of which was applied. Each has to run alone, where it may take long.
+    Left(Vec<Box<Request>>),
+    /// These, because the guest ran out of time. It should be kept apart for a while.
+    Overran(Vec<Box<Request>>),
+}
+
+impl Vnode {
+    /// A vnode around its rows, which belong to this version's guest. It starts now; when it does not, commands are refused with
+    /// the reason.
+    pub fn start(
+        service: Arc<Service>,
+        guest_version: Arc<GuestVersion>,
+        state: VnodeState,
+    ) -> Vnode {
+        let mut vnode = Vnode::resting(service, guest_version, state);
+        if let Guest::Ended(state) = vnode.take_guest() {
+            vnode.start_guest(state);
+        }
+        vnode
+    }
+
+    /// A vnode around its rows whose guest starts with the first command.
+    pub fn resting(
+        service: Arc<Service>,
+        guest_version: Arc<GuestVersion>,
+        state: VnodeState,
+    ) -> Vnode {
+        Vnode {
+            service,
+            guest_version,
+            partition: state.partition(),
+            guest: Guest::Ended(Box::new(state)),
+            shadow: None,
+            withheld: false,
+            traps: 0,
+            restarts: 0,
+            overruns: 0,
+        }
+    }
+
+    /// Ends the guest; the next command starts it again.
+    pub fn rest(&mut self) {
+        self.end_shadow();
+        self.end();
+    }
+
+    /// Its service.
+    pub fn service(&self) -> &Arc<Service> {
+        &self.service
+    }
+
+    /// The version that it runs.
+    pub fn guest_version(&self) -> &Arc<GuestVersion> {
+        &self.guest_version
+    }
+
+    /// How it stands now.
+    pub fn figures(&mut self) -> Figures {
+        let mut figures = Figures::default();
+        self.note(&mut figures);
+        figures
+    }
+
+    /// Takes down how it stands now, over what it was.
+    pub fn note(&mut self, figures: &mut Figures) {
+        let (down, memory_bytes, store) = match &mut self.guest {
+            Guest::Running(instance) => {
+                let memory_bytes = instance.memory_bytes();
+                (None, memory_bytes, instance.state().store().stats())
+            }
+            Guest::Ended(state) => (None, 0, state.store().stats()),
+            Guest::Down { state, why, .. } => {
+                let store = state.as_ref().map(|state| state.store().stats());
+                (Some(why.as_str().into()), 0, store.unwrap_or_default())
+            }
+        };
+        let (version, digest) = (self.guest_version.version(), self.guest_version.digest());
+        // All vnodes share these, and all threads would have to count who has them, after each call.
+        if !Arc::ptr_eq(&figures.digest, digest) {
+            figures.version = Arc::clone(version);
+            figures.digest = Arc::clone(digest);
+        }
+        figures.withheld = self.withheld;
+        figures.down = down;
+        figures.memory_bytes = memory_bytes;
+        figures.store = store;
+        figures.traps = self.traps;
+        figures.restarts = self.restarts;
+        figures.overruns = self.overruns;
+    }
+
+    /// Runs commands from the front of the mailbox: one call of the guest, with as many commands as fit together.
+    pub fn run(
+        &mut self,
+        call: &mut Call,
+        mailbox: &mut VecDeque<Box<Request>>,
+        replies: &mut Replies,
+        stats: &[CommandStats],
+        budget: Duration,
+    ) -> Ran {
+        match self.join(call, mailbox, replies, stats, budget) {
+            Some(ran) => ran,
+            None => self.run_call(call, mailbox, replies, stats, budget),
+        }
+    }
+
+    /// Runs a call that has nobody else's commands.
+    fn run_call(
+        &mut self,
+        call: &mut Call,
+        mailbox: &mut VecDeque<Box<Request>>,
+        replies: &mut Replies,
+        stats: &[CommandStats],
+        budget: Duration,
+    ) -> Ran {
+        let begun = self.shadow.as_ref().map(|_| Instant::now());
+        let commands = call.staged.len();
+        let bytes = self.call(call, budget);
+        let bytes = bytes.as_ref().map_err(GuestError::clone);
+        match bytes.and_then(|bytes| answers(bytes, commands)) {
+            Ok(answers) => {
+                if let Some(begun) = begun {
+                    let requests = call.staged.make_contiguous();
+                    self.rehearse(requests, &answers, begun.elapsed(), budget);
+                }
+                self.settle(call, &answers, mailbox, replies, stats, budget)
+            }
+            Err(error) => {
+                call.next_part();
+                self.give_up(call, &error, budget)
+            }
+        }
+    }
+
+    /// Puts commands from the front of the mailbox into the call, as many as fit together; `None` if there are any. Others run at once.
+    pub fn join(
+        &mut self,
+        call: &mut Call,
+        mailbox: &mut VecDeque<Box<Request>>,
+        replies: &mut Replies,
+        stats: &[CommandStats],
+        budget: Duration,
+    ) -> Option<Ran> {
+        self.attend(mailbox, replies);
+        if mailbox.is_empty() {
+            return Some(Ran::All);
+        }
+        if self.needs_start() {
+            return Some(Ran::Left(mailbox.drain(..).collect()));
+        }
+        if let Some(request) = mailbox.pop_front_if(|front| self.runs_typed(front)) {
+            return Some(match self.run_one(request, replies, stats, budget) {
+                None => Ran::All,
+                Some(request) => Ran::Overran(vec![request]),
+            });
+        }
+        if let Err(failure) = self.instance() {
+            // What follows them may need no guest.
+            while let Some(request) = mailbox.pop_front_if(|front| front.work.runs()) {
+                finish(
+                    &self.guest_version,
+                    replies,
+                    stats,
+                    request,
+                    Err(failure.clone()),
+                );
+            }
+            return Some(Ran::All);
+        }
+        match self.fill(call, mailbox, replies, stats, budget) {
+            true => None,
+            false => Some(Ran::All),
+        }
+    }
+
+    /// Whether a command goes through the typed door.
+    fn runs_typed(&self, request: &Request) -> bool {
+        request.alone || self.guest_version.is_typed(request.command)
+    }
+
+    /// Whether the guest has to be started before the next command, and now is the time to try.
+    fn needs_start(&self) -> bool {
+        match &self.guest {
+            Guest::Running(_) => false,
+            Guest::Ended(_) => true,
+            Guest::Down { since, .. } => !self.withheld && since.elapsed() >= RESTART_PAUSE,
+        }
+    }
+
+    /// Runs one command through the typed door. Gives it back when the guest ran out of a budget that is smaller than
+    /// the command's own.
+    pub fn run_one(
+        &mut self,
+        mut request: Box<Request>,
+        replies: &mut Replies,
+        stats: &[CommandStats],
+        budget: Duration,
+    ) -> Option<Box<Request>> {
+        if !request.work.runs() {
+            self.attend(&mut VecDeque::from([request]), replies);
+            return None;
+        }
+        self.note_version(&mut request);
+        let full = self.budget();
+        let Some(spec) = self.guest_version.command(request.command) else {
+            let failure = self.lacks();
+            finish(&self.guest_version, replies, stats, request, Err(failure));
+            return None;
+        };
+        let command = typed_command(spec, &request);
+        let partition = self.partition;
+        let rehearsed = match &self.shadow {
+            Some(_) => self.rehearse_one(&request, budget),
+            None => None,
+        };
+        let begun = rehearsed.is_some().then(Instant::now);
+        let ended = match self.instance() {
+            Err(failure) => Err(failure),
+            Ok(instance) => {
+                let mut reply = Vec::new();
+                match instance.handle(&command, budget, &mut reply) {
+                    Ok(Done::Ok((), commit)) => Ok((reply, commit)),
+                    Ok(Done::Refused { code, message }) => Err(Failure::Refused { code, message }),
+                    Ok(Done::Store(error)) => {
+                        // It must not remember what did not happen.
+                        self.end();
+                        Err(Failure::of_store(&error, partition))
+                    }
+                    Err(error) => {
+                        self.drop_instance(&error, budget);
+                        if error == GuestError::Deadline && budget < full {
+                            return Some(request);
+                        }
+                        Err(Failure::of_guest(error, partition, &command.name, full))
+                    }
+                }
+            }
+        };
+        if let (Some(rehearsed), Some(begun)) = (rehearsed, begun) {
+            self.compare(rehearsed, &request, &ended, begun.elapsed());
+        }
+        match ended {
+            Ok((reply, Some(commit))) if request.replicates() => {
+                count(stats, &request, Ended::Ok);
+                let of = (request.range, request.consistency, request.arrived);
+                let mut written = self.written(of, commit);
+                written.replies.add(request.reply_to, &reply);
+                written.trace = request.trace;
+                replies.written.push(written);
+            }
+            ended => {
+                let done = ended.is_ok();
+                finish(&self.guest_version, replies, stats, request, ended);
+                if done {
+                    replies.rest_on(self.state().and_then(|state| state.last_commit()));
+                }
+            }
+        }
+        None
+    }
+
+    /// Takes down for one who traces to which version a command came.
+    fn note_version(&self, request: &mut Request) {
+        if let Some(trace) = &mut request.trace {
+            trace.version = Some(Arc::clone(self.guest_version.version()));
+        }
+    }
+
+    /// The last commit as the other replicas of the range get it.
+    fn written(
+        &mut self,
+        (range, consistency, arrived): (PartitionId, Consistency, Instant),
+        commit: Commit,
+    ) -> Written {
+        let rows = self
+            .state()
+            .map(|state| state.committed().as_bytes().to_vec());
+        Written {
+            service: self.service.index,
+            partition: self.partition,
+            range,
+            consistency,
+            rows: rows.unwrap_or_default(),
+            commit,
+            arrived,
+            replies: HeldReplies::default(),
+            trace: None,
+        }
+    }
+
+    /// Runs one page of a coverage command, for `budget` at most.
+    pub fn cover(
+        &mut self,
+        command: &TypedCommand,
+        cursor: Option<&[u8]>,
+        budget: Duration,
+        replies: &mut Replies,
+    ) -> Result<Given, Failure> {
+        let partition = self.partition;
+        match self.instance()?.coverage(command, cursor, budget) {
+            Ok(Done::Ok(page, commit)) => {
+                let said = commit.and_then(|commit| self.replicate_page(command, commit, replies));
+                Ok((page, commit, said))
+            }
+            Ok(Done::Refused { code, message }) => Err(Failure::Refused { code, message }),
+            Ok(Done::Store(error)) => Err(Failure::of_store(&error, partition)),
+            Err(error) => {
+                self.drop_instance(&error, budget);
+                Err(Failure::of_guest(error, partition, &command.name, budget))
+            }
+        }
+    }
+
+    /// Has other replicas hear of what a page wrote. Returns where it is said that they have.
+    fn replicate_page(
+        &mut self,
+        command: &TypedCommand,
+        commit: Commit,
+        replies: &mut Replies,
+    ) -> Option<oneshot::Receiver<Vec<u8>>> {
+        let number = self.service.command_number(&command.name)?;
+        let consistency = self.guest_version.consistency(number);
+        if consistency.n == 1 {
+            return None;
+        }
+        let of = (command.scope.range, consistency, Instant::now());
+        let mut written = self.written(of, commit);
+        let (said, heard) = oneshot::channel();
+        written.replies.add(ReplyTo::Task(said), b"+OK\r\n");
+        replies.written.push(written);
+        Some(heard)
+    }
+
+    /// Why a command is refused that other versions have.
+    fn lacks(&self) -> Failure {
+        let version = &self.guest_version.guest.descriptor().version;
+        let partition = self.partition;
+        Failure::NotActive(format!(
+            "vnode {partition} runs version {version}, which does not have the command"
+        ))
+    }
+}
+
+/// The command as the typed door takes it.
+fn typed_command(
+    spec: &vnode_protocol::descriptor::CommandSpec,
+    request: &Request,
+) -> TypedCommand {
+    TypedCommand {
+        name: spec.name.clone(),
+        args: request.words.args().map(<[u8]>::to_vec).collect(),
+        request_id: request.id,
+        fallback: request.role == Role::Fallback,
+        scope: Scope {
+            range: request.range,
+            writes: spec.writes(),
+            now_ms: request.now_ms,
+            seed: seeds::of(request),
+        },
+    }
+}
+
+/// Refuses a command whose time was over before it had its turn with this version.
+pub fn refuse_late(
+    guest_version: &GuestVersion,
+    request: Box<Request>,
+    replies: &mut Replies,
+    stats: &[CommandStats],
+) {
+    let failure = Failure::Timeout {
+        within: request.consistency.within(),
+        limit: "request_timeout",
+    };
+    // It says nothing of the guest.
+    count(stats, &request, Ended::Busy);
+    fail(guest_version, replies, request, &failure);
+}
+
+fn count(stats: &[CommandStats], request: &Request, ended: Ended) {
+    let command = usize::from(request.command);
+    if request.work.is_named()
+        && let Some(stats) = stats.get(command)
+    {
+        stats.count(ended, request.arrived.elapsed());
+    }
+}
+
+/// Replies to a command that ran alone, and counts it.
+fn finish(
+    guest_version: &GuestVersion,
+    replies: &mut Replies,
+    stats: &[CommandStats],
+    request: Box<Request>,
+    ended: Result<(Vec<u8>, Option<Commit>), Failure>,
+) {
+    let how = match &ended {
+        Ok(_) => Ended::Ok,
+        Err(failure) => failure.ended(),
+    };
+    count(stats, &request, how);
+    match ended {
+        Ok((reply, after)) => {
+            let (partition, trace) = (request.partition.number(), request.trace);
+            replies.push(request.reply_to, after, |out| match trace {
+                Some(trace) => trace.answer(partition, &reply, out),
+                None => out.extend_from_slice(&reply),
+            });
+        }
+        Err(failure) => fail(guest_version, replies, request, &failure),
+    }
+}
+
+/// Answers a command with an error, or leaves it for another replica when nothing but the store here is against it.
+fn fail(
+    guest_version: &GuestVersion,
+    replies: &mut Replies,
+    request: Box<Request>,
+    failure: &Failure,
+) {
+    // Who traces wants to hear of this very replica.
+    if matches!(failure, Failure::Store { .. }) && request.replicates() && request.trace.is_none() {
+        return replies.unstored.push((request, failure.clone()));
+    }
+    if let Failure::Refused { code, message } = failure {
+        // Nothing is wrong with the node, but who writes the guest wants to see it.
+        tracing::debug!(
+            target: "guest",
+            service = guest_version.guest.descriptor().name,
+            partition = %request.partition,
+            version = &**guest_version.version(),
+            command = %String::from_utf8_lossy(request.words.get(0)),
+            "refused: {code} {message}"
+        );
+    }
+    replies.push(request.reply_to, None, |out| {
+        if let Some(trace) = &request.trace {
+            trace.sign(out);
+        }
+        failure.write(out);
+    });
+}

@@ -1,0 +1,29 @@
+//! The `seed` that a guest finds in a command's context.
+
+use vnode_wasm::random::seed;
+
+use super::request::{Request, Work};
+
+/// Unpredictable, and the same each time this node runs the request.
+pub(super) fn of(request: &Request) -> u64 {
+    match request.work {
+        Work::Each => mix(request.id),
+        _ => seed(request.id),
+    }
+}
+
+/// Turns a command into one that every replica runs with the same seed. The replicas share no key,
+/// so the coordinator sends the randomness as the request's id.
+pub fn share_among_replicas(request: &mut Request) {
+    request.id = seed(request.id);
+    request.work = Work::Each;
+}
+
+/// The finaliser of MurmurHash3, which replicas on host 0.1.0 apply to the id.
+fn mix(id: u64) -> u64 {
+    let mut z = id ^ (id >> 33);
+    z = z.wrapping_mul(0xff51_afd7_ed55_8ccd);
+    z ^= z >> 33;
+    z = z.wrapping_mul(0xc4ce_b9fe_1a85_ec53);
+    z ^ (z >> 33)
+}

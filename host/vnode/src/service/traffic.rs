@@ -1,0 +1,105 @@
+//! What this node's clients get from one service: outcomes, and the size of values.
+//!
+//! Vnodes keep counters of their own, per guest version, for the rollout gates. Those say how the
+//! guest behaved. These include what the guest never sees, such as a missed quorum.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::Ended;
+
+/// A stored value is at most this many times larger than the room reserved for it.
+pub const OVERSHOOT_MAX: usize = 4;
+
+/// By command number and executor, so that executors share no counter.
+type Shards = BTreeMap<(usize, Option<usize>), Arc<Outcomes>>;
+
+/// Counts the answers that clients got for one command.
+pub struct Traffic {
+    shards: Mutex<Shards>,
+    largest_value: AtomicUsize,
+    value_bytes_max: usize,
+}
+
+/// Replies to one command, by outcome. On a cache line of its own.
+#[derive(Default)]
+#[repr(align(64))]
+pub struct Outcomes {
+    ok: AtomicU64,
+    error: AtomicU64,
+    trap: AtomicU64,
+    timeout: AtomicU64,
+    busy: AtomicU64,
+}
+
+impl Outcomes {
+    /// Counts one answer.
+    pub fn count(&self, ended: Ended) {
+        self.of(ended).fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn of(&self, ended: Ended) -> &AtomicU64 {
+        match ended {
+            Ended::Ok => &self.ok,
+            Ended::Error => &self.error,
+            Ended::Trap => &self.trap,
+            Ended::Timeout => &self.timeout,
+            Ended::Busy => &self.busy,
+        }
+    }
+}
+
+impl Traffic {
+    pub(super) fn new(value_bytes_max: usize) -> Traffic {
+        Traffic {
+            shards: Mutex::default(),
+            largest_value: AtomicUsize::new(value_bytes_max.div_ceil(OVERSHOOT_MAX)),
+            value_bytes_max,
+        }
+    }
+
+    /// The counters of a command for one executor, or the ones that all tasks share.
+    pub fn counters(&self, command: usize, executor: Option<usize>) -> Arc<Outcomes> {
+        Arc::clone(self.shards().entry((command, executor)).or_default())
+    }
+
+    /// How many replies to a command had this outcome.
+    pub fn total(&self, command: usize, ended: Ended) -> u64 {
+        self.shards()
+            .range((command, None)..(command + 1, None))
+            .map(|(_, shard)| shard.of(ended).load(Ordering::Relaxed))
+            .sum()
+    }
+
+    /// Notes the size of a request or a reply.
+    pub fn saw_value(&self, bytes: usize) {
+        if bytes > self.reply_reservation() {
+            let bytes = bytes.min(self.value_bytes_max);
+            self.largest_value.fetch_max(bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// Output buffer to set aside before running a command that reads a value: the largest one seen.
+    /// Always assuming `value_bytes_max` would keep pipelines of small values needlessly shallow.
+    pub fn reply_reservation(&self) -> usize {
+        self.largest_value.load(Ordering::Relaxed).max(1)
+    }
+
+    fn shards(&self) -> MutexGuard<'_, Shards> {
+        self.shards.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The outcome that a client sees in a reply.
+pub fn outcome_of(reply: &[u8]) -> Ended {
+    let Some(error) = reply.strip_prefix(b"-") else {
+        return Ended::Ok;
+    };
+    match error.split(u8::is_ascii_whitespace).next() {
+        Some(b"GUESTTRAP") => Ended::Trap,
+        Some(b"TIMEOUT") => Ended::Timeout,
+        Some(b"BUSY") => Ended::Busy,
+        _ => Ended::Error,
+    }
+}

@@ -1,0 +1,178 @@
+//! Randomness for guests: unpredictable from outside, repeatable within one process.
+//!
+//! Everything is derived from secret keys that the process draws once and from the identity of the
+//! call. A command that is run again, or in a shadow, therefore draws the same bytes, while no
+//! output reveals another. The simulator uses fixed keys.
+
+use std::sync::LazyLock;
+
+use chacha20::ChaCha12Rng;
+use chacha20::rand_core::{Rng, SeedableRng};
+use sha2::{Digest, Sha256};
+use siphasher::sip::SipHasher24;
+use vnode_store::Dot;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Scope;
+
+struct Keys {
+    seeds: SipHasher24,
+    hash_maps: SipHasher24,
+    streams: [u8; 32],
+}
+
+static KEYS: LazyLock<Keys> = LazyLock::new(|| {
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "the simulator takes the other branch"
+    )]
+    let mut source: ChaCha12Rng = match cfg!(feature = "sim") {
+        true => ChaCha12Rng::seed_from_u64(0),
+        false => rand::make_rng(),
+    };
+    let mut streams = [0; 32];
+    source.fill_bytes(&mut streams);
+    let mut hasher = || SipHasher24::new_with_keys(source.next_u64(), source.next_u64());
+    Keys {
+        seeds: hasher(),
+        hash_maps: hasher(),
+        streams,
+    }
+});
+
+/// A keyed hash of a request id, cheap enough to compute for every command.
+pub fn seed(id: u64) -> u64 {
+    KEYS.seeds.hash(&id.to_le_bytes())
+}
+
+/// The answer to `wasi:random/insecure-seed`. It has a key of its own because the order of a hash
+/// map gives it away, and is the same for all instances so that a shadow iterates in that order too.
+pub(super) fn hash_map_seed() -> (u64, u64) {
+    (KEYS.hash_maps.hash(&[0]), KEYS.hash_maps.hash(&[1]))
+}
+
+/// Tells apart calls that have the same scope and must not draw the same bytes.
+#[derive(Clone, Copy)]
+enum Call {
+    Command,
+    /// A later page of a coverage command, by the hash of its cursor.
+    Page(u64),
+    /// `init` or a lifecycle hook. A guest may seed a generator of its own there.
+    Lifecycle,
+}
+
+/// The `wasi:random` stream of the running call.
+pub(super) struct Random {
+    /// Unique to the vnode state that owns this.
+    owner: Dot,
+    lifecycle_calls: u64,
+    call: Call,
+    /// Made by the first draw, so other calls pay nothing.
+    generator: Option<Box<ChaCha12Rng>>,
+}
+
+impl Random {
+    pub(super) fn new(owner: Dot) -> Random {
+        Random {
+            owner,
+            lifecycle_calls: 0,
+            call: Call::Command,
+            generator: None,
+        }
+    }
+
+    pub(super) fn begin_command(&mut self) {
+        self.begin(Call::Command);
+    }
+
+    pub(super) fn begin_page(&mut self, cursor: Option<&[u8]>) {
+        self.begin(cursor.map_or(Call::Command, |cursor| Call::Page(xxh3_64(cursor))));
+    }
+
+    pub(super) fn begin_lifecycle_call(&mut self) {
+        self.lifecycle_calls += 1;
+        self.begin(Call::Lifecycle);
+    }
+
+    fn begin(&mut self, call: Call) {
+        self.call = call;
+        self.generator = None;
+    }
+
+    /// The next 64 bits. A call that vnodes have `shared` gets a stream of its own: its first
+    /// command may run again alone, after another vnode has used these bytes.
+    pub(super) fn next(&mut self, scope: &Scope, shared: bool) -> u64 {
+        let generator = self.generator.get_or_insert_with(|| {
+            let call = match self.call {
+                Call::Command => [0, shared.into(), 0, 0],
+                Call::Page(cursor) => [1, cursor, 0, 0],
+                Call::Lifecycle => [2, self.owner.actor, self.owner.seq, self.lifecycle_calls],
+            };
+            let scope = [scope.seed, scope.now_ms, scope.range.id().into()];
+            let mut key = Sha256::new_with_prefix(KEYS.streams);
+            for word in call.into_iter().chain(scope) {
+                key.update(word.to_le_bytes());
+            }
+            Box::new(ChaCha12Rng::from_seed(key.finalize().into()))
+        });
+        generator.next_u64()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use vnode_ring::PartitionId;
+
+    use super::*;
+
+    fn scope(seed: u64, range: u16) -> Scope {
+        Scope {
+            range: PartitionId::from_id(range),
+            writes: false,
+            now_ms: 1,
+            seed,
+        }
+    }
+
+    fn random(actor: u64) -> Random {
+        Random::new(Dot { actor, seq: 1 })
+    }
+
+    #[test]
+    fn a_command_draws_the_same_when_it_is_run_again_or_in_a_shadow() {
+        let draw = |random: &mut Random| {
+            random.begin_command();
+            [(); 100].map(|()| random.next(&scope(7, 0), false))
+        };
+        let mut serving = random(1);
+        let first = draw(&mut serving);
+        serving.begin_lifecycle_call();
+        assert_eq!(draw(&mut serving), first);
+        assert_eq!(draw(&mut random(2)), first);
+    }
+
+    #[test]
+    fn different_calls_never_share_a_draw() {
+        let mut seen = BTreeSet::from([seed(7), hash_map_seed().0, hash_map_seed().1]);
+        let mut draw = |random: &mut Random, scope: Scope, shared| {
+            assert!((0..100).all(|_| seen.insert(random.next(&scope, shared))));
+        };
+        let mut vnode = random(1);
+        for (seed, range, shared) in [(7, 0, false), (8, 0, false), (7, 1, false), (7, 0, true)] {
+            vnode.begin_command();
+            draw(&mut vnode, scope(seed, range), shared);
+        }
+        for cursor in [b"a", b"b"] {
+            vnode.begin_page(Some(cursor));
+            draw(&mut vnode, scope(7, 0), false);
+        }
+        for mut vnode in [vnode, random(2)] {
+            for _restart in 0..2 {
+                vnode.begin_lifecycle_call();
+                draw(&mut vnode, scope(7, 0), false);
+            }
+        }
+    }
+}

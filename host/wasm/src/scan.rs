@@ -1,0 +1,215 @@
+//! One page of a guest's scan: the store's rows with the running command's own writes laid over them.
+
+use std::iter::Peekable;
+use std::ops::{Bound, ControlFlow};
+
+use vnode_store::{Page, RowKey, Scan, Store};
+
+use super::refusal::Refusal;
+use super::state::{Write, is_live};
+use super::values::Values;
+
+/// Bytes of a page, keys and values together.
+const PAGE_BYTES_MAX: usize = 1024 * 1024;
+/// Rows of one hash that a page takes in past its limit. A command that calls the host for each row of a page stays far below
+/// `host_calls_max`.
+const TAG_ROWS_MAX: usize = 1000;
+
+/// Walks over the live rows of one page.
+pub(super) struct Rows<'a, W: Iterator<Item = (&'a Vec<u8>, &'a Write)>, V> {
+    /// What makes values of rows; none where keys alone are wanted.
+    pub(super) values: Option<&'a mut Values>,
+    /// The command's own writes after the start of the page, in order.
+    pub(super) written: Peekable<W>,
+    /// Position of the last row of the store that was seen.
+    pub(super) reached: Vec<u8>,
+    /// Room for a value.
+    pub(super) value: Vec<u8>,
+    /// A row that could not be read.
+    pub(super) failed: Option<Refusal>,
+    /// Gets key and value of each live row.
+    pub(super) visit: V,
+}
+
+impl<'a, W, V> Rows<'a, W, V>
+where
+    W: Iterator<Item = (&'a Vec<u8>, &'a Write)>,
+    V: FnMut(&[u8], &[u8]),
+{
+    /// Visits up to `limit` rows with hashes up to `last`, and up to [`TAG_ROWS_MAX`] more that share the hash of the last one.
+    /// Returns the position of the next page.
+    ///
+    /// Keys with one tag share a hash. A page ends between two hashes where it can, since that is the only place that
+    /// the cursor of a Redis client can name.
+    pub(super) fn page(
+        &mut self,
+        store: &mut dyn Store,
+        last: u64,
+        limit: usize,
+    ) -> Result<Option<Vec<u8>>, Refusal> {
+        // A place without a key is the start of a hash; with one it is the last row seen.
+        let seen = self.reached.len() > 8;
+        let next = match self.read(store, seen, last, limit)? {
+            Page::Last => None,
+            Page::More => {
+                let (hash, _) = split_position(&self.reached)?;
+                let more = self.read(store, true, hash, TAG_ROWS_MAX)?;
+                match (more, hash.checked_add(1)) {
+                    (Page::More, _) => Some(self.reached.clone()),
+                    (Page::Last, Some(after)) if after <= last => Some(position(after, b"")),
+                    (Page::Last, _) => None,
+                }
+            }
+        };
+        while let Some((at, write)) = self
+            .written
+            .next_if(|(at, _)| next.as_ref().is_none_or(|next| *at < next))
+        {
+            if self.emit(key_of(at), &write.object).is_break() {
+                break;
+            }
+        }
+        Ok(next)
+    }
+
+    /// Visits rows from the position on that was reached, or behind it if its row was `seen`.
+    fn read(
+        &mut self,
+        store: &mut dyn Store,
+        seen: bool,
+        last: u64,
+        limit: usize,
+    ) -> Result<Page, Refusal> {
+        let from = self.reached.clone();
+        let (hash, key) = split_position(&from)?;
+        let row = RowKey { hash, key };
+        let scan = Scan {
+            from: match seen {
+                true => Bound::Excluded(row),
+                false => Bound::Included(row),
+            },
+            to_hash: last,
+            max_rows: limit,
+            max_bytes: PAGE_BYTES_MAX,
+        };
+        Ok(store.scan(&scan, &mut |row, object| self.row(row, object))?)
+    }
+
+    fn row(&mut self, row: RowKey<'_>, object: &[u8]) -> ControlFlow<()> {
+        self.reached.clear();
+        self.reached.extend_from_slice(&row.hash.to_be_bytes());
+        self.reached.extend_from_slice(row.key);
+        while let Some((at, write)) = self.written.next_if(|(at, _)| **at < self.reached) {
+            self.emit(key_of(at), &write.object)?;
+        }
+        match self.written.next_if(|(at, _)| **at == self.reached) {
+            Some((_, write)) => self.emit(row.key, &write.object),
+            None => self.emit(row.key, object),
+        }
+    }
+
+    fn emit(&mut self, key: &[u8], object: &[u8]) -> ControlFlow<()> {
+        self.value.clear();
+        let live = match &mut self.values {
+            Some(values) => values.read(key, object, &mut self.value),
+            None => is_live(Some(object)),
+        };
+        match live {
+            Ok(true) => (self.visit)(key, &self.value),
+            Ok(false) => {}
+            Err(error) => {
+                self.failed = Some(error);
+                return ControlFlow::Break(());
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Where a row lies in a scan, which is also what a cursor says: 8 bytes of hash, then the key.
+pub(super) fn position(hash: u64, key: &[u8]) -> Vec<u8> {
+    let mut position = hash.to_be_bytes().to_vec();
+    position.extend_from_slice(key);
+    position
+}
+
+fn split_position(position: &[u8]) -> Result<(u64, &[u8]), Refusal> {
+    match position.split_first_chunk::<8>() {
+        Some((hash, key)) => Ok((u64::from_be_bytes(*hash), key)),
+        None => Err(Refusal::BadCursor),
+    }
+}
+
+fn key_of(position: &[u8]) -> &[u8] {
+    position.get(8..).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use proptest::prelude::*;
+    use vnode_ring::{Actor, Dot, FIRST_SCHEMA, Hlc, VersionRef, encode_successor};
+
+    use super::*;
+    use vnode_store::{Batch, Engine};
+
+    /// Scans a store with these rows: the keys of each page.
+    fn pages(rows: &BTreeSet<(u64, Vec<u8>)>, limit: usize) -> Vec<Vec<Vec<u8>>> {
+        let version = VersionRef {
+            dot: Dot {
+                actor: Actor(1),
+                seq: 1,
+            },
+            hlc: Hlc(1),
+            schema: FIRST_SCHEMA,
+            value: Some(b"v"),
+        };
+        let mut object = Vec::new();
+        encode_successor(None, version, &mut object);
+        let mut batch = Batch::new();
+        for (hash, key) in rows {
+            batch.pass_on(RowKey { hash: *hash, key }, &object);
+        }
+        let mut store = Engine::memory().open("kv", 0).unwrap();
+        store.apply(&batch).unwrap();
+
+        let written = BTreeMap::new();
+        let mut pages = Vec::new();
+        let mut next = Some(position(0, b""));
+        while let Some(reached) = next {
+            let mut keys = Vec::new();
+            let mut rows = Rows {
+                values: None,
+                written: written.iter().peekable(),
+                reached,
+                value: Vec::new(),
+                failed: None,
+                visit: |key: &[u8], _: &[u8]| keys.push(key.to_vec()),
+            };
+            next = rows.page(store.as_mut(), u64::MAX, limit).unwrap();
+            pages.push(keys);
+        }
+        pages
+    }
+
+    proptest! {
+        #[test]
+        fn every_row_comes_once_and_in_order_the_empty_key_too(
+            rows in prop::collection::btree_set((0..4_u64, prop::collection::vec(0..2_u8, 0..3)), 0..20),
+            limit in 1..6_usize,
+        ) {
+            let expected: Vec<_> = rows.iter().map(|(_, key)| key.clone()).collect();
+            prop_assert_eq!(pages(&rows, limit).concat(), expected);
+        }
+    }
+
+    /// CLEAR calls the host for each row of a page, which it may do 10 000 times.
+    #[test]
+    fn a_page_of_very_many_keys_with_one_tag_is_no_more_than_a_command_can_handle() {
+        let rows = (0..12_000_u32).map(|n| (7, n.to_be_bytes().to_vec()));
+        let pages = pages(&rows.collect(), 1000);
+        assert_eq!(pages.concat().len(), 12_000);
+        assert!(pages.iter().all(|page| page.len() <= 2000));
+    }
+}
