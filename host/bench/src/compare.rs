@@ -22,23 +22,31 @@ pub struct Comparison {
 /// Something that was not the same.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
+    /// Name of the setting or property.
     pub what: String,
+    /// Its value in the first report.
     pub a: String,
+    /// Its value in the second report.
     pub b: String,
 }
 
 /// One operation in both.
 #[derive(Debug, Serialize)]
 pub struct Pair {
+    /// Name of the operation, or `all`.
     pub name: String,
+    /// Its rate, failure count and latencies.
     pub figures: Vec<Figure>,
 }
 
 /// One figure in both.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Figure {
+    /// Name with its unit, such as `p99_microseconds`.
     pub name: &'static str,
+    /// Its value in the first report.
     pub a: f64,
+    /// Its value in the second report.
     pub b: f64,
     /// b to a; none where a is 0.
     pub ratio: Option<f64>,

@@ -1,8 +1,14 @@
-//! `host bench`: load for a cluster, and what came of it in numbers and pictures.
+//! The load generator and the reports behind `host bench`.
 //!
-//! A client, and nothing of a node: it speaks RESP over TCP and runs no guest. `run` makes the load; `report` is what is kept
-//! of it, `csv`, `markdown` and `graphs` are its other forms, `compare` puts two side by side. What is decided is decided without
-//! I/O (`workload`, `own`, `values`, `pace`, `windows`, `reply`, `worker`); `generator`, `client` and `faults` touch the world.
+//! This crate is a RESP client. It contains no part of a node, so it can also measure Redis.
+//!
+//! - [`run()`] drives a [`Workload`] as its [`Settings`] say, injects [`Fault`]s and reports
+//!   [`Progress`].
+//! - [`report::Report`] holds the results and is the content of report.json.
+//! - [`csv`], [`markdown()`] and [`graphs`] render a report; [`compare`] compares two.
+//!
+//! Only `generator`, `client`, `faults`, `ticker` and `machine` do I/O. What to send, when to send
+//! it and whether a reply is correct is decided without I/O, in `worker` and the modules it uses.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -18,7 +24,7 @@ pub mod figures;
 mod generator;
 pub mod graphs;
 mod machine;
-pub mod markdown;
+mod markdown;
 mod own;
 mod pace;
 mod plot;
@@ -35,9 +41,7 @@ use std::net::SocketAddr;
 
 pub use faults::Fault;
 pub use markdown::markdown;
-pub use run::Progress;
-pub use run::Settings;
-pub use run::run;
+pub use run::{Progress, Settings, run};
 pub use windows::Window;
 pub use workload::Workload;
 

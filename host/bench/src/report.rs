@@ -20,8 +20,9 @@ pub struct Report {
     pub(crate) host_version: String,
     /// RFC 3339.
     pub(crate) started: String,
-    /// Whether somebody ended it before its time.
+    /// Whether the run was stopped before its planned duration.
     pub interrupted: bool,
+    /// How long the measurement ran.
     pub elapsed_seconds: f64,
     /// Where the load was made; nodes elsewhere have machines of their own.
     pub(crate) machine: Machine,
@@ -31,13 +32,16 @@ pub struct Report {
     pub(crate) nodes: Vec<NodeView>,
     /// The keys that were filled before.
     pub(crate) filled: Option<Filled>,
+    /// Number of operations that succeeded.
     pub successful: u64,
     pub(crate) failed: u64,
     pub(crate) rate_per_second: f64,
-    /// Operations of an open loop that were meant to be sent and could not be, because all connections waited.
+    /// Operations of an open loop that were due but not sent, because every connection was busy.
     pub not_sent: u64,
     pub(crate) connections_lost: u64,
+    /// The results of each operation of the workload.
     pub operations: Vec<Operation>,
+    /// Failed operations, grouped by operation and kind.
     pub failures: Vec<Failure>,
     pub(crate) marks: Vec<MarkView>,
 }
@@ -69,10 +73,15 @@ pub(crate) struct SettingsView {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClusterView {
+    /// URL of the HTTP API that was queried.
     pub endpoint: String,
+    /// Version of the cluster map.
     pub epoch: u64,
+    /// Number of partitions.
     pub ring_size: u32,
+    /// All members, including those that were down.
     pub members: Vec<Member>,
+    /// The services that the cluster ran.
     pub services: Vec<Service>,
     /// As in `/v1/status`.
     pub storage: serde_json::Value,
@@ -118,12 +127,16 @@ pub(crate) struct Filled {
 /// One operation over the whole run, and second by second.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Operation {
+    /// Its name in the workload, such as `put`.
     pub name: String,
     pub(crate) command: String,
     pub(crate) weight: u64,
     pub(crate) successful: u64,
+    /// Number of failed attempts.
     pub failed: u64,
+    /// Successful operations per second.
     pub rate_per_second: f64,
+    /// Latency over the whole run.
     pub latency_microseconds: Latency,
     /// Percentile and microseconds, from the fastest to the slowest.
     pub(crate) percentiles: Vec<(f64, u64)>,
@@ -146,23 +159,31 @@ pub struct Row {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Latency {
     pub(crate) min: u64,
+    /// Arithmetic mean.
     pub mean: f64,
+    /// 50th percentile.
     pub median: u64,
+    /// 95th percentile.
     pub p95: u64,
+    /// 99th percentile.
     pub p99: u64,
+    /// 99.9th percentile.
     pub p99_9: u64,
+    /// The slowest operation.
     pub max: u64,
 }
 
 /// Operations that failed in the same way.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Failure {
+    /// Name of the operation.
     pub operation: String,
-    /// `missing`, `wrong`, `stale`, `unexpected`: the answer was not true. `timeout`, `lost`, `malformed`: there was none. Else the
-    /// first word of the error.
+    /// `missing`, `wrong`, `stale` or `unexpected` for an incorrect reply; `timeout`, `lost` (the
+    /// connection closed) or `malformed` for no usable reply; otherwise the error's first word.
     pub kind: String,
+    /// Number of such failures.
     pub count: u64,
-    /// What the first of them said.
+    /// Details of the first one.
     pub first: String,
 }
 

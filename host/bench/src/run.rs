@@ -24,6 +24,7 @@ const NAP: Duration = Duration::from_millis(5);
 /// What to run.
 #[derive(Clone, Debug)]
 pub struct Settings {
+    /// The operations and their weights.
     pub workload: Workload,
     /// Where clients connect; workers are spread over them in turn.
     pub nodes: Vec<SocketAddr>,
@@ -43,6 +44,7 @@ pub struct Settings {
     pub value_bytes: usize,
     /// Operations a second in an open loop; a closed loop without it.
     pub rate: Option<u64>,
+    /// How long to measure.
     pub duration: Duration,
     /// What is counted together in graphs and CSV.
     pub window: Duration,
