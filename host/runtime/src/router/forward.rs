@@ -120,11 +120,11 @@ impl Executor {
 
     /// The same, on terms that count if the vnode is another node's.
     pub(crate) fn send_on(&mut self, holder: &Holder, request: Box<Request>, terms: &Terms) {
-        if self.view.is_here(holder) {
-            return self.coordinate(request);
-        }
         if self.runtime.replica_state.is_quarantined() {
             return self.refuse_quarantined(request);
+        }
+        if self.view.is_here(holder) {
+            return self.coordinate(request);
         }
         let epoch = self.view.map().epoch();
         let sent = self
@@ -140,8 +140,9 @@ impl Executor {
         }
     }
 
-    /// Refuses a request to or from another node while this store may hold deleted keys.
-    fn refuse_quarantined(&mut self, request: Box<Request>) {
+    /// Refuses a request while this store may hold deleted keys. Local ones too: a key could spread
+    /// to a replica on this node that has been purged already.
+    pub(crate) fn refuse_quarantined(&mut self, request: Box<Request>) {
         let node = self.view.me().to_string();
         self.replies
             .fail(request.reply_to, &Failure::Unreachable { node });

@@ -173,6 +173,9 @@ impl Executor {
 
     /// Takes a command for a vnode of this node. It runs in the next pass.
     pub(crate) fn stage(&mut self, request: Box<Request>) {
+        if self.runtime.replica_state.is_quarantined() && request.work.brings() {
+            return self.refuse_quarantined(request);
+        }
         let number = self
             .runtime
             .scheduler
