@@ -63,7 +63,7 @@ fn compiled(name: &str, once: impl Fn(&Path)) -> PathBuf {
 
 /// Identifies the engine and the built-in guests. If it misses a change, nodes only compile again.
 static COMPILER: LazyLock<String> = LazyLock::new(|| {
-    let engine = ["Cargo.lock", "host/src/wasm/engine.rs"].map(|file| crate::root().join(file));
+    let engine = ["Cargo.lock", "host/wasm/src/engine.rs"].map(|file| crate::root().join(file));
     let guests = ["kv", "ping", "counter"].map(crate::guest);
     fingerprint(engine.into_iter().chain(guests))
 });
