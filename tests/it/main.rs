@@ -27,6 +27,7 @@ mod http;
 mod http_commands;
 mod introspection;
 mod kv;
+mod manual;
 mod memory_max;
 mod ping;
 mod pipeline;

@@ -1,0 +1,126 @@
+//! A reader's terminal: one bash process, with free ports in place of the documented ones.
+
+use std::collections::HashMap;
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::ops::RangeInclusive;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+
+use tempfile::NamedTempFile;
+use tests::{PATIENCE, Starter, arg};
+
+use super::transcript::{self, Step};
+
+/// The ports in the manual. Each node has three in a row, and nodes are ten apart.
+const DOCUMENTED_PORTS: RangeInclusive<u16> = 7379..=7499;
+
+const PROFILE: &str = r#"
+# If the test process dies, the shell's input ends and its nodes must not outlive it.
+trap 'kill -KILL 0' EXIT
+unset "${!VNODE_@}"
+export NO_COLOR=1 no_proxy='*'
+# The defaults, spelled out so that their ports are replaced too.
+export VNODE_PORT=7379 VNODE_ENDPOINT=http://127.0.0.1:7380
+# The load of the machine must not decide a command.
+export VNODE_REQUEST_TIMEOUT=20s VNODE_COMMAND_BUDGET=10s
+# Replies as redis-cli prints them on a terminal.
+redis-cli() { command redis-cli --no-raw "$@"; }
+"#;
+
+pub(super) struct Shell {
+    bash: Child,
+    /// One exit status for each command.
+    statuses: Receiver<String>,
+    /// What the latest command printed.
+    output: NamedTempFile,
+    /// The first real port of each node, by its first documented port.
+    ports: HashMap<u16, u16>,
+}
+
+impl Shell {
+    pub(super) fn start(folder: &Path) -> Shell {
+        let mut bash = Command::new("bash")
+            .current_dir(folder)
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("bash starts");
+        let stdout = BufReader::new(bash.stdout.take().expect("a pipe"));
+        let (sender, statuses) = channel();
+        std::thread::spawn(move || {
+            let mut lines = stdout.lines().map_while(Result::ok);
+            lines.try_for_each(|line| sender.send(line))
+        });
+        let mut shell = Shell {
+            bash,
+            statuses,
+            output: NamedTempFile::new().expect("a file"),
+            ports: HashMap::new(),
+        };
+        shell.run(PROFILE);
+        shell
+    }
+
+    /// Runs a command, which must succeed, and returns what it printed.
+    pub(super) fn run(&mut self, command: &str) -> String {
+        let command = self.with_real_ports(command);
+        let output = self.output.path();
+        let script = format!(
+            "{{ {command}\n}} < /dev/null > '{}' 2>&1; echo $?\n",
+            arg(&output)
+        );
+        let stdin = self.bash.stdin.as_mut().expect("a pipe");
+        stdin.write_all(script.as_bytes()).expect("bash runs");
+        // A guest's build may wait for those of other tests.
+        let status = self.statuses.recv_timeout(5 * PATIENCE);
+        let printed = fs::read_to_string(output).expect("the output");
+        assert_eq!(status.as_deref(), Ok("0"), "$ {command}\n{printed}");
+        printed
+    }
+
+    /// Runs a step and compares its output with the page.
+    pub(super) fn check(&mut self, step: &Step) {
+        let printed = self.run(&step.command);
+        let shown = self.with_real_ports(&step.shown);
+        assert!(
+            transcript::matches(&shown, &printed),
+            "$ {}\n--- the page shows\n{shown}--- the command printed\n{printed}",
+            step.command
+        );
+    }
+
+    /// Replaces each documented port that follows a space, `:` or `=`.
+    fn with_real_ports(&mut self, text: &str) -> String {
+        text.split_inclusive([' ', ':', '='])
+            .map(|word| {
+                let rest = word.trim_start_matches(|c: char| c.is_ascii_digit());
+                match word[..word.len() - rest.len()].parse() {
+                    Ok(port) if DOCUMENTED_PORTS.contains(&port) => {
+                        format!("{}{rest}", self.real_port(port))
+                    }
+                    _ => word.to_owned(),
+                }
+            })
+            .collect()
+    }
+
+    fn real_port(&mut self, documented: u16) -> u16 {
+        let offset = (documented - DOCUMENTED_PORTS.start()) % 10;
+        assert!(offset < 3, "{documented} is not a port of a node");
+        let first = self.ports.entry(documented - offset);
+        *first.or_insert_with(Starter::reserve_ports) + offset
+    }
+}
+
+impl Drop for Shell {
+    /// Kills the shell's process group, which has everything that the commands started.
+    fn drop(&mut self) {
+        let group = format!("-{}", self.bash.id());
+        drop(Command::new("kill").args(["-KILL", "--", &group]).status());
+        drop(self.bash.wait());
+    }
+}
