@@ -79,7 +79,9 @@ impl Shell {
         let status = self.statuses.recv_timeout(5 * PATIENCE);
         let printed = fs::read_to_string(output).expect("the output");
         assert_eq!(status.as_deref(), Ok("0"), "$ {command}\n{printed}");
-        printed
+        // Bash reports a killed background job during whichever command runs next.
+        let lines = printed.split_inclusive('\n');
+        lines.filter(|line| !line.starts_with("bash: ")).collect()
     }
 
     /// Runs a step and compares its output with the page.
