@@ -1,23 +1,31 @@
 //! The pictures of a report: throughput and latency over time, and latency by percentile.
 
+use plotters::style::RGBColor;
+
 use super::plot::scale::{Axis, log, nines, nines_of};
 use super::plot::{Panel, Series, picture};
 use super::report::{Latency, Operation, Report, Row, per_second};
 
 /// Colours that people with any eyes tell apart (Okabe and Ito 2008), one for each operation in turn.
-const COLOURS: [&str; 7] = [
-    "#0072b2", "#d55e00", "#009e73", "#cc79a7", "#56b4e9", "#e69f00", "#7a6a00",
+const COLOURS: [RGBColor; 7] = [
+    RGBColor(0x00, 0x72, 0xb2),
+    RGBColor(0xd5, 0x5e, 0x00),
+    RGBColor(0x00, 0x9e, 0x73),
+    RGBColor(0xcc, 0x79, 0xa7),
+    RGBColor(0x56, 0xb4, 0xe9),
+    RGBColor(0xe6, 0x9f, 0x00),
+    RGBColor(0x7a, 0x6a, 0x00),
 ];
-const ALL: &str = "#444444";
+const ALL: RGBColor = RGBColor(0x44, 0x44, 0x44);
 
 /// The latencies that are drawn over time: light for what is usual, dark and then warm for what is rare.
-type Line = (&'static str, &'static str, fn(&Latency) -> u64);
+type Line = (&'static str, RGBColor, fn(&Latency) -> u64);
 const LATENCIES: [Line; 5] = [
-    ("p50", "#74b3d8", |latency| latency.median),
-    ("p95", "#2f86c0", |latency| latency.p95),
-    ("p99", "#0b4f94", |latency| latency.p99),
-    ("p99.9", "#e08214", |latency| latency.p99_9),
-    ("max", "#b2182b", |latency| latency.max),
+    ("p50", RGBColor(0x74, 0xb3, 0xd8), |latency| latency.median),
+    ("p95", RGBColor(0x2f, 0x86, 0xc0), |latency| latency.p95),
+    ("p99", RGBColor(0x0b, 0x4f, 0x94), |latency| latency.p99),
+    ("p99.9", RGBColor(0xe0, 0x82, 0x14), |latency| latency.p99_9),
+    ("max", RGBColor(0xb2, 0x18, 0x2b), |latency| latency.max),
 ];
 
 /// All pictures of a report, with the names of their files.
@@ -94,7 +102,7 @@ fn throughput(all: &[(&str, &[Row])], end: f64, marks: &[(f64, String)]) -> Vec<
                 .map(|row| (row.elapsed_seconds, Some(per_second(pick(row), row))));
             series.push(Series {
                 name: (*name).into(),
-                colour,
+                colour: *colour,
                 points: points.collect(),
             });
         }
@@ -146,7 +154,7 @@ fn latencies(all: &[(&str, &[Row])], end: f64, marks: &[(f64, String)]) -> Vec<P
             let points = rows.iter().map(|row| (row.elapsed_seconds, value(row)));
             Series {
                 name: (*title).into(),
-                colour,
+                colour: *colour,
                 points: points.collect(),
             }
         };
@@ -182,14 +190,14 @@ fn percentiles(operations: &[Operation]) -> Panel {
         .map(|operation| operation.latency_microseconds.max)
         .max()
         .unwrap_or(1);
-    let line = |(operation, colour): (&Operation, &&'static str)| {
+    let line = |(operation, colour): (&Operation, &RGBColor)| {
         let end = nines_of(operation.successful);
         let point = |(percentile, micros): &(f64, u64)| {
             (nines(*percentile).min(end), Some(log(*micros as f64)))
         };
         Series {
             name: operation.name.clone(),
-            colour,
+            colour: *colour,
             points: operation.percentiles.iter().map(point).collect(),
         }
     };

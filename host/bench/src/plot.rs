@@ -1,31 +1,45 @@
-//! Line charts as SVG: text that any browser shows, without a library.
+//! Line charts as SVG, drawn with plotters.
 //!
-//! Points come in the units of their axis, already mapped ([`scale`]): this only draws. Colours and background stand in the file, so
-//! that a picture looks the same in a dark viewer.
+//! Points are given in the units of their axis ([`scale`]). A picture has its own background, so it
+//! looks the same in a dark viewer.
 
 pub(super) mod scale;
 
-use std::fmt::Write;
+use std::error::Error;
 
+use plotters::coord::Shift;
+use plotters::prelude::*;
+use plotters::style::text_anchor::{HPos, Pos, VPos};
 use scale::Axis;
 
-/// Width of a picture, and of what stands left and right of the lines.
-const WIDTH: f64 = 960.0;
-const LEFT: f64 = 84.0;
-const RIGHT: f64 = 150.0;
-/// Height of a title with its explanation, of one panel's lines, and of what stands above and below those.
-const HEAD: f64 = 62.0;
-const PLOT: f64 = 236.0;
-const ABOVE: f64 = 30.0;
-const BELOW: f64 = 56.0;
-/// Letters that there is room for beside a mark, and in the legend.
-const MARK: usize = 26;
-const NAME: usize = 15;
+/// Layout, in pixels.
+const WIDTH: u32 = 960;
+const HEADER_HEIGHT: u32 = 62;
+const PANEL_HEIGHT: u32 = 322;
+const PANEL_TITLE_HEIGHT: i32 = 30;
+const X_LABELS_HEIGHT: i32 = 50;
+const Y_LABELS_WIDTH: i32 = 84;
+const LEGEND_WIDTH: u32 = 150;
+/// Characters that fit beside a mark, and in the legend.
+const MARK_CHARS: usize = 26;
+const NAME_CHARS: usize = 15;
+/// A series with at most this many points shows each as a dot.
+const DOTS_MAX: usize = 40;
+
+const BACKGROUND: RGBColor = RGBColor(0xfd, 0xfd, 0xfc);
+const GRID: RGBColor = RGBColor(0xe6, 0xe6, 0xe2);
+const AXIS: RGBColor = RGBColor(0x88, 0x88, 0x88);
+const TEXT: RGBColor = RGBColor(0x33, 0x33, 0x33);
+const MARK: RGBColor = RGBColor(0x7b, 0x32, 0x94);
+
+type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
+type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<Axis, Axis>>;
+type Drawn = Result<(), Box<dyn Error>>;
 
 /// A line.
 pub(super) struct Series {
     pub(super) name: String,
-    pub(super) colour: &'static str,
+    pub(super) colour: RGBColor,
     /// A place without a value is a gap.
     pub(super) points: Vec<(f64, Option<f64>)>,
 }
@@ -41,185 +55,124 @@ pub(super) struct Panel {
     pub(super) marks: Vec<(f64, String)>,
 }
 
-/// A picture: panels below each other, with a title and a line that explains.
-pub(super) fn picture(title: &str, explanation: &str, panels: &[Panel]) -> String {
-    let height = HEAD + panels.len() as f64 * (ABOVE + PLOT + BELOW);
-    let mut out = String::new();
-    // Writing to a string cannot fail.
-    let _ = write!(
-        out,
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" width=\"{WIDTH}\" height=\"{height}\" \
-         font-family=\"system-ui, 'Segoe UI', 'DejaVu Sans', sans-serif\" font-size=\"12\" fill=\"#333\">\n\
-         <title>{}</title>\n<rect width=\"{WIDTH}\" height=\"{height}\" fill=\"#fdfdfc\"/>\n",
-        escaped(title),
-    );
-    text(
-        &mut out,
-        (LEFT, 26.0),
-        "start",
-        " font-size=\"17\" font-weight=\"600\" fill=\"#111\"",
-        title,
-    );
-    text(
-        &mut out,
-        (LEFT, 46.0),
-        "start",
-        " fill=\"#666\"",
-        explanation,
-    );
-    for (number, panel) in panels.iter().enumerate() {
-        let top = HEAD + number as f64 * (ABOVE + PLOT + BELOW) + ABOVE;
-        draw(&mut out, top, panel);
-    }
-    out.push_str("</svg>\n");
-    out
-}
-
-fn draw(out: &mut String, top: f64, panel: &Panel) {
-    let (right, bottom) = (WIDTH - RIGHT, top + PLOT);
-    let x = |value: f64| LEFT + panel.x.share(value) * (right - LEFT);
-    let y = |value: f64| bottom - panel.y.share(value) * PLOT;
-    text(
-        out,
-        (LEFT, top - 10.0),
-        "start",
-        " font-size=\"14\" font-weight=\"600\" fill=\"#222\"",
-        &panel.title,
-    );
-    for (value, label) in &panel.y.ticks {
-        let at = y(*value);
-        line(out, (LEFT, at), (right, at), "#e3e3df", "");
-        text(out, (LEFT - 8.0, at + 4.0), "end", "", label);
-    }
-    for (value, label) in &panel.x.ticks {
-        let at = x(*value);
-        line(out, (at, top), (at, bottom), "#efefec", "");
-        text(out, (at, bottom + 18.0), "middle", "", label);
-    }
-    line(out, (LEFT, bottom), (right, bottom), "#888", "");
-    line(out, (LEFT, top), (LEFT, bottom), "#888", "");
-    text(
-        out,
-        ((LEFT + right) / 2.0, bottom + 38.0),
-        "middle",
-        " fill=\"#555\"",
-        &panel.x.label,
-    );
-    let turn = format!(
-        " fill=\"#555\" transform=\"rotate(-90 18 {:.1})\"",
-        top + PLOT / 2.0
-    );
-    text(
-        out,
-        (18.0, top + PLOT / 2.0),
-        "middle",
-        &turn,
-        &panel.y.label,
-    );
-    for series in &panel.series {
-        curve(out, series, &x, &y);
-    }
-    for (number, (at, label)) in panel.marks.iter().enumerate() {
-        let at = x(*at);
-        line(
-            out,
-            (at, top),
-            (at, bottom),
-            "#7b3294",
-            " stroke-dasharray=\"5 3\"",
-        );
-        // Neighbours stand below each other, and words near the right end run to the left.
-        let below = top + 14.0 + (number % 4) as f64 * 15.0;
-        let (place, anchor) = if at > LEFT + (right - LEFT) * 0.75 {
-            (at - 5.0, "end")
-        } else {
-            (at + 5.0, "start")
-        };
-        let halo = " fill=\"#7b3294\" stroke=\"#fdfdfc\" stroke-width=\"3\" paint-order=\"stroke\"";
-        text(out, (place, below), anchor, halo, &shortened(label, MARK));
-    }
-    for (number, series) in panel.series.iter().enumerate() {
-        let at = top + 10.0 + number as f64 * 20.0;
-        line(
-            out,
-            (right + 14.0, at),
-            (right + 36.0, at),
-            series.colour,
-            " stroke-width=\"3\"",
-        );
-        let name = shortened(&series.name, NAME);
-        text(out, (right + 42.0, at + 4.0), "start", "", &name);
-    }
-}
-
-fn curve(out: &mut String, series: &Series, x: &impl Fn(f64) -> f64, y: &impl Fn(f64) -> f64) {
-    let mut path = String::new();
-    let mut pen = "M";
-    for (place, value) in &series.points {
-        let Some(value) = value else {
-            pen = "M";
-            continue;
-        };
-        let _ = write!(path, "{pen}{:.1} {:.1}", x(*place), y(*value));
-        pen = "L";
-    }
-    let colour = series.colour;
-    let _ = writeln!(
-        out,
-        "<path d=\"{path}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"1.8\" stroke-linejoin=\"round\"/>"
-    );
-    // Few points are shown as such; a single one would not be seen at all.
-    if series.points.len() <= 40 {
-        for (place, value) in &series.points {
-            if let Some(value) = value {
-                let _ = writeln!(
-                    out,
-                    "<circle cx=\"{:.1}\" cy=\"{:.1}\" r=\"2.4\" fill=\"{colour}\"/>",
-                    x(*place),
-                    y(*value)
-                );
-            }
+/// An SVG document: a title, a subtitle, and the panels below each other.
+pub(super) fn picture(title: &str, subtitle: &str, panels: &[Panel]) -> String {
+    let mut svg = String::new();
+    // Drawing into a string does no I/O and loads no font, so it cannot fail.
+    let _ = draw_picture(&mut svg, title, subtitle, panels);
+    // plotters puts line breaks around each text, which some viewers render as spaces.
+    let mut compact = String::with_capacity(svg.len());
+    for line in svg.lines() {
+        compact.push_str(line);
+        if line.ends_with('>') && !line.starts_with("<text ") {
+            compact.push('\n');
         }
     }
+    compact
 }
 
-fn line(out: &mut String, from: (f64, f64), to: (f64, f64), colour: &str, more: &str) {
-    let _ = writeln!(
-        out,
-        "<line x1=\"{:.1}\" y1=\"{:.1}\" x2=\"{:.1}\" y2=\"{:.1}\" stroke=\"{colour}\"{more}/>",
-        from.0, from.1, to.0, to.1
-    );
-}
-
-fn text(out: &mut String, at: (f64, f64), anchor: &str, more: &str, words: &str) {
-    if !words.is_empty() {
-        let words = escaped(words);
-        let _ = writeln!(
-            out,
-            "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"{anchor}\"{more}>{words}</text>",
-            at.0, at.1
-        );
+fn draw_picture(svg: &mut String, title: &str, subtitle: &str, panels: &[Panel]) -> Drawn {
+    let height = HEADER_HEIGHT + u32::try_from(panels.len())? * PANEL_HEIGHT;
+    let root = SVGBackend::with_string(svg, (WIDTH, height)).into_drawing_area();
+    root.fill(&BACKGROUND)?;
+    let (header, mut rest) = root.split_vertically(HEADER_HEIGHT);
+    header.draw_text(&printable(title), &bold(21), (Y_LABELS_WIDTH, 12))?;
+    header.draw_text(&printable(subtitle), &font(), (Y_LABELS_WIDTH, 38))?;
+    for panel in panels {
+        let (area, below) = rest.split_vertically(PANEL_HEIGHT);
+        draw_panel(&area, panel)?;
+        rest = below;
     }
+    Ok(root.present()?)
 }
 
-/// As much of it as there is room for: the whole is in the report.
-fn shortened(words: &str, most: usize) -> String {
-    if words.chars().count() <= most {
-        return words.to_owned();
+fn draw_panel(area: &Area<'_>, panel: &Panel) -> Drawn {
+    area.draw_text(&printable(&panel.title), &bold(17), (Y_LABELS_WIDTH, 8))?;
+    let (plot, legend) = area.split_horizontally(WIDTH - LEGEND_WIDTH);
+    let mut chart = ChartBuilder::on(&plot)
+        .margin_top(PANEL_TITLE_HEIGHT)
+        .margin_left(10)
+        .x_label_area_size(X_LABELS_HEIGHT)
+        .y_label_area_size(Y_LABELS_WIDTH - 10)
+        .build_cartesian_2d(panel.x.clone(), panel.y.clone())?;
+    chart
+        .configure_mesh()
+        .bold_line_style(GRID)
+        .light_line_style(TRANSPARENT)
+        .axis_style(AXIS)
+        .label_style(font())
+        .x_desc(&panel.x.label)
+        .y_desc(&panel.y.label)
+        .draw()?;
+    for series in &panel.series {
+        draw_series(&mut chart, series)?;
     }
-    let start: String = words.chars().take(most.saturating_sub(1)).collect();
+    draw_marks(&mut chart, panel)?;
+    draw_legend(&legend, &panel.series)
+}
+
+fn draw_series(chart: &mut Chart<'_, '_>, series: &Series) -> Drawn {
+    let style = series.colour.filled().stroke_width(2);
+    for segment in series.points.split(|(_, y)| y.is_none()) {
+        // A point between two gaps would be invisible without its dot.
+        let dots = series.points.len() <= DOTS_MAX || segment.len() == 1;
+        let points = segment.iter().filter_map(|(x, y)| Some((*x, (*y)?)));
+        chart.draw_series(LineSeries::new(points, style).point_size(if dots { 3 } else { 0 }))?;
+    }
+    Ok(())
+}
+
+fn draw_marks(chart: &mut Chart<'_, '_>, panel: &Panel) -> Drawn {
+    let y = panel.y.range();
+    // Labels of neighbouring marks go on different rows.
+    for ((x, label), row) in panel.marks.iter().zip((0..4).cycle()) {
+        let ends = [(*x, y.start), (*x, y.end)];
+        chart.draw_series(DashedLineSeries::new(ends, 5, 3, MARK.into()))?;
+        let (offset, anchor) = match panel.x.share(*x) > 0.75 {
+            true => (-5, HPos::Right),
+            false => (5, HPos::Left),
+        };
+        let style = font().color(&MARK).pos(Pos::new(anchor, VPos::Top));
+        let label = Text::new(shortened(label, MARK_CHARS), (offset, 4 + row * 15), style);
+        let label = EmptyElement::at((*x, y.end)) + label;
+        chart.plotting_area().draw(&label)?;
+    }
+    Ok(())
+}
+
+/// Draws the legend beside the chart; that of plotters would cover the lines.
+fn draw_legend(area: &Area<'_>, series: &[Series]) -> Drawn {
+    let style = font().pos(Pos::new(HPos::Left, VPos::Center));
+    for (series, y) in series.iter().zip((PANEL_TITLE_HEIGHT + 10..).step_by(20)) {
+        let line = series.colour.stroke_width(3);
+        area.draw(&PathElement::new([(14, y), (36, y)], line))?;
+        area.draw_text(&shortened(&series.name, NAME_CHARS), &style, (42, y))?;
+    }
+    Ok(())
+}
+
+fn font() -> TextStyle<'static> {
+    ("sans-serif", 15).into_font().color(&TEXT)
+}
+
+fn bold(size: u32) -> TextStyle<'static> {
+    let font = ("sans-serif", size).into_font();
+    font.style(FontStyle::Bold).color(&TEXT)
+}
+
+/// Cuts text to `most` characters; the report has all of it.
+fn shortened(text: &str, most: usize) -> String {
+    let text = printable(text);
+    if text.chars().count() <= most {
+        return text;
+    }
+    let start: String = text.chars().take(most.saturating_sub(1)).collect();
     format!("{}…", start.trim_end())
 }
 
-/// Operations and faults have names that people chose.
-fn escaped(words: &str) -> String {
-    let tidy: String = words
-        .chars()
-        .filter(|letter| !letter.is_control())
-        .collect();
-    tidy.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
+/// Drops control characters, which XML forbids. plotters escapes markup.
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, "")
 }
 
 #[cfg(test)]
@@ -233,7 +186,7 @@ mod tests {
             y: Axis::from_zero("operations per second", 100.0),
             series: vec![Series {
                 name: "put".into(),
-                colour: "#0072b2",
+                colour: BLUE,
                 points,
             }],
             marks: vec![(5.0, "kill <b>".into())],
@@ -246,7 +199,7 @@ mod tests {
         assert!(
             svg.contains("a &lt; b &amp; c")
                 && svg.contains("kill &lt;b&gt;")
-                && svg.contains("<title>t&amp;t"),
+                && svg.contains(">t&amp;t</text>"),
             "{svg}"
         );
         assert!(svg.starts_with("<svg ") && svg.ends_with("</svg>\n"));
@@ -270,16 +223,13 @@ mod tests {
                 (10.0, Some(100.0)),
             ])],
         );
-        let path = svg
-            .split("<path d=\"")
-            .nth(1)
-            .and_then(|rest| rest.split('"').next())
-            .unwrap();
-        let (bottom, top) = (HEAD + ABOVE + PLOT, HEAD + ABOVE);
-        assert_eq!(
-            path,
-            format!("M{LEFT:.1} {bottom:.1}M{:.1} {top:.1}", WIDTH - RIGHT)
-        );
+        let lines: Vec<&str> = svg
+            .lines()
+            .filter_map(|line| line.split_once("stroke-width=\"2\" points=\""))
+            .filter_map(|(_, points)| points.split(" \"").next())
+            .collect();
+        // The lower left and the upper right corner of the plot.
+        assert_eq!(lines, ["84,333", "809,92"]);
         assert_eq!(svg.matches("<circle").count(), 2);
     }
 }

@@ -1,4 +1,7 @@
 //! Finds replies in what a node has sent, without copying them. RESP2 and RESP3, so that other servers can be measured too.
+//!
+//! The redis-protocol crate is not used here: it allocates for every array, recurses without a
+//! depth limit, and bounds neither lines nor values.
 
 /// One reply at the front of the bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -161,7 +161,10 @@ fn the_page_for_people_has_what_failed_what_was_done_and_what_is_missing() {
 #[test]
 fn pictures_name_every_line_and_fault() {
     let pictures = graphs::of_report(&sample(2));
-    let lines = |svg: &str| svg.matches("<path ").count();
+    // Each series has an entry in the legend, and a curve if it has values.
+    let lines = |svg: &str| svg.matches("stroke-width=\"3\" points").count();
+    let curves = |(_, svg): &(_, String)| svg.matches("stroke-width=\"2\" points").count();
+    assert_eq!(pictures.iter().map(curves).collect::<Vec<_>>(), [8, 10, 2]);
     let expected: [(&str, usize, &[&str]); 3] = [
         (
             "throughput.svg",

@@ -19,6 +19,7 @@ use vnode_bench::{Fault, Progress, Settings, Window, Workload};
 use super::bench_args::{Bench, BenchRun};
 use super::client::{Client, ClientError};
 use super::output::{ANSWER, Session};
+use super::progress::Bar;
 use super::report::{Exit, Failure};
 use super::table::{Table, count};
 
@@ -56,25 +57,21 @@ fn measure(session: &mut Session<'_>, args: &BenchRun) -> anyhow::Result<Exit> {
     let folder = Folder::new(args.out.clone().unwrap_or_else(|| named_after(started)))?;
     let stop = Arc::new(AtomicBool::new(false));
     end_on_interrupt(&stop).context("cannot listen for Ctrl-C")?;
-    let mut lines = Lines {
-        live: session.is_live(),
-        quiet: session.wants_json(),
-        drawn: false,
-    };
+    let bar = Bar::new(session, "starting the run");
     let mut printed = Ok(());
     let outcome = vnode_bench::run(&settings, &stop, |progress| {
         // The run goes on when nobody reads any more; the report is what counts.
-        if printed.is_ok() {
-            printed = lines.show(session, &settings, &progress);
+        if printed.is_ok() && !session.wants_json() {
+            printed = show(session, &bar, settings.duration, &progress);
         }
     })?;
+    drop(bar);
     let report = Report::new(&settings, outcome, cluster, started);
     reports::write_all(&folder.path, &report)?;
     let folder = folder.keep();
     if session.wants_json() {
         session.print_json(&report)?;
     } else {
-        session.print(&lines.end())?;
         summary(session, &report, &folder)?;
     }
     printed?;
@@ -224,64 +221,34 @@ fn end_on_interrupt(stop: &Arc<AtomicBool>) -> std::io::Result<()> {
     Ok(())
 }
 
-/// The lines while it runs: one that is drawn over on a terminal, else one for each second.
-struct Lines {
-    live: bool,
-    quiet: bool,
-    drawn: bool,
-}
-
-impl Lines {
-    fn show(
-        &mut self,
-        session: &mut Session<'_>,
-        settings: &Settings,
-        progress: &Progress<'_>,
-    ) -> anyhow::Result<()> {
-        if self.quiet {
+/// Shows progress: each window on the bar, or as a line if there is no bar.
+fn show(
+    session: &mut Session<'_>,
+    bar: &Bar,
+    duration: Duration,
+    progress: &Progress<'_>,
+) -> anyhow::Result<()> {
+    let line = match progress {
+        Progress::Filled(keys, took) => {
+            bar.spin("measuring");
+            let seconds = took.as_secs_f64();
+            format!("filled {} keys in {seconds:.1} s", grouped(*keys))
+        }
+        Progress::Mark(mark) => {
+            let failed = mark
+                .error
+                .as_ref()
+                .map(|error| format!(", which failed: {error}"))
+                .unwrap_or_default();
+            format!("{:.1}s  {}{failed}", mark.at.as_secs_f64(), mark.label)
+        }
+        Progress::Window(window) if bar.is_visible() => {
+            bar.time(window.until(), duration, &second(window, duration));
             return Ok(());
         }
-        let (text, stays) = match progress {
-            Progress::Filled(keys, took) => (
-                format!(
-                    "filled {} keys in {:.1} s",
-                    grouped(*keys),
-                    took.as_secs_f64()
-                ),
-                true,
-            ),
-            Progress::Mark(mark) => {
-                let failed = mark
-                    .error
-                    .as_ref()
-                    .map(|error| format!(", which failed: {error}"))
-                    .unwrap_or_default();
-                (
-                    format!("{:.1}s  {}{failed}", mark.at.as_secs_f64(), mark.label),
-                    true,
-                )
-            }
-            Progress::Window(window) => (second(window, settings.duration), false),
-        };
-        let text = match (self.live, stays) {
-            (true, true) => format!("\r\u{1b}[K{text}\n"),
-            (true, false) => format!("\r\u{1b}[K{text}"),
-            (false, _) => format!("{text}\n"),
-        };
-        self.drawn = self.live && !stays;
-        session.print(&text)?;
-        session.out.flush()?;
-        Ok(())
-    }
-
-    /// What to print when it is over: a line that was drawn over goes.
-    fn end(&self) -> String {
-        if self.drawn {
-            "\r\u{1b}[K".into()
-        } else {
-            String::new()
-        }
-    }
+        Progress::Window(window) => second(window, duration),
+    };
+    bar.println(session, &line)
 }
 
 /// `  12s of 60s     18 932/s  p50 94 µs  p99 320 µs  0 failed`.

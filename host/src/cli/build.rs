@@ -78,7 +78,7 @@ pub(super) fn report(session: &mut Session<'_>, file: &Path) -> anyhow::Result<I
     let bytes = std::fs::metadata(file)
         .with_context(|| format!("cannot see {}", file.display()))?
         .len();
-    let inspection = Inspection::of(file)?;
+    let inspection = Inspection::with_spinner(session, file)?;
     if session.wants_json() {
         session.print_json(&json!({ "file": file, "bytes": bytes, "inspection": inspection }))?;
     } else {

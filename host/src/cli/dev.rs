@@ -4,6 +4,7 @@
 //! ends by itself, or something that cannot be gone on with. Whatever it is, the nodes end and their data goes (`fleet`). What counts as
 //! a change of the sources is decided in `watch`.
 
+mod events;
 mod fleet;
 mod watch;
 
@@ -25,8 +26,6 @@ use super::output::{ANSWER, Session};
 use super::report::{Exit, Failure, render};
 use super::{build, rollout, services, wait};
 
-/// How often the sources are looked at. Two looks in a row have to see the same, so a save is noticed within twice that.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Time of the nodes to become one cluster, and of a version to run on all of them.
 const WITHIN: Duration = Duration::from_secs(60);
 /// Ports of a node are so far from those of the one before.
@@ -155,7 +154,7 @@ fn follow(
     let inspection = match source {
         Source::Project(_) => build::report(session, &file)?,
         Source::Component(_) => {
-            let inspection = Inspection::of(&file)?;
+            let inspection = Inspection::with_spinner(session, &file)?;
             let text = guest::text(session, &inspection);
             session.print(&text)?;
             inspection
@@ -174,10 +173,7 @@ fn follow(
         },
     };
     loop {
-        std::thread::sleep(LOOK_EVERY);
-        let Some(changed) = watch.look(source.look()) else {
-            continue;
-        };
+        let changed = watch.next_change(source);
         session.print(&format!("{}\n", source.tell(&changed)))?;
         let began = Instant::now();
         let text = match make(source).and_then(|file| swapping.swap(&file)) {

@@ -12,10 +12,13 @@ use vnode_server::node;
 use vnode_wasm::{Guest, interface};
 
 use super::output::Session;
+use super::progress::spin_while;
 use super::report::{Exit, Failure};
 use super::services::{CommandView, commands};
 use super::table::size;
 use crate::conformance::{self, Finding, Outcome};
+
+const COMPILING: &str = "compiling the component";
 
 /// What a component is.
 #[derive(Clone, Debug, Serialize)]
@@ -50,6 +53,11 @@ pub struct Doors {
 }
 
 impl Inspection {
+    /// [`Inspection::of`], with a spinner while the component compiles.
+    pub(super) fn with_spinner(session: &Session<'_>, file: &Path) -> anyhow::Result<Inspection> {
+        spin_while(session, COMPILING, || Inspection::of(file))
+    }
+
     /// Loads a component, or a guest that is built in, and looks at it.
     pub(super) fn of(file: &Path) -> anyhow::Result<Inspection> {
         let guest = load(file)?;
@@ -88,7 +96,7 @@ struct Report<'a> {
 
 /// Prints what a component is.
 pub(super) fn inspect(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Exit> {
-    let inspection = Inspection::of(file)?;
+    let inspection = Inspection::with_spinner(session, file)?;
     if session.wants_json() {
         session.print_json(&inspection)?;
     } else {
@@ -100,8 +108,8 @@ pub(super) fn inspect(session: &mut Session<'_>, file: &Path) -> anyhow::Result<
 
 /// Runs the conformance kit and prints each check.
 pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Exit> {
-    let guest = load(file)?;
-    let findings = conformance::check(&guest);
+    let guest = spin_while(session, COMPILING, || load(file))?;
+    let findings = spin_while(session, "running the checks", || conformance::check(&guest));
     if findings.is_empty() {
         // "0 failed" would read as a pass.
         return Err(

@@ -17,6 +17,7 @@ pub mod guest;
 mod new;
 mod output;
 mod plan;
+mod progress;
 mod recover;
 mod reply;
 mod report;

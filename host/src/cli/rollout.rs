@@ -12,11 +12,14 @@ use super::args::{Terms, Upgrade};
 use super::client::{Client, ClientError};
 use super::guest::Inspection;
 use super::output::Session;
+use super::progress::{Bar, spin_while};
 use super::report::{Exit, Failure};
 use super::services;
 
 /// Time of the node to check and compile a component.
 pub(super) const TAKE_IN: Duration = Duration::from_secs(120);
+/// Shown during that time.
+pub(super) const UPLOADING: &str = "uploading and compiling the component";
 /// How often the node is asked how far it is.
 const EVERY: Duration = Duration::from_millis(100);
 /// What a gate says to whose version too few commands came.
@@ -120,7 +123,7 @@ struct Stage {
 /// `host guest plan`.
 pub(super) fn plan(session: &mut Session<'_>, file: &Path, terms: &Terms) -> anyhow::Result<Exit> {
     let client = session.client_within(session.timeout().unwrap_or(TAKE_IN))?;
-    let body = send_file(&client, file, terms, true)?;
+    let body = spin_while(session, UPLOADING, || send_file(&client, file, terms, true))?;
     if session.wants_json() {
         session.print_json(&body)?;
         return Ok(Exit::Ok);
@@ -134,7 +137,9 @@ pub(super) fn plan(session: &mut Session<'_>, file: &Path, terms: &Terms) -> any
 /// `host guest upgrade`.
 pub(super) fn upgrade(session: &mut Session<'_>, upgrade: &Upgrade) -> anyhow::Result<Exit> {
     let client = session.client_within(session.timeout().unwrap_or(TAKE_IN))?;
-    let body = send_file(&client, &upgrade.file, &upgrade.terms, false)?;
+    let body = spin_while(session, UPLOADING, || {
+        send_file(&client, &upgrade.file, &upgrade.terms, false)
+    })?;
     let rollout: Rollout = client.view(body.clone())?;
     if !upgrade.wait {
         return print(session, &rollout, &body);
@@ -253,6 +258,7 @@ pub(super) fn follow(
 ) -> anyhow::Result<Exit> {
     let limit = session.timeout().unwrap_or(LIMIT);
     let begin = Instant::now();
+    let bar = Bar::new(session, "starting the rollout");
     let mut shown = String::new();
     let mut unjudged: Vec<String> = Vec::new();
     let path = format!("/v1/services/{}/rollouts/current", begun.service);
@@ -274,8 +280,9 @@ pub(super) fn follow(
                 .into());
         }
         let line = progress(&rollout);
+        bar.count(rollout.moved, rollout.partitions, &rollout.stage);
         if line != shown && !session.wants_json() {
-            session.print(&format!("{line}\n"))?;
+            bar.println(session, &line)?;
             shown.clone_from(&line);
         }
         if is_idle(&rollout) && !unjudged.contains(&rollout.stage) {
@@ -284,6 +291,7 @@ pub(super) fn follow(
         let settled = rollout.waits_for.is_empty();
         match rollout.state.as_str() {
             "done" | "finalized" if settled => {
+                drop(bar);
                 if !unjudged.is_empty() && !session.wants_json() {
                     let stages = unjudged.join(", ");
                     session.print(&format!("too few commands came to judge it by: {stages}\n"))?;
@@ -291,6 +299,7 @@ pub(super) fn follow(
                 return finish(session, &rollout, &body);
             }
             "rolled-back" => {
+                drop(bar);
                 finish(session, &rollout, &body)?;
                 let why = rollout.why.unwrap_or_default();
                 let what = format!("the rollout went back: {why}");

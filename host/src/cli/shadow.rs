@@ -9,8 +9,9 @@ use serde_json::Value;
 use super::args;
 use super::client::Client;
 use super::output::Session;
+use super::progress::spin_while;
 use super::report::{Exit, Failure};
-use super::rollout::{Released, TAKE_IN, component, service_of};
+use super::rollout::{Released, TAKE_IN, UPLOADING, component, service_of};
 use super::services;
 use super::table::{Table, size};
 
@@ -141,7 +142,10 @@ fn tried(
     if let Some(within) = wish.within {
         query.push(("for_ms", within.as_millis().to_string()));
     }
-    let mut body = client.post_bytes(path, &query, &component(file)?)?;
+    let bytes = component(file)?;
+    let mut body = spin_while(session, UPLOADING, || {
+        client.post_bytes(path, &query, &bytes)
+    })?;
     if !session.wants_json() {
         let begun: Report = client.view(body.clone())?;
         session.print(&format!("{}\n", head(&begun)))?;

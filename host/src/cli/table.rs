@@ -5,29 +5,30 @@
 use std::fmt;
 
 use bytesize::ByteSize;
+use comfy_table::{CellAlignment, presets};
 
 /// A table in the making.
 pub(super) struct Table {
-    columns: Vec<Column>,
-    rows: Vec<Vec<String>>,
+    table: comfy_table::Table,
+    columns: usize,
     indent: usize,
-}
-
-struct Column {
-    title: &'static str,
-    right: bool,
 }
 
 impl Table {
     /// A table with these titles; a title that starts with `>` aligns its column to the right.
-    pub(super) fn new(titles: &[&'static str]) -> Self {
-        let column = |title: &&'static str| Column {
-            title: title.strip_prefix('>').unwrap_or(title),
-            right: title.starts_with('>'),
-        };
+    pub(super) fn new(titles: &[&str]) -> Self {
+        let names = titles.iter().map(|title| title.trim_start_matches('>'));
+        let mut table = comfy_table::Table::new();
+        table.load_style(presets::NOTHING).set_header(names);
+        for (column, title) in table.column_iter_mut().zip(titles) {
+            column.set_padding((0, 2));
+            if title.starts_with('>') {
+                column.set_cell_alignment(CellAlignment::Right);
+            }
+        }
         Self {
-            columns: titles.iter().map(column).collect(),
-            rows: Vec::new(),
+            table,
+            columns: titles.len(),
             indent: 0,
         }
     }
@@ -47,43 +48,17 @@ impl Table {
                 cell.replace(['\n', '\r'], " ")
             }
         };
-        self.rows.push(cells.into_iter().map(tidy).collect());
-    }
-
-    fn line(&self, f: &mut fmt::Formatter<'_>, widths: &[usize], cells: &[&str]) -> fmt::Result {
-        let mut line = " ".repeat(self.indent);
-        for ((column, width), cell) in self.columns.iter().zip(widths).zip(cells) {
-            let gap = " ".repeat(width.saturating_sub(cell.chars().count()));
-            let (before, after) = if column.right {
-                (gap.as_str(), "")
-            } else {
-                ("", gap.as_str())
-            };
-            line.push_str(&format!("{before}{cell}{after}  "));
-        }
-        writeln!(f, "{}", line.trim_end())
+        self.table
+            .add_row(cells.into_iter().take(self.columns).map(tidy));
     }
 }
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut widths: Vec<usize> = self
-            .columns
-            .iter()
-            .map(|column| column.title.chars().count())
-            .collect();
-        for row in &self.rows {
-            for (width, cell) in widths.iter_mut().zip(row) {
-                *width = (*width).max(cell.chars().count());
-            }
-        }
-        let titles: Vec<&str> = self.columns.iter().map(|column| column.title).collect();
-        if titles.iter().any(|title| !title.is_empty()) {
-            self.line(f, &widths, &titles)?;
-        }
-        for row in &self.rows {
-            let cells: Vec<&str> = row.iter().map(String::as_str).collect();
-            self.line(f, &widths, &cells)?;
+        let indent = " ".repeat(self.indent);
+        // A header without titles is a blank line.
+        for line in self.table.lines().skip_while(|line| line.trim().is_empty()) {
+            writeln!(f, "{indent}{}", line.trim_end())?;
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use vnode_cluster::raft::voters::VOTERS_MAX;
 use super::args::Goal;
 use super::client::{Client, ClientError};
 use super::output::{ANSWER, Session};
+use super::progress::Bar;
 use super::report::{Exit, Failure};
 use super::transfers::{Transfer, Transfers};
 
@@ -21,8 +22,6 @@ const LIMIT: Duration = Duration::from_secs(60);
 const ANSWER_LEAST: Duration = Duration::from_secs(1);
 /// What has the same words as before and other numbers is written again after this time, unless it is drawn over.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
-/// Cells of a bar.
-const CELLS: usize = 22;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -85,14 +84,11 @@ pub(super) fn until(
     limit: Duration,
 ) -> anyhow::Result<Value> {
     let begin = Instant::now();
-    let mut progress = Progress::new(session.is_live());
+    let mut progress = Progress::new(session);
     let mut others = Vec::new();
     loop {
         let (why, moving) = match look(&client, goal) {
-            Ok(Look::Done(body)) => {
-                show(session, &progress.end())?;
-                return Ok(body);
-            }
+            Ok(Look::Done(body)) => return Ok(body),
             Ok(Look::Open {
                 why,
                 moving,
@@ -110,10 +106,9 @@ pub(super) fn until(
             },
             Err(error) => return Err(error.into()),
         };
-        show(session, &progress.step(&why, moving))?;
+        progress.step(session, &why, moving)?;
         let left = limit.saturating_sub(begin.elapsed());
         if left.is_zero() {
-            show(session, &progress.end())?;
             let limit = humantime::format_duration(limit);
             return Err(
                 Failure::ran_out(format!("not {} within {limit}: {why}", goal.word()))
@@ -319,22 +314,13 @@ fn first_line(error: &ClientError) -> String {
     text.lines().next().unwrap_or_default().to_owned()
 }
 
-fn show(session: &mut Session<'_>, text: &str) -> anyhow::Result<()> {
-    if !text.is_empty() && !session.wants_json() {
-        session.print(text)?;
-        session.out.flush()?;
-    }
-    Ok(())
-}
-
-/// How far a wait is: a bar that is drawn over on a terminal, else a line whenever something has changed.
+/// Shows how far a wait is: as a bar on a terminal, else as a line whenever something has changed.
 struct Progress {
-    live: bool,
+    bar: Bar,
     /// The most partitions that moved at once.
     most: usize,
-    shown: String,
-    /// When.
-    said: Option<Instant>,
+    /// The last line that was printed, and when.
+    printed: Option<(String, Instant)>,
 }
 
 /// All but the numbers.
@@ -343,56 +329,33 @@ fn words(line: &str) -> String {
 }
 
 impl Progress {
-    fn new(live: bool) -> Self {
+    fn new(session: &Session<'_>) -> Self {
         Self {
-            live,
+            bar: Bar::new(session, "waiting for the node"),
             most: 0,
-            shown: String::new(),
-            said: None,
+            printed: None,
         }
     }
 
-    /// What to print now.
-    fn step(&mut self, why: &str, moving: usize) -> String {
+    fn step(&mut self, session: &mut Session<'_>, why: &str, moving: usize) -> anyhow::Result<()> {
         self.most = self.most.max(moving);
-        let line = if self.live && moving > 0 {
-            bar(self.most - moving, self.most)
-        } else {
-            why.to_owned()
-        };
-        // A file or a pipe need not have each number.
-        let soon = self.said.is_some_and(|said| said.elapsed() < AGAIN_AFTER);
-        let same = !self.live && soon && words(&line) == words(&self.shown);
-        if line == self.shown || same {
-            return String::new();
+        match moving {
+            0 => self.bar.spin(why),
+            _ => self.bar.count(self.most - moving, self.most, why),
         }
-        self.said = Some(Instant::now());
-        self.shown.clone_from(&line);
-        if self.live {
-            format!("\r\u{1b}[K{line}")
-        } else {
-            format!("{line}\n")
+        if self.bar.is_visible() || session.wants_json() || self.repeats(why) {
+            return Ok(());
         }
+        self.printed = Some((why.to_owned(), Instant::now()));
+        self.bar.println(session, why)
     }
 
-    /// What to print when the wait is over: a line that was drawn over goes.
-    fn end(&self) -> String {
-        if self.live && !self.shown.is_empty() {
-            "\r\u{1b}[K".into()
-        } else {
-            String::new()
-        }
+    /// Whether `line` adds too little to the last one: a log need not have every number.
+    fn repeats(&self, line: &str) -> bool {
+        self.printed.as_ref().is_some_and(|(last, when)| {
+            line == last || (when.elapsed() < AGAIN_AFTER && words(line) == words(last))
+        })
     }
-}
-
-/// ` transfers  ██████░░░░  27/42`.
-fn bar(done: usize, all: usize) -> String {
-    let full = done * CELLS / all.max(1);
-    format!(
-        " transfers  {}{}  {done}/{all}",
-        "█".repeat(full),
-        "░".repeat(CELLS - full)
-    )
 }
 
 #[cfg(test)]

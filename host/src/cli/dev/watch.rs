@@ -1,15 +1,25 @@
 //! What a guest is made of, and whether it was saved since the last look.
 //!
-//! Files are compared by the time of their last change and their size; contents are the compiler's business.
+//! File system events say when to look. Files are then compared by modification time and size, so
+//! the several events of one save cause one build.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use super::super::report::Failure;
+use super::events::Events;
+
+/// How long the files must stay unchanged before they are built.
+const SETTLE: Duration = Duration::from_millis(200);
+/// How often to look without an event: network and container mounts may deliver none.
+const RESCAN: Duration = Duration::from_secs(2);
+/// The files in a project's root that affect its build.
+const ROOT_FILES: [&str; 2] = ["Cargo.toml", "build.rs"];
 
 /// What is watched.
+#[derive(Clone)]
 pub(super) enum Source {
     /// The directory of a guest project, which is built.
     Project(PathBuf),
@@ -48,13 +58,24 @@ impl Source {
         }
     }
 
+    /// Whether a change to `path` can change what [`Source::look`] finds.
+    pub(super) fn depends_on(&self, path: &Path) -> bool {
+        let Ok(inside) = path.strip_prefix(self.path()) else {
+            return self.path().starts_with(path);
+        };
+        let scratch = |name: &std::ffi::OsStr| is_scratch(&name.to_string_lossy());
+        path == self.path()
+            || ROOT_FILES.iter().any(|name| inside == Path::new(name))
+            || (inside.starts_with("src") && !inside.iter().any(scratch))
+    }
+
     /// Looks at all of it. What cannot be read is not there: the compiler says it better.
     pub(super) fn look(&self) -> Seen {
         let mut seen = Seen::new();
         match self {
             Source::Component(file) => note(&mut seen, file.clone()),
             Source::Project(folder) => {
-                for name in ["Cargo.toml", "build.rs"] {
+                for name in ROOT_FILES {
                     note(&mut seen, folder.join(name));
                 }
                 let mut folders = vec![folder.join("src")];
@@ -120,9 +141,25 @@ impl Watch {
         Watch { made, last }
     }
 
+    /// Blocks until files have been saved, and returns them.
+    pub(super) fn next_change(&mut self, source: &Source) -> Vec<PathBuf> {
+        loop {
+            // Subscribing before each look misses no save and covers replaced directories.
+            let events = Events::subscribe(source);
+            if let Some(changed) = self.look(source.look()) {
+                return changed;
+            }
+            match events {
+                Ok(events) if self.last == self.made => drop(events.next(RESCAN)),
+                // A save is in progress, or the system has no watches left and this polls.
+                _ => std::thread::sleep(SETTLE),
+            }
+        }
+    }
+
     /// The files that are not as they were when something was made last, once two looks in a row have seen the same: who is in
     /// the middle of saving several files is let finish. They count as made then.
-    pub(super) fn look(&mut self, now: Seen) -> Option<Vec<PathBuf>> {
+    fn look(&mut self, now: Seen) -> Option<Vec<PathBuf>> {
         let still = now == self.last;
         self.last = now;
         let changed = changed(&self.made, &self.last);

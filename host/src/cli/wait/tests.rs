@@ -200,22 +200,3 @@ fn a_node_that_is_not_there_yet_is_waited_for() {
     assert_eq!(exit_of(&error), Exit::Failed);
     assert_eq!(render(&error), "error: no such route");
 }
-
-#[test]
-fn a_terminal_gets_a_bar_that_goes() {
-    let mut progress = Progress::new(true);
-    assert_eq!(progress.end(), "");
-    let empty = "░".repeat(22);
-    assert_eq!(
-        progress.step("why", 42),
-        format!("\r\u{1b}[K transfers  {empty}  0/42")
-    );
-    assert_eq!(progress.step("why", 42), "");
-    let half = format!("{}{}", "█".repeat(11), "░".repeat(11));
-    assert_eq!(
-        progress.step("why", 21),
-        format!("\r\u{1b}[K transfers  {half}  21/42")
-    );
-    assert_eq!(progress.step("b is exiting", 0), "\r\u{1b}[Kb is exiting");
-    assert_eq!(progress.end(), "\r\u{1b}[K");
-}

@@ -1,0 +1,116 @@
+//! File system notifications about the sources of a guest.
+
+use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
+
+use notify::{Config, Event, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher};
+
+use super::watch::Source;
+
+/// A subscription to changes of a [`Source`].
+pub(super) struct Events {
+    received: Receiver<Event>,
+    _watcher: RecommendedWatcher,
+}
+
+impl Events {
+    /// Watches directories and not files, because many editors save by replacing the file.
+    pub(super) fn subscribe(source: &Source) -> notify::Result<Self> {
+        let (sender, received) = mpsc::channel();
+        let filter = source.clone();
+        let forward = move |event: notify::Result<Event>| {
+            // After an error or a queue overflow, anything may have changed.
+            let event = event.unwrap_or_default();
+            if event.paths.is_empty() || event.paths.iter().any(|path| filter.depends_on(path)) {
+                drop(sender.send(event));
+            }
+        };
+        let config = Config::default().with_event_kinds(EventKindMask::CORE);
+        let mut watcher = RecommendedWatcher::new(forward, config)?;
+        // `cargo clean` removes the directory of a component; its parent sees it come back.
+        if let Some(folder) = source.path().ancestors().find(|path| path.is_dir()) {
+            watcher.watch(folder, RecursiveMode::NonRecursive)?;
+        }
+        let sources = source.path().join("src");
+        if sources.is_dir() {
+            watcher.watch(&sources, RecursiveMode::Recursive)?;
+        }
+        Ok(Self {
+            received,
+            _watcher: watcher,
+        })
+    }
+
+    /// The next event, or `None` if there is none within `limit`.
+    pub(super) fn next(&self, limit: Duration) -> Option<Event> {
+        self.received.recv_timeout(limit).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::{Path, PathBuf};
+
+    use super::*;
+
+    fn project() -> (tempfile::TempDir, PathBuf) {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path().canonicalize().unwrap();
+        for name in ["src", "target"] {
+            fs::create_dir(root.join(name)).unwrap();
+        }
+        for name in ["Cargo.toml", "src/lib.rs", "target/made.wasm"] {
+            fs::write(root.join(name), "").unwrap();
+        }
+        (folder, root)
+    }
+
+    /// The paths of the first event that `change` causes.
+    fn first_event(source: &Source, change: impl FnOnce()) -> Vec<PathBuf> {
+        let events = Events::subscribe(source).unwrap();
+        change();
+        events.next(Duration::from_secs(60)).unwrap().paths
+    }
+
+    fn save_by_rename(file: &Path) {
+        let temporary = file.with_file_name(".saving");
+        fs::write(&temporary, "new").unwrap();
+        fs::rename(temporary, file).unwrap();
+    }
+
+    #[test]
+    fn saving_by_rename_is_noticed_and_build_output_is_not() {
+        for name in ["Cargo.toml", "src/lib.rs"] {
+            let (_folder, root) = project();
+            let paths = first_event(&Source::of(&root).unwrap(), || {
+                fs::write(root.join("target/made.wasm"), "built").unwrap();
+                fs::write(root.join("Cargo.lock"), "").unwrap();
+                save_by_rename(&root.join(name));
+            });
+            assert_eq!(paths, [root.join(name)]);
+        }
+    }
+
+    #[test]
+    fn a_new_subfolder_and_its_files_are_noticed() {
+        let (_folder, root) = project();
+        let source = Source::of(&root).unwrap();
+        let (deep, file) = (root.join("src/deep"), root.join("src/deep/more.rs"));
+        let paths = first_event(&source, || fs::create_dir(&deep).unwrap());
+        assert_eq!(paths, [deep]);
+        let paths = first_event(&source, || fs::write(&file, "").unwrap());
+        assert_eq!(paths, [file]);
+    }
+
+    #[test]
+    fn a_component_is_followed_when_its_directory_is_recreated() {
+        let (_folder, root) = project();
+        let (target, file) = (root.join("target"), root.join("target/made.wasm"));
+        let source = Source::of(&file).unwrap();
+        fs::remove_dir_all(&target).unwrap();
+        let paths = first_event(&source, || fs::create_dir(&target).unwrap());
+        assert_eq!(paths, [target]);
+        assert_eq!(first_event(&source, || save_by_rename(&file)), [file]);
+    }
+}

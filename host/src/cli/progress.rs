@@ -1,0 +1,156 @@
+//! Progress bars on standard error, for commands that wait.
+//!
+//! A bar is drawn only in an interactive session with text output. Otherwise it is hidden, and the
+//! command prints plain lines or nothing.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
+
+use super::output::Session;
+
+const SPINNER: &str = "{spinner} {wide_msg} {elapsed}";
+/// For a number of things, such as partitions.
+const COUNT: &str = "{spinner} {bar:22} {pos}/{len}  {wide_msg} {elapsed}";
+/// For a known duration; the message says how much of it has passed.
+const TIME: &str = "{bar:16} {wide_msg}";
+const TICK: Duration = Duration::from_millis(100);
+
+/// One line that shows progress. It is erased when this is dropped.
+pub(super) struct Bar(ProgressBar);
+
+impl Bar {
+    /// Starts as a spinner with a message.
+    pub(super) fn new(session: &Session<'_>, message: &str) -> Self {
+        // With standard output in a pipe, the reader's output would run into the bar.
+        if !session.is_live() || session.wants_json() || !std::io::stderr().is_terminal() {
+            return Self(ProgressBar::hidden());
+        }
+        let bar = Self::on(ProgressDrawTarget::stderr());
+        bar.spin(message);
+        bar.0.enable_steady_tick(TICK);
+        bar
+    }
+
+    fn on(target: ProgressDrawTarget) -> Self {
+        Self(ProgressBar::with_draw_target(None, target).with_finish(ProgressFinish::AndClear))
+    }
+
+    /// Whether the user sees it.
+    pub(super) fn is_visible(&self) -> bool {
+        !self.0.is_hidden()
+    }
+
+    /// Shows a spinner, for work of unknown length.
+    pub(super) fn spin(&self, message: &str) {
+        self.draw(SPINNER, 0, 0, message);
+    }
+
+    /// Shows that `done` of `total` things are done.
+    pub(super) fn count(&self, done: usize, total: usize, message: &str) {
+        self.draw(COUNT, done as u64, total as u64, message);
+    }
+
+    /// Shows that `elapsed` of `total` has passed.
+    pub(super) fn time(&self, elapsed: Duration, total: Duration, message: &str) {
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        self.draw(TIME, millis(elapsed), millis(total), message);
+    }
+
+    /// Prints a line to standard output, above the bar.
+    pub(super) fn println(&self, session: &mut Session<'_>, line: &str) -> anyhow::Result<()> {
+        self.0.suspend(|| {
+            session.print(&format!("{line}\n"))?;
+            Ok(session.out.flush()?)
+        })
+    }
+
+    fn draw(&self, template: &str, position: u64, length: u64, message: &str) {
+        if let Ok(style) = ProgressStyle::with_template(template) {
+            self.0.set_style(style);
+        }
+        self.0.update(|state| {
+            state.set_len(length);
+            state.set_pos(position);
+        });
+        self.0.set_message(message.to_owned());
+    }
+}
+
+/// Shows a spinner while `work` runs.
+pub(super) fn spin_while<T>(session: &Session<'_>, message: &str, work: impl FnOnce() -> T) -> T {
+    let _spinner = Bar::new(session, message);
+    work()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::sync::{Arc, Mutex};
+
+    use indicatif::TermLike;
+
+    use super::*;
+
+    /// A terminal of one line.
+    #[derive(Clone, Debug, Default)]
+    struct Screen(Arc<Mutex<String>>);
+
+    impl Screen {
+        fn text(&self) -> String {
+            self.0.lock().unwrap().clone()
+        }
+    }
+
+    impl TermLike for Screen {
+        fn width(&self) -> u16 {
+            80
+        }
+        fn move_cursor_up(&self, _: usize) -> io::Result<()> {
+            Ok(())
+        }
+        fn move_cursor_down(&self, _: usize) -> io::Result<()> {
+            Ok(())
+        }
+        fn move_cursor_right(&self, _: usize) -> io::Result<()> {
+            Ok(())
+        }
+        fn move_cursor_left(&self, _: usize) -> io::Result<()> {
+            Ok(())
+        }
+        fn write_line(&self, text: &str) -> io::Result<()> {
+            self.write_str(text)
+        }
+        fn write_str(&self, text: &str) -> io::Result<()> {
+            self.0.lock().unwrap().push_str(text);
+            Ok(())
+        }
+        fn clear_line(&self) -> io::Result<()> {
+            self.0.lock().unwrap().clear();
+            Ok(())
+        }
+        fn flush(&self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_terminal_gets_a_bar_that_goes() {
+        let screen = Screen::default();
+        let bar = Bar::on(ProgressDrawTarget::term_like(Box::new(screen.clone())));
+        let shows = |part: &str| assert!(screen.text().contains(part), "{}", screen.text());
+        assert_eq!(screen.text(), "");
+        bar.count(0, 42, "why");
+        shows(&format!("{} 0/42  why", "░".repeat(22)));
+        bar.count(21, 42, "why");
+        shows(&format!("{}{} 21/42", "█".repeat(11), "░".repeat(11)));
+        bar.time(Duration::from_secs(1), Duration::from_secs(4), "1s of 4s");
+        shows(&format!("{}{} 1s of 4s", "█".repeat(4), "░".repeat(12)));
+        bar.spin("b is exiting");
+        shows("b is exiting");
+        assert!(!screen.text().contains(['█', '░']));
+        drop(bar);
+        assert_eq!(screen.text(), "");
+    }
+}
