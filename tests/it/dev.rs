@@ -215,7 +215,10 @@ fn what_is_saved_is_what_answers() {
     fs::write(&source, format!("{second}oops")).expect("the source is written");
     dev.says(
         1,
-        &["--> src/lib.rs:", "not swapped: the one before serves on"],
+        &[
+            "--> src/lib.rs:",
+            "not swapped: the previous version keeps serving",
+        ],
     );
     assert_eq!(one.run("COUNT a"), Reply::Int(1001));
     fs::write(&source, second.replace("1000", "2000")).expect("the source is written");

@@ -61,7 +61,7 @@ pub(super) fn facts(node: SocketAddr, timeout: Duration) -> Result<NodeFacts, Be
         |reply| match reply {
             Reply::Bulk(text) => Ok(String::from_utf8_lossy(text).into_owned()),
             Reply::Error(words) => Err(String::from_utf8_lossy(words).into_owned()),
-            _ => Err("INFO is answered by something else than text".into()),
+            _ => Err("the reply to INFO is not text".into()),
         },
     )?;
     Ok(read_facts(node, &text))
@@ -162,7 +162,7 @@ impl Line {
             let answer = self.hear(|reply| match reply {
                 Reply::Simple(b"OK") => Ok(None),
                 Reply::Error(words) => Ok(Some(String::from_utf8_lossy(words).into_owned())),
-                _ => Err("a put is answered by something else than OK".into()),
+                _ => Err("the reply to a put is not OK".into()),
             })?;
             if let Some(words) = answer {
                 refused.push(*key);

@@ -66,23 +66,23 @@ impl FromStr for Fault {
         let wrong = |why: &str| format!("{why}; {FORM}");
         let (time, action) = text
             .split_once(':')
-            .ok_or_else(|| wrong("there is no time"))?;
+            .ok_or_else(|| wrong("the time is missing"))?;
         let at = vnode_config::duration::parse(time.trim())
-            .map_err(|error| wrong(&format!("{time:?} is no time: {error}")))?;
+            .map_err(|error| wrong(&format!("{time:?} is not a valid time: {error}")))?;
         let (word, rest) = action
             .trim()
             .split_once(char::is_whitespace)
             .unwrap_or((action.trim(), ""));
         let rest = rest.trim().to_owned();
         if rest.is_empty() {
-            return Err(wrong("it does not say to whom or what"));
+            return Err(wrong("the node or command is missing"));
         }
         let action = match word {
             "kill" => Action::Signal("KILL", rest),
             "stop" => Action::Signal("STOP", rest),
             "cont" => Action::Signal("CONT", rest),
             "run" => Action::Run(rest),
-            _ => return Err(wrong(&format!("{word:?} is nothing that can be done"))),
+            _ => return Err(wrong(&format!("{word:?} is not a known action"))),
         };
         Ok(Self { at, action })
     }
@@ -285,12 +285,12 @@ mod tests {
     #[test]
     fn what_is_no_fault_is_refused_with_the_form() {
         for (text, why) in [
-            ("kill node2", "there is no time"),
-            ("soon:kill a", "\"soon\" is no time"),
-            ("1s:kill", "does not say to whom"),
-            ("1s:run ", "does not say to whom"),
-            ("1s:hug a", "\"hug\" is nothing that can be done"),
-            ("", "there is no time"),
+            ("kill node2", "the time is missing"),
+            ("soon:kill a", "\"soon\" is not a valid time"),
+            ("1s:kill", "node or command is missing"),
+            ("1s:run ", "node or command is missing"),
+            ("1s:hug a", "\"hug\" is not a known action"),
+            ("", "the time is missing"),
         ] {
             let error = text.parse::<Fault>().unwrap_err();
             assert!(

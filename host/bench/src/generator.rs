@@ -279,7 +279,7 @@ impl<'a> Generator<'a> {
             }
             let stuck = |seat: &Seat| matches!(seat.link, Link::Opening(_, since) if now.saturating_sub(since) > OPENING);
             if self.seats.get(number).is_some_and(stuck) {
-                self.lose(number, "lost", "the node does not take the connection");
+                self.lose(number, "lost", "cannot connect to the node");
             }
         }
     }

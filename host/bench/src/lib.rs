@@ -60,15 +60,15 @@ pub enum BenchError {
     },
     /// There are more connections than the system gives to a process.
     #[error(
-        "this process may not open as many connections\n  next: `ulimit -n 65536` allows more in this shell; fewer --workers need fewer"
+        "the open-file limit is too low for this many connections\n  next: `ulimit -n 65536` raises it in this shell; or use fewer --workers"
     )]
     Files(#[source] std::io::Error),
     /// Somebody ended it before it began to measure.
-    #[error("ended before all keys were filled, so nothing was measured")]
+    #[error("stopped before all keys were filled, so nothing was measured")]
     Stopped,
     /// It answers something else than what is needed to begin.
     #[error(
-        "the node does not do what a run begins with: {words}\n  in: {node}\n  next: `host status` says what is wrong with a node; --timeout waits longer"
+        "cannot prepare the run: {words}\n  in: {node}\n  next: `host status` says what is wrong with a node; --timeout waits longer"
     )]
     Refused {
         /// Which node.
@@ -84,7 +84,7 @@ pub enum BenchError {
     Keys(String),
     /// A fault that could not be done when its time comes.
     #[error(
-        "cannot {label:?}: {why}\n  next: `host cluster status` has the names of nodes; signals reach those of this machine alone"
+        "cannot {label:?}: {why}\n  next: `host cluster status` has the names of nodes; only nodes on this machine can be signalled"
     )]
     Fault {
         /// In a few words.
@@ -99,7 +99,7 @@ pub enum BenchError {
     #[error("a thread of the generator ended early")]
     Thread,
     /// The library refuses to make a histogram.
-    #[error("cannot keep latencies: {0}")]
+    #[error("cannot create a latency histogram: {0}")]
     Histogram(String),
 }
 

@@ -31,7 +31,7 @@ fn write(out: &mut String, report: &Report) -> std::fmt::Result {
     if report.not_sent > 0 {
         writeln!(
             out,
-            "**The load could not be made**: {} operations were meant to be sent and were not, because every connection waited. \
+            "**The load could not be made**: {} operations were due but not sent, because every connection was busy. \
              The latencies of those that would have come last are missing.\n",
             grouped(report.not_sent)
         )?;
@@ -39,7 +39,7 @@ fn write(out: &mut String, report: &Report) -> std::fmt::Result {
     operations(out, report)?;
     failures(out, report)?;
     if !report.marks.is_empty() {
-        writeln!(out, "## What was done meanwhile\n")?;
+        writeln!(out, "## Injected faults\n")?;
         for mark in &report.marks {
             let failed = mark
                 .error
@@ -115,14 +115,14 @@ fn failures(out: &mut String, report: &Report) -> std::fmt::Result {
             out,
             "| {} | {} | {} | {first} |",
             text(&failure.operation),
-            text(&failure.kind),
+            text(failure.label()),
             grouped(failure.count)
         )?;
     }
     writeln!(
         out,
-        "\n`missing`, `wrong`, `stale`, `unexpected`: the answer was not true. `timeout`, `lost`, `malformed`: there was none, and nobody knows \
-         whether the operation happened. Anything else is what the node said.\n"
+        "\n`missing`, `wrong`, `stale`, `unexpected`: the reply was incorrect. `timeout`, `disconnected` (`lost` in report.json), `malformed`: there was no usable reply, so it is unknown \
+         whether the operation happened. Any other kind is the first word of the node's error.\n"
     )
 }
 
@@ -201,7 +201,7 @@ fn circumstances(out: &mut String, report: &Report) -> std::fmt::Result {
     if report.connections_lost > 0 {
         writeln!(
             out,
-            "- connections lost or refused: {}",
+            "- connections closed or refused: {}",
             report.connections_lost
         )?;
     }

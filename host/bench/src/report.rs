@@ -187,6 +187,16 @@ pub struct Failure {
     pub first: String,
 }
 
+impl Failure {
+    /// The kind as shown to people, to whom `lost` would read as lost data.
+    pub fn label(&self) -> &str {
+        match self.kind.as_str() {
+            "lost" => "disconnected",
+            kind => kind,
+        }
+    }
+}
+
 /// What was done to the nodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct MarkView {

@@ -233,3 +233,16 @@ fn markup_from_users_and_servers_stays_text() {
         assert!(page.contains(expected), "{expected} is not in {page}");
     }
 }
+
+#[test]
+fn a_closed_connection_does_not_read_as_lost_data() {
+    let mut report = sample(2);
+    report.failures[0].kind = "lost".into();
+    let page = markdown(&report);
+    assert!(
+        page.contains("| get-own-puts | disconnected | 3 |"),
+        "{page}"
+    );
+    let json = serde_json::to_value(&report).unwrap();
+    assert_eq!(json["failures"][0]["kind"], "lost");
+}

@@ -252,7 +252,7 @@ impl Worker {
 /// The words of a wrong answer: enough to look at the key.
 fn explain(asked: &Asked, reply: Reply<'_>, lie: Lie) -> String {
     let known = match asked.known {
-        Known::Nothing => "nothing was known of it".into(),
+        Known::Nothing => "no earlier value is known".into(),
         Known::Loaded => "it was filled before the run".into(),
         Known::Seen(number) => format!("{number} was acknowledged"),
     };

@@ -224,7 +224,9 @@ impl Workload {
             return Err(wrong("no operation has a weight".into()));
         }
         if has(Check::GetOwnPut) && !has(Check::Put) {
-            return Err(wrong("nobody can read own puts without putting".into()));
+            return Err(wrong(
+                "get-own-puts cannot run without putting: give put a weight".into(),
+            ));
         }
         Ok(self)
     }

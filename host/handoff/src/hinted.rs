@@ -100,7 +100,7 @@ async fn hand_back_one(
             .ring()
             .is_owner(owner, hint.partition)
     {
-        return Err(Stop::Held("the partition changes its owner".into()));
+        return Err(Stop::Held("the partition is changing owner".into()));
     }
     sending.enter(match hint.kept_until {
         Some(_) => Phase::Cleanup,

@@ -155,7 +155,7 @@ impl HandoffManager {
         });
         for which in over {
             if view.owns(which.partition) {
-                self.log_event(which, "was given up");
+                self.log_event(which, "was cancelled");
                 self.transfers().forget(which);
             }
         }
@@ -166,8 +166,10 @@ impl HandoffManager {
         match self.try_to_carry(which, to, attempt).await {
             Ok(()) => {
                 self.carried().there.insert(partition, to.clone());
-                self.transfers()
-                    .explain(which, "all rows are there; the flip comes next");
+                self.transfers().explain(
+                    which,
+                    "all rows are copied; the ownership change comes next",
+                );
                 self.carried_one.notify_one();
             }
             Err(stop) => self.stopped(which, stop),
@@ -286,7 +288,7 @@ impl HandoffManager {
         let failed = match tokio::time::timeout(REST_WITHIN, rest).await {
             Ok(Ok(())) => return true,
             Ok(Err(failure)) => failure.to_string(),
-            Err(_) => format!("the rest of its rows took longer than {REST_WITHIN:?}"),
+            Err(_) => format!("sending the partition's last rows took longer than {REST_WITHIN:?}"),
         };
         // It is brought over again while it is served.
         self.carried().there.remove(&partition);

@@ -93,7 +93,7 @@ pub fn start_here(handoff: &Arc<HandoffManager>, partition: PartitionId) -> Resu
     let (which, me) = (repair(partition), view.me());
     if !view.owns(partition) {
         return Err(format!(
-            "partition {partition} belongs to another node by now; ask again"
+            "partition {partition} now belongs to another node; retry"
         ));
     }
     if handoff.transfers().all().contains_key(&which) {
@@ -182,7 +182,10 @@ pub(crate) async fn pull(
     for service in handoff.runtime.services() {
         make_durable(&handoff.runtime, service, which.partition).await?;
     }
-    handoff.log_event(which, "is over: it has what the others have");
+    handoff.log_event(
+        which,
+        "is over: the partition has the data of its other replicas",
+    );
     handoff.transfers().finish(which);
     Ok(())
 }

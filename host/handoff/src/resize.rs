@@ -100,7 +100,7 @@ async fn follow(resizer: &Resizer) {
             }
         };
         if let Err(why) = done {
-            tracing::warn!(%why, "the ring cannot be resized here; it is tried again");
+            tracing::warn!(%why, "cannot resize the ring on this node; retrying");
             resizer.resizing().reason = Some(why.to_string());
             tokio::time::sleep(RETRY_AFTER).await;
         }
@@ -196,7 +196,7 @@ impl Resizer {
         }
         self.write_ring_down(size)?;
         while let Some((from, split)) = self.left_behind(size) {
-            tracing::info!(%from, to = %size, "rows of another ring get the numbers of this one");
+            tracing::info!(%from, to = %size, "renumbering rows for the current ring size");
             self.inherit((from, size), &split).await?;
             self.runtime.scheduler.cells().retire(from);
         }
@@ -252,7 +252,7 @@ impl Resizer {
 
     async fn say(&self, event: ResizeEvent) {
         if let Err(error) = self.runtime.cluster.propose(MapEvent::Resize(event)).await {
-            tracing::debug!(%error, "a step of the resize was not agreed on; it is tried again");
+            tracing::debug!(%error, "a resize step was not committed; retrying");
         }
     }
 

@@ -136,10 +136,10 @@ impl HandoffManager {
             return Ok(());
         }
         if self.runtime.router.is_draining() {
-            return Err("it is about to end".into());
+            return Err("the receiver is shutting down".into());
         }
         if which.kind == Kind::Ownership && !hints::is_incoming(&self.runtime, which.partition) {
-            return Err("it has not heard yet that the partition is to come".into());
+            return Err("the receiver does not know of this ownership change yet".into());
         }
         if which.kind == Kind::Ownership
             && let Some(why) = vnodes::lacks_version(&self.runtime, which.partition)

@@ -262,7 +262,7 @@ impl<'a> TransferReport<'a> {
         drop(transfers);
         let here = (view.me(), view.me());
         let why = self.runtime.replica_state.obstacle();
-        let why = why.unwrap_or_else(|| "it is incomplete and waits for its turn".into());
+        let why = why.unwrap_or_else(|| "the partition is incomplete and queued for repair".into());
         all.extend(waiting.into_iter().map(|partition| {
             let id = REPAIR_IDS + u64::from(partition.number());
             TransferStatus::waiting(id, repair(partition), here).because(Some(why.clone()))
@@ -338,11 +338,12 @@ fn resize_phase(view: &View, resize: &Resize) -> (Phase, Option<String>) {
         ResizeStage::Cleaning { .. } if resize.is_left(me) => (Phase::Cleanup, None),
         ResizeStage::Cleaning { left } => {
             let other = left.first();
-            let why = other.map(|node| format!("{node} still has rows by the old numbers"));
+            let why =
+                other.map(|node| format!("{node} still has rows numbered for the old ring size"));
             (Phase::Waiting, why)
         }
         ResizeStage::Filling { .. } if !view.map().transfers().is_empty() => {
-            let why = "partitions move first, so that every node has all that it is to join";
+            let why = "the resize waits for ownership transfers to finish";
             (Phase::Waiting, Some(why.into()))
         }
         ResizeStage::Filling { .. } if !resize.has_filled(me) => (Phase::Copying, None),
@@ -358,8 +359,11 @@ fn resize_phase(view: &View, resize: &Resize) -> (Phase, Option<String>) {
 /// Why a partition that was not tried yet is still here.
 fn reason(view: &View, to: &NodeName, objects: u64) -> String {
     match objects {
-        _ if !view.is_seen(to) => format!("{to}, which is to own it, is unreachable"),
-        0 => "it is about to be handed over".into(),
-        objects => format!("{} serves it on: it holds {objects} objects", view.me()),
+        _ if !view.is_seen(to) => format!("{to}, the new owner, is unreachable"),
+        0 => "the partition is about to be handed over".into(),
+        objects => format!(
+            "{} still serves the partition, which holds {objects} objects",
+            view.me()
+        ),
     }
 }

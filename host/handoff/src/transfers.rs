@@ -458,14 +458,16 @@ impl Transfers {
         }
         let mut going = self.all.iter().filter(|(_, one)| one.sending);
         if going.any(|(other, _)| other.partition == which.partition) {
-            return Err("it sends rows of that partition itself".into());
+            return Err("the receiver is itself sending this partition".into());
         }
         let max = usize::from(self.limits().in_max);
         let name = (from.clone(), which);
         let incoming = self.incoming.keys();
         let receiving = incoming.filter(|(_, one)| one.kind == which.kind).count();
         if !self.incoming.contains_key(&name) && receiving >= max {
-            return Err(format!("it receives {receiving} of {max} at once"));
+            return Err(format!(
+                "the receiver is at its limit of incoming transfers ({receiving} of {max})"
+            ));
         }
         self.incoming.insert(name, now + LEASE);
         Ok(())

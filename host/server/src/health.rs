@@ -115,8 +115,8 @@ impl HealthReport {
         if view.claimant().is_none() {
             problems.push(Problem::new(
                 "no_claimant",
-                "no claimant is known: changes of the cluster wait, commands go on",
-                "start the voters that are down: a majority has to be up; if it is lost for good, end a survivor and ask `host recover --data DIR`",
+                "no claimant is known: cluster changes are blocked, but commands are still served",
+                "start the voters that are down: a majority has to be up; if it is lost for good, stop a surviving node and run `host recover --data DIR`",
             ));
         }
         problems.extend(paused_rollouts(&view));
@@ -136,10 +136,10 @@ impl HealthReport {
     pub fn tell_of_traps(&self, service: &str, commands: u64) {
         let text = match commands {
             0 => return,
-            1 => format!("a command of {service} trapped; the log of this node has its last words"),
-            some => format!(
-                "{some} commands of {service} trapped; the log of this node has their last words"
-            ),
+            1 => format!("a command of {service} trapped; this node's log has the details"),
+            some => {
+                format!("{some} commands of {service} trapped; this node's log has the details")
+            }
         };
         let view = self.runtime.view();
         let (feed, epoch) = (self.runtime.cluster.feed(), view.map().epoch());
@@ -165,8 +165,8 @@ impl HealthReport {
         self.runtime.router.is_draining().then(|| {
             Problem::new(
                 "draining",
-                "the node is draining: it finishes what is under way and ends",
-                "wait for it to end, or start it again afterwards",
+                "the node is draining: it finishes the commands in flight and stops",
+                "wait for the node to stop, then restart it if needed",
             )
             .stopping(true)
         })
@@ -191,7 +191,7 @@ impl HealthReport {
             problems.push(Problem::new(
                 "storage_read_only",
                 format!("writes are refused: {why} ({})", path.display()),
-                "make room on the disk or replace it; reads go on",
+                "free space on the disk or replace it; reads go on",
             ));
         }
         problems.extend(readiness::replica_problem(&self.runtime.replica_state));
@@ -228,7 +228,7 @@ impl HealthReport {
             awaits.join(", ")
         );
         let hint =
-            "start one of these members; `host cluster leave` gives the join up and ends this node";
+            "start one of these members; `host cluster leave` cancels the join and stops this node";
         (!awaits.is_empty()).then(|| Problem::new("joining", text, hint))
     }
 }
@@ -318,7 +318,7 @@ fn paused_rollouts(view: &View) -> impl Iterator<Item = Problem> {
             Problem::new(
                 "rollout_paused",
                 format!("the rollout of {service} to {to} is paused: {why}"),
-                "`host guest advance` goes on, `host guest rollback` goes back",
+                "`host guest advance` resumes it, `host guest rollback` returns to the old version",
             )
             .about(service),
         )

@@ -13,15 +13,16 @@ use super::templates::Template;
 const EXAMPLES: &str = "\
 Examples:
   host --vnode kv                     start a node with the built-in key-value guest
-  host --vnode kv.wasm --port 7389    another guest, on other ports
-  redis-cli -p 7379 set hello world   talk to it with any Redis client
-  host call get hello                 or without one
-  host status                         is it well, and if not, why
-  host new counter --template counter start a guest of your own
+  host --vnode kv.wasm --port 7389    start a node with your own guest, on other ports
+  redis-cli -p 7379 set hello world   send a command with any Redis client
+  host call get hello                 send a command without a Redis client
+  host status                         check the node's health
+  host new counter --template counter create a guest project
 
 Exit codes: 0 ok, 1 failed, 2 usage, 3 unhealthy, 4 --wait ran out, 5 refused";
 
-/// A host for vnodes whose logic is a WebAssembly component. Without a command it starts a node.
+/// Runs WebAssembly components (guests) as vnodes on a replicated ring. Starts a node if no command
+/// is given.
 #[derive(Debug, Parser)]
 #[command(name = "host", version, after_help = EXAMPLES, max_term_width = 120)]
 pub struct Cli {
@@ -40,7 +41,7 @@ pub struct Cli {
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Common options")]
 pub struct Global {
-    /// HTTP address of the node to ask
+    /// HTTP address of the node to connect to
     #[arg(
         short,
         long,
@@ -51,7 +52,7 @@ pub struct Global {
         hide_env_values = true
     )]
     pub endpoint: String,
-    /// Text for people, or the JSON of the HTTP API
+    /// Output format: text, or the JSON of the HTTP API
     #[arg(
         long,
         global = true,
@@ -62,7 +63,7 @@ pub struct Global {
         value_name = "text|json"
     )]
     pub format: Format,
-    /// Colours; auto is on a terminal and without NO_COLOR
+    /// When to use colours; auto means on a terminal, unless NO_COLOR is set
     #[arg(
         long,
         global = true,
@@ -73,7 +74,7 @@ pub struct Global {
         value_name = "auto|always|never"
     )]
     pub color: Color,
-    /// Longest wait for the node's answer, 10s by default; with `cluster wait` for what is awaited, 60s
+    /// Time limit for the node's reply (default 10s), or for all of `cluster wait` (default 60s)
     #[arg(long, global = true, value_name = "TIME", value_parser = duration)]
     pub timeout: Option<Duration>,
 }
@@ -109,50 +110,50 @@ pub enum Color {
 /// All commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start a node; the same as `host` with these flags and no command
+    /// Start a node (the default command)
     Run(RunArgs),
-    /// Run one command of a guest and print its reply as redis-cli does
+    /// Run one guest command and print its reply as redis-cli does
     Call(Call),
-    /// Verdict on the node and its problems; exit 3 when not ok
+    /// Show the node's health and any problems; exit 3 if it is unhealthy
     Status,
-    /// The cluster and its members
+    /// Show and change cluster membership
     #[command(subcommand)]
     Cluster(Cluster),
-    /// Who owns which part of the ring
+    /// Show which node owns each partition
     Ring {
         /// What to show; all of it without a command.
         #[command(subcommand)]
         command: Option<Ring>,
     },
-    /// Partitions on their way from node to node
+    /// List and control partition transfers between nodes
     Transfers {
-        /// List them again whenever they change, until none is left
+        /// Refresh the list until no transfer is left
         #[arg(long)]
         watch: bool,
-        /// What to say of them, instead of listing them.
+        /// A change to make instead of listing the transfers.
         #[command(subcommand)]
         command: Option<Transfers>,
     },
-    /// The vnodes of the node
+    /// Show the node's vnodes
     #[command(subcommand)]
     Vnode(Vnode),
-    /// The guests that the node runs
+    /// Show the running guests and roll out new versions
     #[command(subcommand)]
     Guest(Guest),
-    /// The node itself
+    /// Control the node's process
     #[command(subcommand)]
     Node(Node),
-    /// What a component is: name, version, interface, imports, commands
+    /// Show a component's name, version, interface, imports and commands
     Inspect {
-        /// A component.
+        /// A .wasm component, or the name of a built-in guest
         file: PathBuf,
     },
-    /// Conformance run of a component: commands, restart, merge, limits, hostile arguments
+    /// Run conformance checks on a component: commands, restart, merge, limits, bad arguments
     Check {
-        /// A component.
+        /// A .wasm component, or the name of a built-in guest
         file: PathBuf,
     },
-    /// A new guest project
+    /// Create a guest project
     New(New),
     /// Build a guest project for wasm32-wasip2 and inspect the result
     Build {
@@ -160,22 +161,23 @@ pub enum Command {
         #[arg(default_value = ".")]
         dir: PathBuf,
     },
-    /// Nodes to try a guest on: build it, serve it, and swap it whenever it is saved
+    /// Build a guest, serve it on temporary nodes, and hot-swap it on every save
     Dev(Dev),
-    /// Settings of a node: all of them, those of a file, those in force
+    /// Print default or effective settings, or check a settings file
     #[command(subcommand)]
     Config(Settings),
-    /// Certificates for TLS between nodes
+    /// Create certificates for TLS between nodes
     #[command(subcommand)]
     Tls(Tls),
-    /// Go on with one stopped node when the majority of the voters, or the cluster that it was joining, is lost for good
+    /// Recover a stopped node after the permanent loss of most voters, or of the cluster it was
+    /// joining
     Recover(Recover),
-    /// Load for the cluster: what it does in a second, how long that takes, and whether the answers are true
+    /// Measure throughput and latency under load, and verify the replies
     #[command(subcommand)]
     Bench(Bench),
-    /// Completion script for a shell
+    /// Print a shell completion script
     Completions {
-        /// Which shell.
+        /// The shell to print the script for
         shell: clap_complete::Shell,
     },
 }
@@ -183,10 +185,10 @@ pub enum Command {
 /// A command of a guest.
 #[derive(Args, Debug)]
 pub struct Call {
-    /// Also tell what each vnode did; stands before the command
+    /// Also show what each vnode did; put this flag before the command
     #[arg(long)]
     pub trace: bool,
-    /// COMMAND or SERVICE.COMMAND, in any case, and its arguments
+    /// COMMAND or SERVICE.COMMAND (case-insensitive), followed by its arguments
     #[arg(
         required = true,
         trailing_var_arg = true,
@@ -199,59 +201,61 @@ pub struct Call {
 /// Commands about the cluster.
 #[derive(Debug, Subcommand)]
 pub enum Cluster {
-    /// Members, their state, their share of the ring, and the staged changes
+    /// Show the members, their state and share of the ring, and the staged changes
     Status,
-    /// Stage that the node joins the cluster of another
+    /// Stage this node's join to another cluster
     Join {
         /// Peer or HTTP address of any member of that cluster
         #[arg(value_name = "ADDR")]
         address: String,
     },
-    /// Stage that a node hands over what it owns, and goes; if its join is not committed yet, take that back at once
+    /// Stage a node's leave: it hands off its partitions and stops. Cancels an uncommitted join at
+    /// once
     Leave {
-        /// The node at the endpoint without it
+        /// The node that leaves [default: the node at --endpoint]
         node: Option<String>,
     },
-    /// Stage that a joining node takes over all that another owns
+    /// Stage the replacement of a member by a joining node, which receives its data
     Replace(Pair),
-    /// Stage that a joining node takes the place of a lost one, without its data
+    /// Stage the replacement of a failed member by a joining node, without handoff of its data
     ForceReplace(Pair),
-    /// Stage that a lost node is a member no more; its data is given up
+    /// Stage the removal of a failed member; the replicas stored on it are discarded
     ForceRemove {
-        /// The lost node
+        /// Name of the failed node
         node: String,
     },
-    /// Say that a node will not be back soon: it keeps its partitions and loses its vote; at once, without a plan
+    /// Mark a node as down, without a plan: it keeps its partitions and loses its vote
     Down {
-        /// The node, which has to be unreachable
+        /// Name of the node, which must be unreachable
         node: String,
     },
-    /// Stage where a node is
+    /// Stage a change of a node's location (rack or zone)
     Location {
-        /// The node
+        /// Name of the node
         node: String,
-        /// A rack, a zone; `none` for nowhere in particular
+        /// Name of the rack or zone; `none` clears the location
         place: String,
     },
-    /// Stage how much of the ring a node is to own
+    /// Stage a change of a node's weight, which sets its share of the ring
     Weight {
-        /// The node
+        /// Name of the node
         node: String,
-        /// 100 is as much as others
+        /// Relative weight; nodes start with 100
         weight: u16,
     },
-    /// Stage that the ring is to have twice or half as many partitions; the present number gives up a resize under way
+    /// Stage doubling or halving the number of partitions; the current number cancels a running
+    /// resize
     Resize {
-        /// How many partitions, a power of two
+        /// New number of partitions, a power of two
         partitions: u16,
     },
-    /// What a commit of the staged changes would do
+    /// Show what committing the staged changes would do
     Plan,
-    /// Carry out a plan; exit 5 when it is stale
+    /// Apply a plan; exit 5 if the plan is out of date
     Commit(Commit),
-    /// Forget the staged changes; nodes that were to join end, and can be started again
+    /// Discard the staged changes; nodes staged to join stop and can be restarted
     Clear,
-    /// Wait until the cluster is settled or the node ready; exit 4 when --timeout runs out
+    /// Wait until the cluster is settled or the node is ready; exit 4 on --timeout
     Wait {
         /// What to wait for
         #[arg(
@@ -268,7 +272,7 @@ pub enum Cluster {
 /// Two nodes, one for the other.
 #[derive(Args, Debug)]
 pub struct Pair {
-    /// The member that goes
+    /// The member to replace
     pub old: String,
     /// The joining node that takes its place
     pub new: String,
@@ -277,10 +281,10 @@ pub struct Pair {
 /// What to commit.
 #[derive(Args, Debug)]
 pub struct Commit {
-    /// Name of the plan; the one that the node has shown last without it
+    /// ID of the plan [default: the last plan that this node showed]
     #[arg(value_parser = plan_name)]
     pub plan: Option<String>,
-    /// Then wait until the cluster is settled: nothing moves, all vote who are to; exit 4 when the time runs out, 10m unless said
+    /// Then wait until the cluster is settled, for at most TIME (10m if omitted); exit 4 on timeout
     #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "10m", value_parser = duration)]
     pub wait: Option<Duration>,
 }
@@ -288,9 +292,10 @@ pub struct Commit {
 /// What to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Goal {
-    /// The node takes commands.
+    /// The node accepts commands.
     Ready,
-    /// No partition moves, nobody is on the way out, and all vote who are to: a node may be stopped.
+    /// No transfer is running, no member is leaving and all voters are in place: a node can be
+    /// stopped safely.
     Settled,
 }
 
@@ -306,13 +311,13 @@ fn plan_name(text: &str) -> Result<String, String> {
 /// Commands about the ring.
 #[derive(Debug, Subcommand)]
 pub enum Ring {
-    /// Owner of each partition, one letter each
+    /// Show the owner of each partition as one letter
     Show,
-    /// The replicas of a key, in order
+    /// Show the preference list of a key: its replicas, in order
     Preflist(Preflist),
-    /// One partition: owner, range, vnodes
+    /// Show a partition's owner, hash range and vnodes
     Partition {
-        /// 0 to ring size - 1.
+        /// Partition number, from 0 to ring size - 1
         id: u32,
     },
 }
@@ -320,12 +325,12 @@ pub enum Ring {
 /// Whose replicas to show.
 #[derive(Args, Debug)]
 pub struct Preflist {
-    /// The key
+    /// The key to look up
     pub key: OsString,
-    /// Service that the key belongs to; the node's first one without it
+    /// Service that the key belongs to [default: the node's first service]
     #[arg(long)]
     pub service: Option<String>,
-    /// Number of replicas; the service's without it
+    /// Number of replicas [default: the service's n]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub n: Option<u32>,
 }
@@ -333,11 +338,11 @@ pub struct Preflist {
 /// Commands about vnodes.
 #[derive(Debug, Subcommand)]
 pub enum Vnode {
-    /// All vnodes of the node
+    /// List the node's vnodes
     List,
-    /// One vnode, or those of one partition
+    /// Show one vnode, or all vnodes of a partition
     Show {
-        /// SERVICE/PARTITION, or a partition
+        /// SERVICE/PARTITION, or a partition number
         id: String,
     },
 }
@@ -345,39 +350,40 @@ pub enum Vnode {
 /// Commands about the guests that run.
 #[derive(Debug, Subcommand)]
 pub enum Guest {
-    /// Name, version, digest, replication and commands of each, and how far a rollout is
+    /// Show each guest's version, digest, replication, commands and rollout state
     Show,
-    /// What another version would change, and in which stages; nothing is begun
+    /// Show what a new version would change and its rollout stages, without starting it
     Plan {
-        /// A component, or the name of a built-in guest
+        /// The new version: a .wasm component, or the name of a built-in guest
         file: PathBuf,
-        /// How.
+        /// Options of the rollout.
         #[command(flatten)]
         terms: Terms,
     },
-    /// Try a version on live commands of some partitions of the node: its effects are thrown away, and what differs is reported
+    /// Run a new version on copies of live commands, discard its writes and report the differences
     Shadow(Shadow),
-    /// Replace a guest by another version on all nodes while they serve, and go back by itself if that is worse
+    /// Roll out a new version to all nodes without downtime; rolls back automatically if it does
+    /// worse
     Upgrade(Upgrade),
-    /// Hold the rollout where it is
+    /// Pause the rollout
     Pause(OfService),
-    /// Let it go on, or begin the next stage without further watching
+    /// Resume a paused rollout, or skip the rest of the current stage's soak time
     Advance(OfService),
-    /// Give the old version up, once everything runs the new one
+    /// Discard the old version after a completed rollout; rollback is then impossible
     Finalize(OfService),
-    /// Go back to the old version everywhere
+    /// Return all partitions to the old version
     Rollback(OfService),
 }
 
 /// A rollout to begin.
 #[derive(Args, Debug)]
 pub struct Upgrade {
-    /// A component, or the name of a built-in guest
+    /// The new version: a .wasm component, or the name of a built-in guest
     pub file: PathBuf,
-    /// How.
+    /// Options of the rollout.
     #[command(flatten)]
     pub terms: Terms,
-    /// Wait until it is done or has gone back (exit 1), and show its stages; exit 4 when --timeout runs out
+    /// Show the stages until the rollout ends; exit 1 if it is rolled back, 4 on --timeout
     #[arg(long)]
     pub wait: bool,
 }
@@ -385,21 +391,21 @@ pub struct Upgrade {
 /// A version to try.
 #[derive(Args, Debug)]
 pub struct Shadow {
-    /// A component, or the name of a built-in guest; without it what is tried now, or was last, is shown
+    /// A .wasm component or a built-in guest; if omitted, show the current or last shadow run
     pub file: Option<PathBuf>,
-    /// The service; the node's only one, or the one that the component names
+    /// Target service [default: the node's only service, or the one the component names]
     #[arg(long)]
     pub service: Option<String>,
-    /// Whose commands it gets; a few that are far apart without it
+    /// Partitions whose commands are copied [default: a few, spread over the ring]
     #[arg(long, value_name = "P,…", value_delimiter = ',', requires = "file")]
     pub partitions: Option<Vec<u16>>,
-    /// The same as a part of those that the node owns
+    /// Copy the commands of this percentage of the node's partitions
     #[arg(long, value_name = "P%", value_parser = percent, conflicts_with = "partitions", requires = "file")]
     pub share: Option<u8>,
-    /// How long [default: 30s]
+    /// Duration of the shadow run [default: 30s]
     #[arg(long = "for", value_name = "DUR", value_parser = duration, requires = "file")]
     pub within: Option<Duration>,
-    /// End what is tried now
+    /// Stop the current shadow run
     #[arg(long, conflicts_with = "file")]
     pub stop: bool,
 }
@@ -407,22 +413,23 @@ pub struct Shadow {
 /// How a rollout is to be done.
 #[derive(Args, Debug)]
 pub struct Terms {
-    /// The service; the node's only one, or the one that the component names
+    /// Target service [default: the node's only service, or the one the component names]
     #[arg(long)]
     pub service: Option<String>,
-    /// Part of the ring that runs the new version first; at most one partition of each node
+    /// Percentage of the ring that gets the new version first; at most one partition per node
     #[arg(long, value_name = "P%", value_parser = percent)]
     pub canary: Option<u8>,
-    /// Every partition at once, without stages
+    /// Switch all partitions at once, without stages
     #[arg(long, conflicts_with = "canary")]
     pub all_at_once: bool,
-    /// Time that each stage is watched
+    /// How long each stage is monitored before the next begins
     #[arg(long, value_name = "DUR", value_parser = duration)]
     pub soak: Option<Duration>,
-    /// The removed commands and unreadable values that `plan` names are known
+    /// Proceed even if `guest plan` reports removed commands or unreadable values
     #[arg(long)]
     pub force: bool,
-    /// These commands are meant to answer something else than in the old version; all, if none is named
+    /// Allow these commands to reply differently from the old version; all commands if none is
+    /// named
     #[arg(long, value_name = "COMMAND,…", num_args = 0..=1, require_equals = true, default_missing_value = "*")]
     pub expect_divergence: Option<String>,
 }
@@ -430,7 +437,7 @@ pub struct Terms {
 /// Which rollout.
 #[derive(Args, Debug)]
 pub struct OfService {
-    /// The service; the one with a rollout under way without it
+    /// Target service [default: the one with a rollout in progress]
     #[arg(long)]
     pub service: Option<String>,
 }
@@ -440,30 +447,31 @@ fn percent(text: &str) -> Result<u8, String> {
     let number = text.strip_suffix('%').unwrap_or(text).parse();
     match number {
         Ok(percent @ 1..=100) => Ok(percent),
-        _ => Err("a part of the ring is 1% to 100%".into()),
+        _ => Err("expected a percentage from 1% to 100%".into()),
     }
 }
 
 /// Commands about the node.
 #[derive(Debug, Subcommand)]
 pub enum Node {
-    /// Finish the commands in flight and end the node; what it owns stays its own
+    /// Finish the commands in flight and stop the node; it keeps its partitions
     Drain,
 }
 
 /// Commands about certificates.
 #[derive(Debug, Subcommand)]
 pub enum Tls {
-    /// Make a CA and certificates that nodes take with --tls-dir, to try it; a CA that is there is kept
+    /// Create a test CA and node certificates for --tls-dir; an existing CA is reused
     Dev(TlsDev),
 }
 
 /// Certificates to make.
 #[derive(Args, Debug)]
 pub struct TlsDev {
-    /// Where to
+    /// Directory to write the files to
     pub dir: PathBuf,
-    /// A node that gets a certificate of its own, in DIR/NAME; repeat for more. Without it one in DIR is good for any node
+    /// Create a certificate for this node in DIR/NAME; repeatable [default: one certificate for all
+    /// nodes, in DIR]
     #[arg(long = "node", value_name = "NAME")]
     pub nodes: Vec<String>,
 }
@@ -471,10 +479,10 @@ pub struct TlsDev {
 /// A stopped node that goes on alone.
 #[derive(Debug, Args)]
 pub struct Recover {
-    /// Its data directory
+    /// Data directory of the stopped node
     #[arg(long, value_name = "DIR")]
     pub data: PathBuf,
-    /// Do it: what the lost voters agreed on and this node has not received is given up
+    /// Confirm the recovery; cluster changes that this node has not received are lost
     #[arg(long, visible_alias = "yes")]
     pub force: bool,
 }
@@ -484,10 +492,10 @@ pub struct Recover {
 pub struct New {
     /// Name of the project, its directory and its service
     pub name: String,
-    /// What to start from
+    /// Template to start from
     #[arg(long, value_enum, ignore_case = true, default_value = "kv")]
     pub template: Template,
-    /// guest-sdk to depend on: its directory, or a version
+    /// The guest-sdk to depend on: a directory or a version
     #[arg(long, value_name = "PATH|VERSION")]
     pub sdk: Option<String>,
 }
@@ -498,10 +506,11 @@ pub struct Dev {
     /// Directory of a guest project, or a component
     #[arg(default_value = ".", value_name = "FILE|DIR")]
     pub source: PathBuf,
-    /// How many nodes; they become one cluster, and their data goes with them
+    /// Number of nodes in the cluster; their data is deleted on exit
     #[arg(long, default_value = "1", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=16))]
     pub nodes: u16,
-    /// Port of the first node for Redis clients; HTTP and peers are on the next two, the next node 10 further on; 0 takes free ones
+    /// RESP port of the first node; HTTP and peer ports follow it, and each further node adds 10; 0
+    /// picks free ports
     #[arg(long, default_value = "7379", value_name = "PORT")]
     pub port: u16,
 }
@@ -509,54 +518,54 @@ pub struct Dev {
 /// Commands about settings.
 #[derive(Debug, Subcommand)]
 pub enum Settings {
-    /// A file with every setting and its default
+    /// Print a settings file with every setting and its default
     Default,
-    /// Check a file
+    /// Validate a settings file
     Check {
-        /// A file of settings.
+        /// The TOML file to validate
         file: PathBuf,
     },
-    /// What a node started like this would use, and where each value comes from
+    /// Show the settings that a node would use with these flags, and the source of each
     Show(RunArgs),
 }
 
 /// What an operator may say of transfers.
 #[derive(Debug, Subcommand)]
 pub enum Transfers {
-    /// Limit how many there are at once, and how fast they are, on every node
+    /// Limit the number and bandwidth of concurrent transfers on every node
     #[command(group = clap::ArgGroup::new("what").required(true).multiple(true))]
     Limit {
-        /// Transfers of one kind that a node sends at once, and as many that it receives
+        /// Maximum concurrent transfers of each kind per node, in each direction
         #[arg(group = "what", value_parser = clap::value_parser!(u16).range(1..))]
         n: Option<u16>,
-        /// Those that a node receives at once
+        /// Maximum concurrent incoming transfers per node
         #[arg(long = "in", group = "what", value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         inbound: Option<u16>,
-        /// Those that a node sends at once
+        /// Maximum concurrent outgoing transfers per node
         #[arg(long, group = "what", value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         out: Option<u16>,
-        /// Bytes that a node sends in a second, such as 20MiB; 0 is as many as it can
+        /// Maximum bytes per second that a node sends, such as 20MiB; 0 is unlimited
         #[arg(long, group = "what", value_name = "SIZE")]
         rate: Option<bytesize::ByteSize>,
-        /// On the node at the endpoint alone, until it ends
+        /// Apply only to the node at --endpoint, until it restarts
         #[arg(long)]
         here: bool,
     },
-    /// Hold all transfers, on every node
+    /// Pause all transfers on every node
     Pause {
-        /// On the node at the endpoint alone, until it ends
+        /// Apply only to the node at --endpoint, until it restarts
         #[arg(long)]
         here: bool,
     },
-    /// Let them go on
+    /// Resume paused transfers
     Resume {
-        /// On the node at the endpoint alone
+        /// Apply only to the node at --endpoint
         #[arg(long)]
         here: bool,
     },
-    /// Fill a partition again from its other replicas
+    /// Refill a partition from its other replicas
     Repair {
-        /// Its number
+        /// Partition number
         partition: u16,
     },
 }

@@ -101,7 +101,7 @@ fn faults(args: &BenchRun) -> anyhow::Result<Vec<Fault>> {
     if let Some(late) = args.during.iter().find(|fault| fault.at >= end) {
         let (label, end) = (late.label(), humantime::format_duration(end));
         let failure = Failure::usage(format!(
-            "{label:?} would come after the end, which is at {end}"
+            "{label:?} would come after the end of the run, which is at {end}"
         ));
         return Err(failure
             .next("give it an earlier time, or the run a longer --duration")
@@ -316,14 +316,14 @@ fn summary(session: &mut Session<'_>, report: &Report, folder: &Path) -> anyhow:
             "{} {} {}: {}\n",
             grouped(failure.count),
             failure.operation,
-            failure.kind,
+            failure.label(),
             failure.first
         );
         session.print(&session.bad(&line))?;
     }
     if report.not_sent > 0 {
         let line = format!(
-            "{} operations were meant to be sent and were not: every connection waited\n",
+            "{} scheduled operations were not sent because every connection was busy\n",
             grouped(report.not_sent)
         );
         session.print(&session.bad(&line))?;

@@ -9,20 +9,20 @@ use vnode_bench::Fault;
 /// Commands about measuring.
 #[derive(Debug, Subcommand)]
 pub enum Bench {
-    /// Make load and write a report with graphs; exit 1 when an answer was not true
+    /// Generate load and write a report with graphs; exit 1 if a reply was incorrect
     Run(BenchRun),
-    /// Two reports side by side
+    /// Compare two reports
     Compare {
-        /// A report, or its folder
+        /// The baseline: a report.json or its folder
         a: PathBuf,
-        /// Another, such as a later one
+        /// The report to compare with the baseline
         b: PathBuf,
     },
-    /// Draw the graphs again
+    /// Redraw the graphs of a report
     Plot {
         /// report.json or its folder, or the CSV file of an operation
         file: PathBuf,
-        /// Where they go; beside the file without it
+        /// Directory for the graphs [default: that of the input file]
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
     },
@@ -31,55 +31,59 @@ pub enum Bench {
 /// What load to make.
 #[derive(Args, Debug)]
 pub struct BenchRun {
-    /// rkv (the tutorial's: 10 put, 3 get-own-puts, 2 get), read, write, mixed, counter or scan
+    /// Built-in workload: rkv (10 put, 3 get-own-puts, 2 get), read, write, mixed, counter or scan
     #[arg(long, default_value = "rkv", value_name = "NAME")]
     pub workload: String,
-    /// A command of your own with {key} and {value} in it, such as "SET key:{key} {value}"; several share the load
+    /// Custom command with {key} and {value} placeholders, such as "SET key:{key} {value}";
+    /// repeatable
     #[arg(long, value_name = "TEMPLATE", conflicts_with = "workload")]
     pub command: Vec<String>,
-    /// Other weights of the operations: put=10,get=2 by name or 10:3:2 in their order
+    /// Weights of the operations, by name (put=10,get=2) or in order (10:3:2)
     #[arg(long, value_name = "MIX")]
     pub mix: Option<String>,
-    /// Connections, each with requests of its own
+    /// Number of client connections
     #[arg(long, default_value = "2", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub workers: u16,
-    /// Operations that a worker sends before it waits
+    /// Operations in flight per connection
     #[arg(long, default_value = "1", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub pipeline: u16,
-    /// Operations a second in all, sent when they are due whatever becomes of those before; without it, as fast as answers come
+    /// Total operations per second, sent on schedule (open loop) [default: as fast as replies
+    /// arrive]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub rate: Option<u64>,
-    /// How long
+    /// Duration of the run
     #[arg(long, default_value = "60s", value_name = "TIME", value_parser = duration)]
     pub duration: Duration,
-    /// What graphs, CSV files and lines count together
+    /// Sampling interval of the graphs, CSV files and progress lines
     #[arg(long, default_value = "1s", value_name = "TIME", value_parser = window)]
     pub window: Duration,
-    /// How many keys, each wanted as often as any other unless --zipf is given
+    /// Number of keys, chosen uniformly unless --zipf is given
     #[arg(long, default_value = "100000", value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub keys: u64,
-    /// The number of the first key; runs at the same time take each other's values for wrong unless each has its own keys
+    /// Number of the first key; concurrent runs need separate key ranges, or they report wrong
+    /// values
     #[arg(long, default_value = "0", value_name = "N")]
     pub first_key: u64,
-    /// Some keys are wanted more often than others: the K-th in proportion to 1/K^EXPONENT, such as 0.99
+    /// Choose keys from a Zipf distribution with this exponent, such as 0.99
     #[arg(long, value_name = "EXPONENT", value_parser = exponent)]
     pub zipf: Option<f64>,
-    /// Size of a value
+    /// Size of each value
     #[arg(long, default_value = "100B", value_name = "SIZE", value_parser = value_size)]
     pub value: bytesize::ByteSize,
-    /// Threads that make the load
+    /// Number of threads that generate load
     #[arg(long, default_value = "1", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: u16,
-    /// Where Redis clients connect; all nodes that the endpoint knows without it
+    /// RESP address of a node to load; repeatable [default: all members that are up]
     #[arg(long, value_name = "HOST:PORT")]
     pub node: Vec<String>,
-    /// Do harm meanwhile: "10s:kill node2", also stop, cont and run COMMAND; repeats
+    /// Inject a fault, such as "10s:kill node2"; actions are kill, stop or cont NODE and run
+    /// COMMAND; repeatable
     #[arg(long, value_name = "TIME:ACTION")]
     pub during: Vec<Fault>,
-    /// Decides operations and keys
+    /// Random seed for the choice of operations and keys
     #[arg(long, default_value = "1", value_name = "N")]
     pub seed: u64,
-    /// Where the report goes; bench-TIME without it
+    /// Directory for the report [default: bench-TIME]
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
 }
@@ -90,7 +94,7 @@ fn duration(text: &str) -> Result<Duration, String> {
     let sensible = Duration::from_millis(100)..=Duration::from_secs(7 * 86_400);
     match sensible.contains(&duration) {
         true => Ok(duration),
-        false => Err("a run takes from 100ms to 7days".into()),
+        false => Err("the duration must be from 100ms to 7days".into()),
     }
 }
 
@@ -100,7 +104,7 @@ fn window(text: &str) -> Result<Duration, String> {
     let sensible = Duration::from_millis(10)..=Duration::from_secs(3600);
     match sensible.contains(&window) {
         true => Ok(window),
-        false => Err("a window takes from 10ms to 1h".into()),
+        false => Err("the window must be from 10ms to 1h".into()),
     }
 }
 

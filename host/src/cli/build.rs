@@ -76,7 +76,7 @@ pub(super) fn component_of(dir: &Path, purpose: Purpose) -> anyhow::Result<PathB
 /// Inspects what was built, and prints it.
 pub(super) fn report(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Inspection> {
     let bytes = std::fs::metadata(file)
-        .with_context(|| format!("cannot see {}", file.display()))?
+        .with_context(|| format!("cannot read {}", file.display()))?
         .len();
     let inspection = Inspection::with_spinner(session, file)?;
     if session.wants_json() {
@@ -133,7 +133,7 @@ fn run_cargo(manifest: &Path, purpose: Purpose) -> anyhow::Result<PathBuf> {
     let mut found = None;
     if let Some(lines) = cargo.stdout.take() {
         for line in BufReader::new(lines).lines() {
-            let line = line.context("cannot read what cargo says")?;
+            let line = line.context("cannot read cargo's output")?;
             found = component(manifest, &line).or(found);
         }
     }
@@ -145,7 +145,7 @@ fn run_cargo(manifest: &Path, purpose: Purpose) -> anyhow::Result<PathBuf> {
             .into());
     }
     found.ok_or_else(|| {
-        Failure::new("the build gives no component")
+        Failure::new("the build produced no component")
             .place(manifest.display())
             .next("add `[lib]` with `crate-type = [\"cdylib\"]` to the Cargo.toml")
             .into()

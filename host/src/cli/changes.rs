@@ -97,7 +97,7 @@ pub(super) fn stage(session: &mut Session<'_>, wish: &Value) -> anyhow::Result<E
     let change: Change = client.view(body)?;
     let text = match change.action.as_str() {
         "down" => format!(
-            "{} is down{}: only its own transfers wait for it; what it owns stays its own\n",
+            "{} is down{}: it keeps its partitions, and only its own transfers wait for it\n",
             change.node,
             change
                 .epoch
@@ -113,19 +113,19 @@ pub(super) fn stage(session: &mut Session<'_>, wish: &Value) -> anyhow::Result<E
                 ),
             };
             format!(
-                "{node} gives up joining and ends; started again, it is a cluster of its own with the rows that it still has\n{listed}"
+                "{node} gives up joining and ends; after a restart it is a cluster of its own with the data that it still has\n{listed}"
             )
         }
-        _ if change.withdrawn => format!("{} does not join any more; it ends\n", change.node),
+        _ if change.withdrawn => format!("{} is no longer joining and stops\n", change.node),
         "join" if change.returned => format!(
             "{} is a member again and refills its partitions\nWait for it with:  host cluster wait\n",
             change.node
         ),
         "join" => format!(
             "staged: {change}\nWhat it holds is on its way into that cluster, and can be read again once it is there (`host cluster wait`)\n\
-             Look at it with:  host cluster plan\n"
+             Review it with:  host cluster plan\n"
         ),
-        _ => format!("staged: {change}\nLook at it with:  host cluster plan\n"),
+        _ => format!("staged: {change}\nReview it with:  host cluster plan\n"),
     };
     session.print(&text)?;
     Ok(Exit::Ok)
@@ -149,7 +149,7 @@ pub(super) fn clear(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     }
     let cleared: Cleared = client.view(body)?;
     for node in cleared.withdrawn {
-        session.print(&format!("{node} does not join any more; it ends\n"))?;
+        session.print(&format!("{node} is no longer joining and stops\n"))?;
     }
     session.print("nothing is staged any more\n")?;
     Ok(Exit::Ok)
@@ -226,7 +226,7 @@ mod tests {
             assert_eq!(asked, sent, "{line}");
             let (first, rest) = output.split_once('\n').unwrap();
             assert_eq!(first, format!("staged: {told}"));
-            assert!(rest.ends_with("Look at it with:  host cluster plan\n"));
+            assert!(rest.ends_with("Review it with:  host cluster plan\n"));
             let goes = rest.starts_with("What it holds is on its way");
             assert_eq!(goes, line.starts_with("join"), "{rest}");
             let line = format!("host cluster {line} --format json");
@@ -252,7 +252,7 @@ mod tests {
         assert_eq!(asked, json!({"action": "down", "node": "b"}));
         assert_eq!(
             output,
-            "b is down, ring v9: only its own transfers wait for it; what it owns stays its own\n"
+            "b is down, ring v9: it keeps its partitions, and only its own transfers wait for it\n"
         );
     }
 
@@ -260,7 +260,7 @@ mod tests {
     fn a_join_is_taken_back() {
         let answer = json!({"action": "leave", "node": "b", "withdrawn": true, "epoch": 9});
         let (_, output) = staged("host cluster leave b", answer);
-        assert_eq!(output, "b does not join any more; it ends\n");
+        assert_eq!(output, "b is no longer joining and stops\n");
         for (withdrawn, more) in [
             (true, ""),
             (
@@ -271,7 +271,7 @@ mod tests {
             let answer =
                 json!({"action": "leave", "node": "b", "gives_up": true, "withdrawn": withdrawn});
             let (_, output) = staged("host cluster leave", answer);
-            let ends = "b gives up joining and ends; started again, it is a cluster of its own with the rows that it still has\n";
+            let ends = "b gives up joining and ends; after a restart it is a cluster of its own with the data that it still has\n";
             assert_eq!(output, format!("{ends}{more}"));
         }
     }
@@ -284,7 +284,7 @@ mod tests {
         assert_eq!(exit.unwrap(), Exit::Ok);
         assert_eq!(
             output,
-            "b does not join any more; it ends\nnothing is staged any more\n"
+            "b is no longer joining and stops\nnothing is staged any more\n"
         );
         assert_eq!(asked, [("DELETE /v1/changes".into(), String::new())]);
         let node = FakeNode::with(std::slice::from_ref(&answer));

@@ -110,7 +110,7 @@ fn text(view: &View) -> String {
         for change in &view.staged {
             text.push_str(&format!("  {change}\n"));
         }
-        text.push_str("Look at them with:  host cluster plan\n");
+        text.push_str("Review them with:  host cluster plan\n");
     }
     text
 }
@@ -289,7 +289,7 @@ Valid:1 / Leaving:0 / Exiting:0 / Joining:1 / Down:0
 2 staged changes, not committed:
   + join b
   ~ location a none
-Look at them with:  host cluster plan
+Review them with:  host cluster plan
 "
         );
         let node = FakeNode::with(std::slice::from_ref(&body));

@@ -83,7 +83,7 @@ pub(super) fn dev(session: &mut Session<'_>, args: &Dev) -> anyhow::Result<Exit>
         Some(node) => {
             let status = status.map_or_else(String::new, |status| status.to_string());
             Err(Failure::new(format!("{node} ended by itself: {status}"))
-                .next("what it said last is above; the other nodes have ended, too")
+                .next("see its last log lines above; the other nodes were stopped too")
                 .into())
         }
     }
@@ -136,7 +136,7 @@ fn ports(first: u16, nodes: u16) -> Result<Vec<u16>, Failure> {
     let end = last.and_then(|last| first.checked_add(last)?.checked_add(PORTS_EACH - 1));
     if end.is_none() {
         let what = format!("from port {first} on there is no room for {nodes} nodes");
-        return Err(Failure::usage(what).next("--port 0 takes ports that are free"));
+        return Err(Failure::usage(what).next("use --port 0 to pick free ports"));
     }
     Ok((0..nodes).map(|nth| first + nth * PORTS_APART).collect())
 }
@@ -182,7 +182,7 @@ fn follow(
             Err(error) => format!(
                 "{}\n{}\n",
                 render(&error),
-                session.bad("not swapped: the one before serves on")
+                session.bad("not swapped: the previous version keeps serving")
             ),
         };
         session.print(&text)?;
@@ -240,7 +240,7 @@ fn greeting(
         ));
     }
     text.push_str(&format!(
-        "{}     {} is watched: save to swap; Ctrl-C ends the nodes and their data\n",
+        "{}     {} is watched: save to swap; Ctrl-C stops the nodes and deletes their data\n",
         session.good("ready"),
         source.path().display()
     ));

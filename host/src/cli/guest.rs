@@ -228,7 +228,7 @@ fn interfaces(names: &[String]) -> String {
     parts.extend(names.iter().filter(foreign).cloned());
     if wasi > 0 {
         parts.push(format!(
-            "{wasi} of wasi (no power: the standard library asks for them)"
+            "{wasi} of wasi (imported by the standard library; they grant no access)"
         ));
     }
     if parts.is_empty() {
@@ -327,7 +327,7 @@ mod tests {
             "\
 kv 0.3.1   71.0 KiB   vnode:host@0.1.0   supported by this host
 sha256     9f2c
-imports    store, log, 1 of wasi (no power: the standard library asks for them)
+imports    store, log, 1 of wasi (imported by the standard library; they grant no access)
 exports    vnode, batch   (no lifecycle export: data lives in store)
 merge      last-write   schema writes 2, reads from 1   n=3
 COMMAND  ARITY  KIND  KEY  N  R  W  SUMMARY

@@ -108,8 +108,8 @@ pub(super) fn new(session: &mut Session<'_>, args: &New) -> anyhow::Result<Exit>
     }
     let list = written.join("  ");
     session.print(&format!(
-        "made {0}/: {list}\nguest-sdk: {sdk}\n\nnext:\n  cd {0}\n  cargo test        natively, in memory\n  \
-         host build        for wasm32-wasip2\n  \
+        "made {0}/: {list}\nguest-sdk: {sdk}\n\nnext:\n  cd {0}\n  cargo test        run the tests natively, in memory\n  \
+         host build        compile for wasm32-wasip2\n  \
          host dev          serve it, and swap it whenever it is saved\n  host --vnode target/wasm32-wasip2/release/{1}.wasm\n",
         args.name,
         crate_name(&args.name)
@@ -132,13 +132,13 @@ fn check_name(name: &str) -> Result<(), Failure> {
         || !name.chars().all(legal)
     {
         return Err(Failure::usage(format!("{name:?} cannot name a guest"))
-            .next("take 1 to 32 of a-z, 0-9, - and _, starting with a letter"));
+            .next("use 1 to 32 characters from a-z, 0-9, - and _, starting with a letter"));
     }
     if RESERVED.contains(&name) {
         return Err(Failure::usage(format!(
-            "{name:?} means something else to Rust, Cargo or the host"
+            "{name:?} is a reserved name in Rust, Cargo or the host"
         ))
-        .next(format!("take another name, such as my-{name}")));
+        .next(format!("choose another name, such as my-{name}")));
     }
     Ok(())
 }
@@ -154,7 +154,7 @@ fn refuse_used(root: &Path) -> Result<(), Failure> {
             "{} exists and is not an empty directory",
             root.display()
         ))
-        .next("take another name, or move it away; nothing was written"));
+        .next("choose another name, or move it away; nothing was written"));
     }
     Ok(())
 }

@@ -180,7 +180,7 @@ impl Pair {
 impl Copies {
     fn text(&self) -> String {
         format!(
-            "  Copies:    {} in {} objects that stay on their nodes, about {:.0}s; commands go on\n",
+            "  Copies:    {} in {} objects that stay on their nodes, about {:.0}s; commands are still served\n",
             size(self.bytes),
             self.objects,
             self.estimated_seconds.max(1.0)

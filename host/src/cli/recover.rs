@@ -11,12 +11,14 @@ use super::args::Recover;
 use super::output::Session;
 use super::report::{Exit, Failure};
 
-/// What is given up.
+/// The consequences of a recovery.
 const WARNING: &str = "\
-the node becomes the only voter, with the cluster map as it last knew it. Given up is what the lost voters agreed on and this
-node had not received: of several survivors take the one with the highest epoch (`host cluster status --format json`). Recover
-one node only. The others follow it as soon as they reach it, and so does a lost one that comes back; one ends instead that is no
-member by this map, or has seen a resize or a rollout that this node has missed";
+recovery makes this node the only voter, with the cluster map that it last saw.
+  - Cluster changes that the lost voters committed and this node did not receive are discarded.
+  - Recover one node only: the survivor with the highest epoch (`host cluster status --format json`).
+  - The other nodes follow it when they reach it, including lost nodes that come back.
+  - A node stops instead if this map does not list it, or if it has seen a resize or a rollout
+    that this node missed.";
 
 /// Makes the node of that data directory the only voter.
 pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<Exit> {
@@ -46,7 +48,7 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
         return Ok(Exit::Ok);
     }
     session.print(&format!(
-        "{name} is the only voter now, and the epoch has leapt to {}\n{WARNING}\n\
+        "{name} is the only voter now, and the epoch has jumped to {}\n{WARNING}\n\
          next: start it, then `host cluster force-remove NODE` or `force-replace` for each node that is lost\n",
         recovered.epoch
     ))?;
@@ -60,8 +62,8 @@ fn alone(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
         return Ok(Exit::Ok);
     }
     session.print(&format!(
-        "{name} has given up joining: when it starts it is a cluster of its own that holds what it held\n\
-         next: if it is listed as joining elsewhere, `host cluster leave {name}` there takes it off\n"
+        "{name} has given up joining: it will start as a cluster of its own, with its data\n\
+         next: if it is listed as joining elsewhere, `host cluster leave {name}` there removes it\n"
     ))?;
     Ok(Exit::Ok)
 }

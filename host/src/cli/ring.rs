@@ -248,7 +248,7 @@ pub(super) fn partition(session: &mut Session<'_>, id: u32) -> anyhow::Result<Ex
     }
     let mut text = format!("partition {id} of {size}, ring v{}\n", ring.epoch);
     text.push_str(&format!(
-        "owner    {owner}\nhashes   from {from}\n         up to, not with, {to}\n"
+        "owner    {owner}\nhashes   from {from}\n         up to, excluding, {to}\n"
     ));
     for p in pending {
         text.push_str(&format!("moving   {} -> {} ({})\n", p.from, p.to, p.phase));

@@ -173,13 +173,13 @@ fn moving(client: &Client) -> anyhow::Result<String> {
         ([one], _) => Ok((*one).to_owned()),
         ([], [only]) => Ok(only.name.clone()),
         ([], _) => Err(Failure::new("no rollout is under way")
-            .next("`host guest upgrade FILE` begins one; --service says which service is meant")
+            .next("`host guest upgrade FILE` starts one; --service selects a service")
             .into()),
         (several, _) => {
             let names = several.join(", ");
             Err(
                 Failure::usage(format!("several rollouts are under way: {names}"))
-                    .next("say --service NAME")
+                    .next("select one with --service NAME")
                     .into(),
             )
         }
@@ -276,7 +276,7 @@ pub(super) fn follow(
         };
         if rollout.id != begun.id {
             return Err(Failure::new("another rollout has begun")
-                .next("`host guest show` tells how far it is")
+                .next("`host guest show` shows its progress")
                 .into());
         }
         let line = progress(&rollout);
@@ -294,7 +294,7 @@ pub(super) fn follow(
                 drop(bar);
                 if !unjudged.is_empty() && !session.wants_json() {
                     let stages = unjudged.join(", ");
-                    session.print(&format!("too few commands came to judge it by: {stages}\n"))?;
+                    session.print(&format!("the new version is unverified in stages where too few commands came to judge it: {stages}\n"))?;
                 }
                 return finish(session, &rollout, &body);
             }
@@ -304,7 +304,7 @@ pub(super) fn follow(
                 let why = rollout.why.unwrap_or_default();
                 let what = format!("the rollout went back: {why}");
                 return Err(Failure::new(what)
-                    .next("everything runs the old version; `GET /v1/events` has the course of it")
+                    .next("all partitions run the old version; `GET /v1/events` has the rollout's history")
                     .into());
             }
             _ => {}
@@ -319,7 +319,7 @@ pub(super) fn follow(
 fn ran_out(limit: Duration, last: &str) -> anyhow::Error {
     let limit = humantime::format_duration(limit);
     Failure::ran_out(format!("not done within {limit}: {last}"))
-        .next("it goes on; `host guest show` tells how far it is")
+        .next("the rollout continues; `host guest show` shows its progress")
         .into()
 }
 
@@ -333,7 +333,7 @@ fn finish(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow:
         session.print_json(body)?;
     } else if rollout.state == "done" {
         let line =
-            "`host guest finalize` gives the old version up, `host guest rollback` goes back\n";
+            "`host guest finalize` discards the old version, `host guest rollback` returns to it\n";
         session.print(line)?;
     }
     Ok(Exit::Ok)
@@ -384,7 +384,7 @@ pub(super) fn rollout_text(rollout: &Rollout) -> String {
         let soak = humantime::format_duration(Duration::from_millis(rollout.soak_milliseconds));
         let (new, old, both) = (&gate.new, &gate.old, &gate.compared);
         text.push_str(&format!(
-            "gate       {}: {}   {} of {soak}   new: {} commands, {} errors, {} traps   old: {}, {}, {}   {} of {} ended otherwise\n",
+            "gate       {}: {}   {} of {soak}   new: {} commands, {} errors, {} traps   old: {}, {}, {}   {} of {} results differ\n",
             gate.state,
             gate.text,
             humantime::format_duration(Duration::from_secs(gate.watched_milliseconds / 1000)),
@@ -429,10 +429,10 @@ fn plan_text(session: &Session<'_>, plan: &Plan) -> String {
     if old != new {
         let how = match (plan.migrates, plan.way_back) {
             (true, true) => {
-                "values are migrated when they are read; they are stored anew when it is final"
+                "values are migrated when they are read; they are stored in the new schema after `guest finalize`"
             }
             (true, false) => {
-                "values are migrated when they are read; it stores the new schema at once"
+                "values are migrated when they are read; the new version writes the new schema at once"
             }
             (false, _) => "values stay as they are until they are written",
         };

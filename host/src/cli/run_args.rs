@@ -62,7 +62,7 @@ impl Args for RunArgs {
             // The parser of paths would refuse an empty variable, which counts as unset.
             .value_parser(value_parser!(OsString))
             .value_hint(clap::ValueHint::FilePath)
-            .help("TOML file with any of these settings; flags and VNODE_… variables win over it")
+            .help("TOML file with any of these settings; flags and VNODE_… variables override it")
             .help_heading("Node");
         SETTINGS
             .iter()

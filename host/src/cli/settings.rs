@@ -22,7 +22,7 @@ pub(super) fn default(session: &mut Session<'_>) -> anyhow::Result<Exit> {
 fn default_file() -> String {
     let mut text = String::from(
         "# Settings of a node. Each is also a flag (--ring-size) and an environment variable (VNODE_RING_SIZE);\n\
-         # flags win over variables, variables over this file. What is commented out has its default.\n",
+         # flags override variables, which override this file. Commented-out lines show the defaults.\n",
     );
     let (limits, own): (Vec<_>, Vec<_>) = SETTINGS
         .iter()
@@ -35,11 +35,11 @@ fn default_file() -> String {
         text.push_str(&entry(setting, setting.flag.replace('-', "_").as_str()));
     }
     text.push_str(
-        "\n# Replication of one service, by its name; what is left out is its guest's wish, then n, r and w above.\n\
+        "\n# Replication of one service, by its name; omitted values come from its guest, then from n, r and w above.\n\
          # [service.kv]\n# n = 3\n# r = 2\n# w = 2\n\
-         # pr = 0   # so many of r have to be primaries; pw of w\n# pw = 0\n\
-         # dw = 0   # so many of w have it on disk\n\
-         # node_confirms = 0   # on so many different nodes; 0: as many as w, of those that can be reached\n\
+         # pr = 0   # how many of the r replies must come from primaries; pw likewise for w\n# pw = 0\n\
+         # dw = 0   # how many of the w replicas must have the write on disk\n\
+         # node_confirms = 0   # distinct nodes that must confirm a write; 0 means w, or all reachable ones if fewer\n\
          # request_timeout = \"1s\"\n\
          # last_write_wins = false   # true loses all but one of concurrent writes\n",
     );

@@ -167,7 +167,7 @@ fn tried_service(client: &Client) -> anyhow::Result<String> {
     match names.as_slice() {
         [only] => Ok(only.clone()),
         [] => Err(Failure::new("no version was tried on this node")
-            .next("`host guest shadow FILE` begins it")
+            .next("start a shadow run with `host guest shadow FILE`")
             .into()),
         several => Err(Failure::usage(format!(
             "versions of several services were tried: {}",
@@ -197,7 +197,7 @@ fn verdict(report: &Report, is_over: bool) -> anyhow::Result<Exit> {
     if compared == 0 && is_over {
         // "0 differ" would read as a pass.
         return Err(Failure::new("no command was compared")
-            .next("choose partitions that are asked for something (--partitions, --share), or a longer time (--for)")
+            .next("choose partitions that receive commands (--partitions, --share), or a longer time (--for)")
             .into());
     }
     Ok(Exit::Ok)
@@ -211,7 +211,7 @@ fn head(report: &Report) -> String {
     };
     let (running, shadow) = (&report.running.version, &report.shadow.version);
     let service = &report.service;
-    format!("{service} {running}, beside it {shadow}   {partitions}")
+    format!("{service} {running}, shadow {shadow}   {partitions}")
 }
 
 fn text(session: &Session<'_>, report: &Report) -> String {
@@ -234,7 +234,7 @@ fn text(session: &Session<'_>, report: &Report) -> String {
         } = example;
         line(
             "differs",
-            format!("{command} {key}   {what} {running}, beside {shadow}"),
+            format!("{command} {key}   {what} {running}, shadow {shadow}"),
         );
     }
     for vnode in report.vnodes.iter().filter(|vnode| vnode.why.is_some()) {
@@ -254,7 +254,7 @@ fn text(session: &Session<'_>, report: &Report) -> String {
     line(
         "memory",
         format!(
-            "{}, beside {}, at most, of an instance",
+            "largest instance: {} in the running version, {} in the shadow",
             size(running),
             size(shadow)
         ),
@@ -350,14 +350,14 @@ mod tests {
         assert_eq!(
             output,
             "\
-kv 1, beside it 2   partitions 3, 7
-kv 1, beside it 2   partitions 3, 7   30s   ended: its time is over
+kv 1, shadow 2   partitions 3, 7
+kv 1, shadow 2   partitions 3, 7   30s   ended: its time is over
 COMMAND  COMPARED  REPLIES  EFFECTS  REFUSED  TRAPS  SLOW    P50  BESIDE    P99  BESIDE
 GET            40        4        0        0      0     0  1.2us   3.0us  2.0us       -
-differs    GET k7   reply 5, beside 6
+differs    GET k7   reply 5, shadow 6
 failed     partition 3 given up: GET: guest used its budget
 left out   TTL: only the new version has it
-memory     1.0 KiB, beside 2.0 KiB, at most, of an instance
+memory     largest instance: 1.0 KiB in the running version, 2.0 KiB in the shadow
 40 compared, 4 differ (4 replies, 0 effects), 0 refused, 0 trapped, 0 too slow
 "
         );

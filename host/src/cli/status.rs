@@ -82,7 +82,7 @@ pub(super) fn drain(session: &mut Session<'_>) -> anyhow::Result<Exit> {
         session.print_json(&body)?;
     } else {
         session.print(
-            "draining: no new commands, those in flight are finished; ownership stays as it is\n",
+            "draining: the node refuses new commands and finishes those in flight; it keeps its partitions\n",
         )?;
     }
     Ok(Exit::Ok)

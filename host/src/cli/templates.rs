@@ -10,11 +10,11 @@ use clap::ValueEnum;
 pub enum Template {
     /// A key-value store: SET, GET, DEL and KEYS.
     Kv,
-    /// Counters, the shortest guest that keeps something.
+    /// Counters: the shortest guest that stores data.
     Counter,
-    /// Answers where it runs; keeps nothing.
+    /// Replies with where it runs; stores no data.
     Ping,
-    /// One command and nothing else.
+    /// A skeleton with one command.
     Empty,
 }
 

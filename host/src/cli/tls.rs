@@ -73,10 +73,10 @@ fn report(
     let ca = dir.join(CA_FILE);
     let mut text = match made {
         true => format!(
-            "made {}, a CA to try TLS with, and its key in {CA_KEY_FILE}\n",
+            "made {}, a test CA, and its key in {CA_KEY_FILE}\n",
             ca.display()
         ),
-        false => format!("kept {}, the CA that was there\n", ca.display()),
+        false => format!("kept {}, the existing CA\n", ca.display()),
     };
     for (node, directory) in directories {
         let whose = match *node {
@@ -133,8 +133,9 @@ impl Ca {
         let made = found.is_none();
         let (pem, key) = match found {
             Some((pem, key)) => {
-                let key = KeyPair::from_pem(&key)
-                    .with_context(|| format!("{} is no key that can sign", key_path.display()))?;
+                let key = KeyPair::from_pem(&key).with_context(|| {
+                    format!("{} is not a valid signing key", key_path.display())
+                })?;
                 (pem, key)
             }
             None => {
@@ -166,7 +167,7 @@ impl Ca {
         let path = directory.join(CERTIFICATE_FILE);
         fs::write(&path, pem).with_context(|| format!("cannot write {}", path.display()))?;
         Tls::load(directory, &NodeName::new(node)?).context(
-            "the certificate was made, and is no good with the CA that was there; give another directory",
+            "the new certificate does not verify against the existing CA; use another directory",
         )?;
         Ok(())
     }
@@ -291,7 +292,7 @@ mod tests {
         );
         assert_eq!(fs::read(dir.join(CA_FILE)).unwrap(), b"somebody's");
         fs::write(dir.join(CA_KEY_FILE), "no key").unwrap();
-        assert!(refusal(dir, "").contains("ca-key.pem is no key that can sign"));
+        assert!(refusal(dir, "").contains("ca-key.pem is not a valid signing key"));
         // Its key is good, and belongs to another certificate.
         let other = dir.join("other");
         make(&other, "");
@@ -300,7 +301,7 @@ mod tests {
         fs::copy(dir.join("third").join(CA_FILE), dir.join(CA_FILE)).unwrap();
         let error = refusal(dir, "");
         assert!(
-            error.contains("no good with the CA that was there"),
+            error.contains("does not verify against the existing CA"),
             "{error}"
         );
     }

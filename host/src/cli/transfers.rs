@@ -135,7 +135,7 @@ pub(super) fn say(session: &mut Session<'_>, command: &args::Transfers) -> anyho
             let node = answer.get("node").and_then(Value::as_str);
             let node = node.unwrap_or("its owner");
             format!(
-                "{node} repairs partition {partition}; `host transfers --watch` shows how far it is\n"
+                "{node} repairs partition {partition}; `host transfers --watch` shows the progress\n"
             )
         }
         _ if list.limits.paused => "transfers are paused\n".into(),
@@ -149,7 +149,7 @@ fn text(list: &Transfers) -> String {
     let silent = match list.silent.as_slice() {
         [] => String::new(),
         silent => format!(
-            "no answer from {}, which may move more\n",
+            "no answer from {}, whose transfers may be missing here\n",
             silent.join(", ")
         ),
     };
@@ -294,7 +294,7 @@ hinted     kv               5  a -> d      waiting    0%       12          -    
         let silent = json!({"running": 0, "transfers": [], "silent": ["b"], "limits": {}});
         let node = FakeNode::with(&[silent, none.clone()]);
         let (_, output, _) = node.run("host transfers --watch");
-        let silent = "no transfers\nno answer from b, which may move more\n";
+        let silent = "no transfers\nno answer from b, whose transfers may be missing here\n";
         assert_eq!(output, format!("{silent}\nno transfers\n"));
         let (_, output, _) = FakeNode::with(&[none]).run("host transfers --watch");
         assert_eq!(output, "no transfers\n");

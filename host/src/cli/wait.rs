@@ -100,7 +100,7 @@ pub(super) fn until(
             Err(error) if error.is_passing() => match others.pop() {
                 Some(other) => {
                     client = client.elsewhere(&other)?;
-                    (format!("the node has left; {other} is asked"), 0)
+                    (format!("the node has left; asking {other} instead"), 0)
                 }
                 None => (first_line(&error), 0),
             },
@@ -156,7 +156,7 @@ impl Goal {
         match self {
             Goal::Ready => "`host status` says what is wrong with the node",
             Goal::Settled => {
-                "`host transfers` says what holds them up; `host cluster wait` goes on waiting"
+                "`host transfers` shows what delays the transfers; `host cluster wait` waits again"
             }
         }
     }
@@ -179,7 +179,7 @@ fn ready(client: &Client) -> Result<Look, ClientError> {
         .filter_map(|line| line.strip_prefix("[-]"))
         .collect();
     let why = if failed.is_empty() {
-        "the node says that it is not".into()
+        "the node reports that it is not ready".into()
     } else {
         failed.join(", ")
     };
@@ -221,7 +221,7 @@ fn settled(client: &Client) -> Result<Look, ClientError> {
         open.push("the ring is being resized".into());
     }
     if !held.is_empty() {
-        open.push(format!("rows still go home: {}", pairs(&held)));
+        open.push(format!("hinted handoff is still running: {}", pairs(&held)));
     }
     open.extend(
         all.silent
@@ -234,7 +234,7 @@ fn settled(client: &Client) -> Result<Look, ClientError> {
         if view.ready {
             return Ok(Look::Done(body));
         }
-        open.push("the last change is still on its way".into());
+        open.push("the last cluster change has not reached every member yet".into());
     }
     Ok(Look::Open {
         why: open.join("; "),
@@ -249,7 +249,7 @@ fn members_on_their_way(members: &[Member]) -> impl Iterator<Item = String> {
         let (name, status) = (&member.name, member.status.as_str());
         match status {
             "leaving" | "exiting" => Some(format!("{name} is {status}")),
-            _ if member.heard == Some(false) => Some(format!("{name} was not heard of yet")),
+            _ if member.heard == Some(false) => Some(format!("{name} has not been heard from yet")),
             "valid" if !member.up => Some(format!("{name} is not up")),
             _ => None,
         }

@@ -94,11 +94,11 @@ pub enum Failure {
     },
     /// The ring was resized while a command wrote all over it.
     #[error(
-        "the ring was resized while the command ran, which may have happened in part; run it again if it may happen twice"
+        "the ring was resized while the command ran, so the command may have happened in part; retry if repeating it is safe"
     )]
     Resized,
     /// The node that had the command went away.
-    #[error("{node} went away before it answered; the command may have happened")]
+    #[error("{node} disconnected before it replied; the command may have happened")]
     PeerGone {
         /// The node.
         node: String,
@@ -187,7 +187,7 @@ impl Failure {
     pub fn of_answer(answer: &[u8]) -> Failure {
         match Value::parse(answer, &ReplyLimits::default()) {
             Ok(Value::Error { code, message }) => Failure::Elsewhere { code, message },
-            _ => Failure::Usage("a replica said something that cannot be understood".into()),
+            _ => Failure::Usage("cannot decode the reply of a replica".into()),
         }
     }
 

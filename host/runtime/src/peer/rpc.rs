@@ -113,7 +113,8 @@ pub fn from_bytes<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, Failure
     match bincode::serde::decode_from_slice(bytes, config) {
         Ok((value, read)) if read == bytes.len() => Ok(value),
         _ => Err(Failure::Unanswered(
-            "a node said something that this one does not understand; do both run the same version?".into(),
+            "cannot decode a message from another node; check that both run the same version"
+                .into(),
         )),
     }
 }

@@ -34,7 +34,7 @@ impl Folder {
         }
         let made = !path.exists();
         std::fs::create_dir_all(&path).map_err(|error| {
-            Failure::new(format!("cannot make the folder: {error}")).place(path.display())
+            Failure::new(format!("cannot create the folder: {error}")).place(path.display())
         })?;
         Ok(Self { path, made })
     }
@@ -164,7 +164,7 @@ pub(super) fn plot(
         (String::new(), graphs::of_report(&read(&file)?))
     };
     std::fs::create_dir_all(folder).map_err(|error| {
-        Failure::new(format!("cannot make the folder: {error}")).place(folder.display())
+        Failure::new(format!("cannot create the folder: {error}")).place(folder.display())
     })?;
     for (name, picture) in pictures {
         let name = format!("{prefix}{name}");

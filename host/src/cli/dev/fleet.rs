@@ -100,7 +100,7 @@ impl Fleet {
         let name = self.spawn(file, port, join, ready)?;
         heard.recv().map_err(|_| {
             Failure::new(format!("{name} ended before it was ready"))
-                .next("what it said is above")
+                .next("see its log lines above")
                 .into()
         })
     }
@@ -113,7 +113,10 @@ impl Fleet {
         ready: Sender<Started>,
     ) -> anyhow::Result<String> {
         let mut inside = self.inside();
-        let data = inside.data.as_ref().context("it is over")?;
+        let data = inside
+            .data
+            .as_ref()
+            .context("`host dev` is shutting down")?;
         let name = format!("node{}", inside.nodes.len() + 1);
         let program = std::env::current_exe().context("cannot find this program")?;
         let mut command = Command::new(program);

@@ -79,7 +79,10 @@ fn rows_that_are_held_for_somebody_go_home_first_if_he_is_there() {
         |to: &str| json!({"transfers": [{"id": 1, "kind": "hinted", "from": "a", "to": to}]});
     let node = FakeNode::with(&[view.clone(), held("b"), view, held("c")]);
     let (_, output, _) = node.run("host cluster wait");
-    assert_eq!(output, "rows still go home: a -> b 1\nsettled\n");
+    assert_eq!(
+        output,
+        "hinted handoff is still running: a -> b 1\nsettled\n"
+    );
 }
 
 #[test]
@@ -103,7 +106,7 @@ fn a_node_that_looks_for_the_others_says_for_whom() {
     };
     let node = FakeNode::with(&[view(false), moves(&[]), view(true), moves(&[])]);
     let (_, output, _) = node.run("host cluster wait");
-    assert_eq!(output, "b was not heard of yet\nsettled\n");
+    assert_eq!(output, "b has not been heard from yet\nsettled\n");
 }
 
 #[test]
@@ -151,13 +154,13 @@ fn the_time_that_runs_out_says_what_is_open() {
     assert_eq!(
         render(&error),
         "error: not settled within 0s: 12 of 64 partitions still move: a -> b 12\n  \
-         next: `host transfers` says what holds them up; `host cluster wait` goes on waiting"
+         next: `host transfers` shows what delays the transfers; `host cluster wait` waits again"
     );
     let node = FakeNode::with(&[cluster(false, VALID), moves(&[])]);
     let error = node.run("host cluster wait --timeout 0s").0.unwrap_err();
     let text = render(&error);
     assert!(
-        text.contains("within 0s: the last change is still on its way\n"),
+        text.contains("within 0s: the last cluster change has not reached every member yet\n"),
         "{text}"
     );
 }
