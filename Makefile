@@ -1,26 +1,33 @@
-# `make run` and `make test` are all that a fresh machine needs: rustup (or cargo with clippy and rustfmt), make and a
-# C compiler. Each target says what it does, and is quick when there is nothing to do.
+# On a machine with rustup, make and a C compiler, `make run` and `make test` set up everything else.
+# `make dist` builds the packages; see host/docs/installing.md.
 
 CARGO  ?= cargo
 GUESTS := kv ping counter
 WASM   := wasm32-wasip2
 PURE   := wasm32-unknown-unknown
 OUT    := target/guests
-# How crates are built whose tests run. It is always the whole workspace: dependencies have the same features then, and are compiled once.
+# host/server/build.rs compiles the guests in the same way and place, so they compile only once.
+GUEST_CARGO := CARGO_ENCODED_RUSTFLAGS= CARGO_TARGET_DIR=target/built-in-guests $(CARGO)
+GUEST_FLAGS := --locked --profile guest --target $(WASM) $(addprefix -p ,$(GUESTS))
+# Tests always build the whole workspace, so dependencies keep their features and compile once.
 TESTED := --locked --release --workspace --config .cargo/tested.toml
-# Tests of whole nodes wait more than they compute: half as many again as there are cores.
+# Process tests mostly wait, so they run on 1.5 threads per core.
 WAITING := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) * 3 / 2)))
 # The nodes of process tests get some optimisation: several of them share each core.
-CRATES := host vnode $(addprefix vnode-,bench cluster config handoff protocol replica rollout runtime server store wasm)
+CRATES := host host-faults vnode $(addprefix vnode-,bench cluster config handoff protocol replica rollout runtime server store wasm)
 NODES  := $(TESTED) $(foreach crate,$(CRATES),--config profile.release.package.$(crate).opt-level=1)
 PROCESS_TESTS := RUST_TEST_THREADS=$(WAITING) $(CARGO) test $(TESTED) --features nodes --test it --test conformance
 RUN    ?= --vnode kv --vnode ping --vnode counter
+# What the optimised binary is made from.
+SOURCES = Cargo.toml Cargo.lock $(shell find host guest-sdk guests wit -type f \
+  -not -path 'host/docs/*' -not -path 'host/benches/*' -not -path 'host/dist/*' -not -name '*.md')
 
-.PHONY: run build guests host faults test lint check-pure unit simulate conformance-guests integration docs bench pgo clean
-.PHONY: nodes tools quick release-check upgrade-test soak
+.PHONY: run build guests host faults test lint check-pure unit simulate conformance-guests
+.PHONY: integration docs nodes tools quick release-check upgrade-test soak
+.PHONY: bench pgo dist dist-check install-check clean
 
 run: build
-	@echo "== starting a node with kv, ping and counter (Ctrl-C ends it)"
+	@echo "== starting a node with kv, ping and counter (Ctrl-C stops it)"
 	@target/release/host $(RUN)
 
 build: guests host
@@ -28,18 +35,19 @@ build: guests host
 
 guests: target/.wasm-targets
 	@echo "== guests: $(GUESTS)"
-	@$(CARGO) build --locked --profile guest --target $(WASM) $(addprefix -p ,$(GUESTS))
+	@$(GUEST_CARGO) build $(GUEST_FLAGS)
 	@mkdir -p $(OUT)
 	@for guest in $(GUESTS); do \
-	  cmp -s target/$(WASM)/guest/$$guest.wasm $(OUT)/$$guest.wasm || cp target/$(WASM)/guest/$$guest.wasm $(OUT)/$$guest.wasm; \
+	  built=target/built-in-guests/$(WASM)/guest/$$guest.wasm; \
+	  cmp -s $$built $(OUT)/$$guest.wasm || cp $$built $(OUT) || exit; \
 	done
 
 host: guests
 	@echo "== host (the first build takes some minutes: it compiles a WebAssembly compiler)"
 	@$(CARGO) build --locked --release --workspace --bin host
 
-# Everything that has to hold before a change lands. Cargo compiles for one target at a time, so while it does for one of two the tests
-# of the other one run. Whole nodes have the machine to themselves.
+# Everything that must pass before a change lands. With -j2, one target compiles while another runs
+# its tests. Process tests then get the machine to themselves.
 test: lint check-pure
 	@$(MAKE) --no-print-directory -j2 simulate unit nodes conformance-guests
 	@$(MAKE) --no-print-directory integration docs
@@ -50,8 +58,8 @@ lint: guests tools
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path tests/guests/Cargo.toml --all --check
 	@$(CARGO) clippy $(TESTED) --all-targets --features nodes -- -D warnings
-	@$(CARGO) clippy --locked --profile guest --target $(WASM) $(addprefix -p ,$(GUESTS)) -- -D warnings
-	@shellcheck $(wildcard tests/*.sh tests/upgrade/*.sh)
+	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) -- -D warnings
+	@shellcheck $(wildcard tests/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh)
 
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets
@@ -62,7 +70,7 @@ unit: guests
 	@echo "== tests of each crate"
 	@$(CARGO) test $(TESTED)
 
-# Whole clusters in one process, over a network and a clock that a seed decides; SIM_SEEDS=1000 runs more of them.
+# Deterministic simulation of whole clusters in one process. SIM_SEEDS=1000 runs more seeds.
 simulate: guests
 	@echo "== simulation of control planes, and of whole nodes and their clients, with faults"
 	@$(CARGO) test $(TESTED) --features sim --test sim
@@ -71,7 +79,7 @@ conformance-guests: guests
 	@echo "== guests in Python and JavaScript"
 	@tests/conformance/build-guests.sh
 
-# The program that ends where a test wants it to.
+# The host with failpoints.
 faults: host
 	@echo "== host-faults"
 	@$(CARGO) build --locked --release --workspace --bin host-faults
@@ -106,7 +114,7 @@ soak: nodes conformance-guests tools
 	@NEMESIS_SECONDS=$${NEMESIS_SECONDS:-60} $(PROCESS_TESTS) -- nemesis::
 	@$(PROCESS_TESTS) -- --ignored
 
-# Their disk, too: what compilers have left to be written would keep nodes waiting for seconds.
+# `sync` flushes the compilers' output first, which would otherwise stall the nodes' writes.
 integration: nodes conformance-guests tools
 	@echo "== tests of whole nodes"
 	@sync
@@ -116,17 +124,31 @@ docs:
 	@echo "== documentation"
 	@RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" $(CARGO) doc --locked --release --no-deps --workspace --document-private-items
 
-bench: build
+bench: guests target/dist/host
 	@$(CARGO) bench --locked --workspace --bench micro
 	@$(CARGO) bench --locked --workspace --bench micro -- tax
 	@$(CARGO) bench --locked --workspace --bench micro -- moves
 	@host/benches/start.sh
 	@host/benches/redis.sh
 
-# After a change of dependencies, of the compiler, or of what every command passes through.
+# Builds target/dist/host with a freshly trained profile, even if no source has changed.
 pgo: guests
-	@echo "== a profile of the program under load, to compile it with"
-	@host/pgo/train.sh
+	@host/pgo/build.sh
+
+target/dist/host: $(SOURCES) | guests
+	@host/pgo/build.sh
+
+# A tarball and a Debian package of the optimised binary, in target/dist.
+dist: target/dist/host
+	@host/dist/package.sh target/dist/host target/dist
+
+# Installs both packages in a temporary directory and runs them.
+dist-check: dist
+	@tests/check-install.sh packages target/dist
+
+# The same for `cargo install --git` of the last commit. It compiles everything from scratch.
+install-check: target/.wasm-targets
+	@tests/check-install.sh cargo
 
 # The targets are installed once; the stamp spares asking rustup each time.
 target/.wasm-targets:

@@ -1,5 +1,4 @@
-//! Finds what is built into the program: the guests, which `make build` puts into target/guests, and the SDK, which `host new`
-//! puts into its projects.
+//! Embeds the SDK and the WIT files, which `host new` copies into its projects.
 
 use std::fmt::Write;
 use std::fs;
@@ -7,9 +6,6 @@ use std::path::{Path, PathBuf};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("..");
-    // What it is compiled with.
-    println!("cargo::rerun-if-changed=pgo");
-
     let mut files = String::new();
     for folder in ["guest-sdk", "wit"] {
         println!("cargo::rerun-if-changed={}", root.join(folder).display());
@@ -30,7 +26,8 @@ fn list(root: &Path, folder: &Path, files: &mut String) -> Result<(), Box<dyn st
         if entry.file_name().to_string_lossy().starts_with('.') {
             continue;
         }
-        if entry.file_type()?.is_dir() {
+        // This follows links: guest-sdk/wit is one.
+        if entry.path().is_dir() {
             list(root, &path, files)?;
             continue;
         }

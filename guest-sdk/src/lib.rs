@@ -58,7 +58,7 @@ pub mod prelude {
 )]
 pub mod bindings {
     wit_bindgen::generate!({
-        path: "../wit",
+        path: "wit",
         world: "guest-batch",
         pub_export_macro: true,
         export_macro_name: "export_vnode",
@@ -78,7 +78,7 @@ pub mod bindings {
 )]
 pub mod lifecycle_bindings {
     wit_bindgen::generate!({
-        path: "../wit",
+        path: "wit",
         inline: "package vnode:sdk; world hooks { export vnode:host/lifecycle@0.1.0; }",
         world: "vnode:sdk/hooks",
         pub_export_macro: true,
@@ -100,7 +100,7 @@ pub mod lifecycle_bindings {
 )]
 pub mod migration_bindings {
     wit_bindgen::generate!({
-        path: "../wit",
+        path: "wit",
         inline: "package vnode:sdk; world migrates { export vnode:host/migration@0.1.0; }",
         world: "vnode:sdk/migrates",
         pub_export_macro: true,

@@ -11,12 +11,12 @@ usage: cluster.sh [-n ROUNDS] [-s SECONDS] [-k KEYS] [-b HOST_BINARY] [-m "WHAT 
   -n  rounds, 5 without it; medians are printed
   -s  how long load is made at a time, 2 s without it
   -k  keys of the join with data, 1000000 without it
-  -b  the node's binary, target/release/host without it
+  -b  the node's binary, target/dist/host without it
   -m  only these: load empty data disk kill
 USAGE
 }
 
-storage=memory rounds=5 seconds=2 keys=1000000 host=$PWD/target/release/host what="load empty data disk kill"
+storage=memory rounds=5 seconds=2 keys=1000000 host=$PWD/target/dist/host what="load empty data disk kill"
 while getopts n:s:k:b:m:h option; do
     case $option in
         n) rounds=$OPTARG ;;

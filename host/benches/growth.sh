@@ -9,13 +9,13 @@ usage() {
     cat <<'USAGE'
 usage: growth.sh [-s SECONDS] [-b HOST_BINARY] [-o DIR] [-m "WHAT ..."]
   -s  about how long one measurement takes, 1 s without it
-  -b  the node's binary, target/release/host without it
+  -b  the node's binary, target/dist/host without it
   -o  draws a graph for each table into this folder
   -m  only these: connections pipeline value keys ring services nodes
 USAGE
 }
 
-seconds=1 host=$PWD/target/release/host out= what="connections pipeline value keys ring services nodes"
+seconds=1 host=$PWD/target/dist/host out= what="connections pipeline value keys ring services nodes"
 while getopts s:b:o:m:h option; do
     case $option in
         s) seconds=$OPTARG ;;

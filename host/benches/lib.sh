@@ -28,7 +28,7 @@ need() {
 }
 
 need_host() {
-    [ -x "$host" ] || fail "$host is missing; run 'make build' first, or give another binary with -b"
+    [ -x "$host" ] || fail "$host is missing; run 'make pgo' first, or give another binary with -b"
 }
 
 # start_node NAME FLAGS...: starts a node on free ports and waits until it is ready.

@@ -12,12 +12,12 @@ usage: profile.sh [-s SECONDS] [-p PIPELINE] [-n NODES] [-t TEST] [-b HOST_BINAR
   -p  commands in a pipeline, 16 without it
   -n  nodes: 1 with one replica of each key, 3 with three; 1 without it
   -t  set or get, what redis-benchmark sends; set without it
-  -b  the node's binary, target/release/host without it
+  -b  the node's binary, target/dist/host without it
   -o  where the graphs go, the working directory without it
 USAGE
 }
 
-seconds=4 pipeline=16 nodes=1 test=set host=$PWD/target/release/host out=$PWD
+seconds=4 pipeline=16 nodes=1 test=set host=$PWD/target/dist/host out=$PWD
 while getopts s:p:n:t:b:o:h option; do
     case $option in
         s) seconds=$OPTARG ;;

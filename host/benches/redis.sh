@@ -12,12 +12,12 @@ usage() {
 usage: redis.sh [-n ROUNDS] [-s SECONDS] [-b HOST_BINARY] [-m MODE] [-- FLAGS OF THE NODE]
   -n  rounds, 5 without it; a round measures each server once per line of the table
   -s  about how long one measurement takes, 1 s without it
-  -b  the node's binary, target/release/host without it
+  -b  the node's binary, target/dist/host without it
   -m  only this: memory, disk, routed, quorum or three
 USAGE
 }
 
-rounds=5 seconds=1 host=target/release/host modes="memory disk routed quorum three"
+rounds=5 seconds=1 host=target/dist/host modes="memory disk routed quorum three"
 while getopts n:s:b:m:h option; do
     case $option in
         n) rounds=$OPTARG ;;

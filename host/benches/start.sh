@@ -10,11 +10,11 @@ usage() {
 usage: start.sh [-n ROUNDS] [-k KEYS] [-b HOST_BINARY]
   -n  starts that are timed, 5 without it
   -k  keys for the memory per key, 1000000 without it
-  -b  the node's binary, target/release/host without it
+  -b  the node's binary, target/dist/host without it
 USAGE
 }
 
-rounds=5 keys=1000000 host=target/release/host
+rounds=5 keys=1000000 host=target/dist/host
 while getopts n:k:b:h option; do
     case $option in
         n) rounds=$OPTARG ;;

@@ -11,11 +11,11 @@ usage: swap.sh [-n SWAPS] [-k KEYS] [-w WORKERS] [-b HOST_BINARY] [-- FLAGS OF T
   -n  rollouts in a row, 20 without it
   -k  keys, 1000000 without it
   -w  connections that make load, 50 without it
-  -b  the node's binary, target/release/host without it
+  -b  the node's binary, target/dist/host without it
 USAGE
 }
 
-swaps=20 keys=1000000 workers=50 host=$PWD/target/release/host
+swaps=20 keys=1000000 workers=50 host=$PWD/target/dist/host
 while getopts n:k:w:b:h option; do
     case $option in
         n) swaps=$OPTARG ;;

@@ -1,20 +1,90 @@
-//! Finds the built-in guests, which `make guests` puts into target/guests.
+//! Compiles the built-in guests to WebAssembly with a nested Cargo, and copies them to `OUT_DIR`.
 
-use std::path::PathBuf;
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../..");
-    let guests = root.join("target/guests");
-    for name in ["kv", "ping", "counter"] {
-        let path = guests.join(name).with_extension("wasm");
-        println!("cargo::rerun-if-changed={}", path.display());
-        if !path.exists() {
-            println!(
-                "cargo::error={} is missing; run `make guests` first (`make build` does both)",
-                path.display()
-            );
+const GUESTS: [&str; 3] = ["kv", "ping", "counter"];
+const TARGET: &str = "wasm32-wasip2";
+
+/// Prefixes of the variables that configure or describe the outer build.
+const OUTER_SETTINGS: [&str; 4] = [
+    "CARGO_CFG_",
+    "CARGO_FEATURE_",
+    "CARGO_INCREMENTAL",
+    "CARGO_PROFILE_",
+];
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let root = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("../..");
+    let out = PathBuf::from(env::var("OUT_DIR")?);
+    watch_sources(&root);
+
+    if !target_is_installed()? {
+        println!("cargo::error=the built-in guests need a Rust target: rustup target add {TARGET}");
+        return Ok(());
+    }
+    let target_dir = shared_target_dir(&out);
+    compile(&root, &target_dir)?;
+    for guest in GUESTS {
+        let file = format!("{guest}.wasm");
+        let built = target_dir.join(TARGET).join("guest").join(&file);
+        fs::copy(built, out.join(file))?;
+    }
+    Ok(())
+}
+
+fn watch_sources(root: &Path) {
+    let watch = |path: &str| println!("cargo::rerun-if-changed={}", root.join(path).display());
+    for path in ["Cargo.toml", "Cargo.lock", "wit"] {
+        watch(path);
+    }
+    let guests = GUESTS.map(|guest| format!("guests/{guest}"));
+    for package in guests.iter().map(String::as_str).chain(["guest-sdk"]) {
+        watch(&format!("{package}/Cargo.toml"));
+        watch(&format!("{package}/src"));
+    }
+}
+
+/// Asks the compiler, which works with and without rustup.
+fn target_is_installed() -> Result<bool, Box<dyn Error>> {
+    let output = Command::new(env::var("RUSTC")?)
+        .args(["--print", "target-libdir", "--target", TARGET])
+        .output()?;
+    Ok(Path::new(String::from_utf8(output.stdout)?.trim()).is_dir())
+}
+
+/// `target/built-in-guests`, for an `OUT_DIR` below `target/PROFILE/build`.
+///
+/// All profiles and `make guests` share this directory, so the guests compile once. It has its own
+/// lock, and it is temporary when the outer directory is, as under `cargo install`.
+fn shared_target_dir(out: &Path) -> PathBuf {
+    let mut from_build = out.ancestors().skip_while(|dir| !dir.ends_with("build"));
+    from_build.nth(2).unwrap_or(out).join("built-in-guests")
+}
+
+/// Runs the same command as `make guests`; keep the two in step.
+fn compile(root: &Path, target_dir: &Path) -> Result<(), Box<dyn Error>> {
+    let mut cargo = Command::new(env::var("CARGO")?);
+    cargo
+        .current_dir(root)
+        .args(["build", "--locked", "--profile=guest", "--target", TARGET])
+        .args(GUESTS.map(|guest| format!("--package={guest}")))
+        .env("CARGO_TARGET_DIR", target_dir)
+        .env("CARGO_BUILD_BUILD_DIR", target_dir)
+        // An empty value also overrides Cargo's configuration files; an unset one would not.
+        .env("CARGO_ENCODED_RUSTFLAGS", "")
+        .env("RUSTC_WRAPPER", "")
+        .env("RUSTC_WORKSPACE_WRAPPER", "");
+    for (name, _) in env::vars_os() {
+        let text = name.to_string_lossy();
+        if OUTER_SETTINGS.iter().any(|prefix| text.starts_with(prefix)) {
+            cargo.env_remove(&name);
         }
     }
-    println!("cargo::rustc-env=GUESTS={}", guests.display());
+    if !cargo.status()?.success() {
+        return Err("the built-in guests did not compile".into());
+    }
     Ok(())
 }

@@ -36,7 +36,7 @@ build() {
       cargo+=(--config "profile.release.package.$crate.$setting")
     done
   done
-  RUSTC_WRAPPER='' CARGO_BUILD_BUILD_DIR=$PWD/target "${cargo[@]}" --release --workspace --bin host
+  CARGO_BUILD_BUILD_DIR=$PWD/target "${cargo[@]}" --release --workspace --bin host
   mv "$source/target/release/host" "$cache/host"
   rm -r "$source"
 }

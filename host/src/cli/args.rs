@@ -180,6 +180,11 @@ pub enum Command {
         /// The shell to print the script for
         shell: clap_complete::Shell,
     },
+    /// Write the man pages into a directory
+    Man {
+        /// Where the pages go, such as ~/.local/share/man/man1
+        dir: PathBuf,
+    },
 }
 
 /// A command of a guest.

@@ -28,6 +28,7 @@ mod safety;
 mod services;
 mod settings;
 mod shadow;
+mod shell;
 mod status;
 mod table;
 mod templates;
@@ -43,7 +44,6 @@ mod wait;
 use std::ffi::OsString;
 use std::io::Write;
 
-use anyhow::Context;
 use clap::{CommandFactory, FromArgMatches};
 use vnode_config::Config;
 
@@ -57,6 +57,8 @@ pub use report::{Exit, Failure, exit_of, render};
 #[derive(Debug)]
 pub struct Invocation {
     cli: Cli,
+    /// The name that the program was started with.
+    program: String,
 }
 
 /// Reads a command line, the program's name first.
@@ -77,7 +79,8 @@ where
         );
         return Err(command.error(clap::error::ErrorKind::ArgumentConflict, text));
     }
-    Ok(Invocation { cli })
+    let program = command.get_bin_name().unwrap_or("host").to_owned();
+    Ok(Invocation { cli, program })
 }
 
 impl Invocation {
@@ -155,7 +158,10 @@ impl Invocation {
             Some(Command::Tls(args::Tls::Dev(args))) => tls::dev(session, args),
             Some(Command::Recover(args)) => recover::run(session, args),
             Some(Command::Bench(command)) => bench::run(session, command),
-            Some(Command::Completions { shell }) => completions(session, *shell),
+            Some(Command::Completions { shell }) => {
+                shell::completions(session, &self.program, *shell)
+            }
+            Some(Command::Man { dir }) => shell::man_pages(&self.program, dir),
         }
     }
 }
@@ -174,15 +180,4 @@ fn guest_command(session: &mut Session<'_>, command: &args::Guest) -> anyhow::Re
         args::Guest::Finalize(of) => act(session, "finalize", of),
         args::Guest::Rollback(of) => act(session, "rollback", of),
     }
-}
-
-fn completions(session: &mut Session<'_>, shell: clap_complete::Shell) -> anyhow::Result<Exit> {
-    // Into memory first: the generator panics when its writer fails, and standard output may be a closed pipe.
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "host", &mut script);
-    session
-        .out
-        .write_all(&script)
-        .context("cannot write the script")?;
-    Ok(Exit::Ok)
 }

@@ -33,7 +33,8 @@ pub(super) const SDK: &[File] = include!(concat!(env!("OUT_DIR"), "/sdk.rs"));
 macro_rules! files {
     ($template:literal) => {
         &[
-            files!($template, "Cargo.toml", "Cargo.toml"),
+            // `cargo install --git` parses every Cargo.toml in the repository.
+            files!($template, "Cargo.toml", "Cargo.toml.in"),
             // Without its dot in the repository, where it would hide what is beside it.
             files!($template, ".gitignore", "gitignore"),
             files!($template, "README.md", "README.md"),
@@ -96,6 +97,7 @@ mod tests {
         let text = |path: &str| SDK.iter().find(|file| file.path == path).unwrap().text;
         assert!(text("guest-sdk/src/lib.rs").contains("macro_rules! export"));
         assert!(text("wit/world.wit").contains("world guest"));
+        assert_eq!(text("guest-sdk/wit/world.wit"), text("wit/world.wit"));
         let manifest: toml::Table = text("guest-sdk/Cargo.toml").parse().unwrap();
         let workspace: toml::Table = include_str!("../../../Cargo.toml").parse().unwrap();
         assert_eq!(

@@ -14,14 +14,14 @@ use crate::node::NodeError;
 
 /// Guests that are part of the program: name and component.
 pub const BUILT_IN: &[(&str, &[u8])] = &[
-    ("kv", include_bytes!(concat!(env!("GUESTS"), "/kv.wasm"))),
+    ("kv", include_bytes!(concat!(env!("OUT_DIR"), "/kv.wasm"))),
     (
         "ping",
-        include_bytes!(concat!(env!("GUESTS"), "/ping.wasm")),
+        include_bytes!(concat!(env!("OUT_DIR"), "/ping.wasm")),
     ),
     (
         "counter",
-        include_bytes!(concat!(env!("GUESTS"), "/counter.wasm")),
+        include_bytes!(concat!(env!("OUT_DIR"), "/counter.wasm")),
     ),
 ];
 

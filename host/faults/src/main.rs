@@ -1,6 +1,6 @@
 //! The `host` binary, which ends where a test wants it to: what is to happen stands in the directory that `VNODE_FAILPOINTS` names.
 
-#[path = "../main.rs"]
+#[path = "../../src/main.rs"]
 mod host;
 
 use std::process::ExitCode;

@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Builds target/dist/host with profile-guided optimisation: compiles an instrumented host, runs it
+# under load, and compiles it again with the recorded profile.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+pgo=$PWD/target/pgo
+
+# It has to match the compiler's LLVM version, so a system-wide one will not do.
+profdata=$(rustc --print target-libdir)/../bin/llvm-profdata
+[ -x "$profdata" ] || rustup component add llvm-tools
+
+# Dependencies are shared with `make build`. Our own crates are not, because Cargo adds the path of
+# a workspace wrapper to their hashes. Both builds here must use the same wrapper and settings:
+# those hashes are part of the symbol names that the profile refers to.
+build() {
+    HOST_PGO_FLAG=$1 RUSTC_WORKSPACE_WRAPPER=$PWD/host/pgo/rustc CARGO_BUILD_BUILD_DIR=$PWD/target \
+        "${CARGO:-cargo}" build --locked --release --workspace --bin host --target-dir "$pgo"
+}
+
+echo "== PGO 1/3: instrumented build"
+build "-Cprofile-generate=$pgo/counts"
+
+echo "== PGO 2/3: training"
+rm -rf "$pgo/counts"
+host/pgo/train.sh "$pgo/release/host"
+# Counters are not atomic. Those of dying_next tend to be inconsistent, which LLVM warns about.
+"$profdata" merge --sparse --no-function=dying_next -o "$pgo/host.profdata" "$pgo"/counts/*.profraw
+
+echo "== PGO 3/3: optimised build"
+build "-Cprofile-use=$pgo/host.profdata"
+install -D "$pgo/release/host" target/dist/host
