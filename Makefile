@@ -7,7 +7,8 @@ WASM   := wasm32-wasip2
 PURE   := wasm32-unknown-unknown
 OUT    := target/guests
 # host/server/build.rs compiles the guests in the same way and place, so they compile only once.
-GUEST_CARGO := CARGO_ENCODED_RUSTFLAGS= CARGO_TARGET_DIR=target/built-in-guests $(CARGO)
+GUEST_CARGO := CARGO_ENCODED_RUSTFLAGS= RUSTC_WRAPPER= RUSTC_WORKSPACE_WRAPPER= \
+  CARGO_TARGET_DIR=target/built-in-guests $(CARGO)
 GUEST_FLAGS := --locked --profile guest --target $(WASM) $(addprefix -p ,$(GUESTS))
 # Tests always build the whole workspace, so dependencies keep their features and compile once.
 TESTED := --locked --release --workspace --config .cargo/tested.toml
