@@ -99,10 +99,14 @@ mod tests {
         assert!(text("wit/world.wit").contains("world guest"));
         assert_eq!(text("guest-sdk/wit/world.wit"), text("wit/world.wit"));
         let manifest: toml::Table = text("guest-sdk/Cargo.toml").parse().unwrap();
+        let source: toml::Table = include_str!("../../../guest-sdk/Cargo.toml")
+            .parse()
+            .unwrap();
+        assert_eq!(manifest["package"]["version"], source["package"]["version"]);
         let workspace: toml::Table = include_str!("../../../Cargo.toml").parse().unwrap();
         assert_eq!(
-            manifest["package"]["version"],
-            workspace["workspace"]["package"]["version"]
+            manifest["package"]["edition"],
+            workspace["workspace"]["package"]["edition"]
         );
         assert!(manifest["dependencies"]["wit-bindgen"]["version"].is_str());
         assert!(!manifest.to_string().contains("workspace"), "{manifest}");
