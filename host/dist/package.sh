@@ -33,25 +33,24 @@ tarball() {
     echo "== built $out/$name.tar.gz"
 }
 
-# The packages of the shared libraries that the binary needs. dpkg-shlibdeps wants a source tree.
+# The packages of the shared libraries that the staged binary needs.
 library_dependencies() (
     cd "$work"
-    mkdir debian
     touch debian/control
-    dpkg-shlibdeps -O "$binary" | sed 's/^shlibs:Depends=//'
+    dpkg-shlibdeps -O debian/vnode-host/usr/bin/vnode-host | sed 's/^shlibs:Depends=//'
 )
 
 # Debian's bind9-host owns /usr/bin/host and host.1, so the program is called vnode-host here.
 deb() {
-    local root=$work/deb architecture depends file
+    local root=$work/debian/vnode-host architecture depends file
     architecture=$(dpkg --print-architecture)
-    depends=$(library_dependencies)
     file=$out/vnode-host_${version}_$architecture.deb
     stage "$root/usr" vnode-host vendor-completions
     gzip -9n "$root"/usr/share/man/man1/*.1
     mv "$root/usr/share/doc/vnode-host/LICENSE" "$root/usr/share/doc/vnode-host/copyright"
     install -D host/dist/postinst.sh "$root/DEBIAN/postinst"
     install -D host/dist/prerm.sh "$root/DEBIAN/prerm"
+    depends=$(library_dependencies)
     cat >"$root/DEBIAN/control" <<CONTROL
 Package: vnode-host
 Version: $version
