@@ -107,6 +107,17 @@ pub(crate) fn replaced(bytes: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
 
 /// A small node in memory with `kv` and another guest, and these flags.
 pub(crate) fn beside_kv(guest: &Path, flags: &[&str]) -> Node {
+    starter(guest, flags).start()
+}
+
+/// The same for the hostile guest, whose loops are to run into the default time limits.
+pub(crate) fn hostile(flags: &[&str]) -> Node {
+    starter(&rust("hostile"), flags)
+        .default_time_limits()
+        .start()
+}
+
+fn starter(guest: &Path, flags: &[&str]) -> Starter {
     let usual = [
         "--vnode",
         "kv",
@@ -117,5 +128,5 @@ pub(crate) fn beside_kv(guest: &Path, flags: &[&str]) -> Node {
         "--storage",
         "memory",
     ];
-    Starter::new(&[&usual[..], flags].concat()).start()
+    Starter::new(&[&usual[..], flags].concat())
 }

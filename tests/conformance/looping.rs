@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use crate::guests::{beside_kv, rust};
+use crate::guests::hostile;
 use tests::eventually;
 use tests::resp::{Reply, line};
 
@@ -12,7 +12,7 @@ const ROUNDS: usize = 20;
 
 #[test]
 fn loops_on_all_partitions_stop_neither_health_nor_metrics_nor_neighbours() {
-    let node = beside_kv(&rust("hostile"), &["--executors", "2", "--n", "1"]);
+    let node = hostile(&["--executors", "2", "--n", "1"]);
     let (stop, looped) = (AtomicBool::new(false), AtomicUsize::new(0));
     std::thread::scope(|scope| {
         for connection in 0..CONNECTIONS {
@@ -72,7 +72,7 @@ fn loops_on_all_partitions_stop_neither_health_nor_metrics_nor_neighbours() {
 #[test]
 fn a_merge_that_loops_does_not_hold_its_executor() {
     let flags = ["--executors", "1", "--command-budget", "1h"];
-    let node = beside_kv(&rust("hostile"), &flags);
+    let node = hostile(&flags);
     let mut client = node.client();
     for value in ["one", "two"] {
         let fork = format!("HOSTILE.FORK loop {value}");
@@ -93,7 +93,7 @@ fn a_merge_that_loops_does_not_hold_its_executor() {
 #[test]
 fn an_init_that_loops_does_not_hold_its_executor() {
     let flags = ["--executors", "1", "--command-budget", "1h"];
-    let node = beside_kv(&rust("hostile"), &flags);
+    let node = hostile(&flags);
     let mut client = node.client();
     assert_eq!(client.run("HOSTILE.SET slow-init v"), Reply::ok());
     // After the panic a new instance has to start, which takes an hour.
@@ -123,7 +123,7 @@ fn a_client_is_not_blamed_for_a_slow_guest() {
         "--request-timeout",
         "1m",
     ];
-    let node = beside_kv(&rust("hostile"), &flags);
+    let node = hostile(&flags);
     let mut client = node.client();
     client.send(&line("HOSTILE.LOOP key").repeat(LOOPS));
     client.send(b"KV.GE");
@@ -137,7 +137,7 @@ fn a_client_is_not_blamed_for_a_slow_guest() {
 #[test]
 fn a_command_for_the_whole_ring_is_answered_before_the_node_ends() {
     let flags = ["--command-budget", "500ms", "--drain-timeout", "1m"];
-    let node = beside_kv(&rust("hostile"), &flags);
+    let node = hostile(&flags);
     let mut client = node.client();
     client.send(&line("HOSTILE.LOOPALL"));
     eventually("the command to be under way", || {

@@ -1,11 +1,11 @@
 //! What a guest does against its host, command by command. It costs that command and nothing else.
 
-use crate::guests::{beside_kv, rust};
+use crate::guests::{beside_kv, hostile, rust};
 use tests::Node;
 use tests::resp::{Client, Reply, line};
 
 fn node() -> Node {
-    beside_kv(&rust("hostile"), &["--coverage-timeout", "3s"])
+    hostile(&["--coverage-timeout", "3s"])
 }
 
 /// Asserts that both guests still serve, and have what they had.
@@ -39,9 +39,7 @@ fn misdeed(client: &mut Client, call: &str, code: &str, words: &[&str]) {
 
 #[test]
 fn traps_say_what_happened_and_nothing_of_the_command_stays() {
-    // How busy the machine is decides nothing: it is not to be the time that ends them.
-    let patient = ["--request-timeout", "20s", "--command-budget", "10s"];
-    let node = beside_kv(&rust("hostile"), &patient);
+    let node = beside_kv(&rust("hostile"), &[]);
     let mut events = node.events();
     let client = &mut node.client();
     misdeed(
@@ -282,7 +280,7 @@ fn a_client_is_not_late_while_its_own_command_runs() {
         "--request-read-timeout",
         "300ms",
     ];
-    let node = beside_kv(&rust("hostile"), &flags);
+    let node = hostile(&flags);
     let mut client = node.client();
     client.send(b"HOSTILE.LOOPALL\r\nPI");
     let looped = client.reply();

@@ -7,9 +7,8 @@ use tests::{Node, Starter, eventually, text};
 
 /// A node that cannot end yet, because a client has still to take its replies.
 fn busy() -> (Node, Client, String) {
-    let patient = ["--request-timeout", "20s", "--command-budget", "10s"];
     let flags = ["--storage", "memory", "--drain-timeout", "10m"];
-    let node = Starter::three(&[patient, flags].concat()).start();
+    let node = Starter::three(&flags).start();
     let value = "v".repeat(1 << 20);
     let mut client = node.client();
     assert_eq!(client.call(&["SET", "big", &value]), Reply::ok());

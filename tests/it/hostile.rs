@@ -107,15 +107,8 @@ fn a_client_that_reads_again_gets_every_reply() {
     asking.join().unwrap();
 }
 
-/// Room for the backlog of `stay_behind`, and time: a busy machine takes more than a second for it.
-const ROOM: &[&str] = &[
-    "--storage",
-    "memory",
-    "--output-buffer-bytes-max",
-    "256MiB",
-    "--request-timeout",
-    "20s",
-];
+/// Room for the backlog of `stay_behind`.
+const ROOM: &[&str] = &["--storage", "memory", "--output-buffer-bytes-max", "256MiB"];
 
 /// Reads replies of 64 KiB, but always has more of them under way (100 MiB) than the system's own buffers hold.
 fn stay_behind(client: &mut Client, value: &str, mut enough: impl FnMut(usize) -> bool) {

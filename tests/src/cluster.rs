@@ -20,9 +20,6 @@ pub struct Cluster {
     network: Option<Network>,
 }
 
-/// Nobody who waits for another node is refused because the machine is busy.
-const PATIENT: &[&str] = &["--request-timeout", "20s", "--command-budget", "10s"];
-
 impl Cluster {
     /// So many nodes with these flags, each a cluster of its own.
     pub fn apart(count: usize, args: &[&str]) -> Cluster {
@@ -120,10 +117,7 @@ impl Cluster {
         let name = format!("node{number}@test");
         let data = self.folder.path().join(&name);
         let args: Vec<&str> = self.args.iter().map(String::as_str).collect();
-        let flags = [&args[..], more].concat();
-        let own_time = flags.contains(&"--request-timeout");
-        let time = if own_time { &[][..] } else { PATIENT };
-        let starter = Starter::three(&[time, &flags].concat());
+        let starter = Starter::three(&[&args[..], more].concat());
         let starter = starter.named(&name).data(&data).program(&self.program);
         let starter = match self.faulty {
             true => starter.faulty(&self.places(number)),

@@ -30,6 +30,12 @@ fn free_port() -> u16 {
     }
 }
 
+/// Time limits under which no command is refused because the machine is busy. Flags override them.
+const PATIENT: [(&str, &str); 2] = [
+    ("VNODE_REQUEST_TIMEOUT", "20s"),
+    ("VNODE_COMMAND_BUDGET", "10s"),
+];
+
 /// How to start a node.
 pub struct Starter {
     name: String,
@@ -43,12 +49,14 @@ pub struct Starter {
 }
 
 impl Starter {
-    /// With these flags, on free ports.
+    /// With these flags, on free ports and with generous time limits for commands.
     pub fn new(args: &[&str]) -> Starter {
         Starter {
             name: "a@test".into(),
             args: args.iter().map(|arg| (*arg).to_owned()).collect(),
-            env: BTreeMap::new(),
+            env: PATIENT
+                .map(|(name, value)| (name.into(), value.into()))
+                .into(),
             data: None,
             wrapper: Vec::new(),
             fresh: false,
@@ -72,6 +80,14 @@ impl Starter {
     /// In this data directory; without it, in one that goes away with the node.
     pub fn data(mut self, path: &Path) -> Starter {
         self.data = Some(path.to_owned());
+        self
+    }
+
+    /// With the program's default time limits, for a test of what happens when they are exceeded.
+    pub fn default_time_limits(mut self) -> Starter {
+        for (name, _) in PATIENT {
+            self.env.remove(name);
+        }
         self
     }
 

@@ -7,8 +7,7 @@ use tests::{Node, Starter, eventually};
 
 fn start_under(ulimit: &str) -> Node {
     let script = format!(r#"ulimit {ulimit} && exec "$@""#);
-    let patient = ["--request-timeout", "20s", "--command-budget", "10s"];
-    let starter = Starter::three(&[&patient[..], &["--request-read-timeout", "10m"]].concat());
+    let starter = Starter::three(&["--request-read-timeout", "10m"]);
     starter.wrapped(&["sh", "-c", &script, "sh"]).start()
 }
 

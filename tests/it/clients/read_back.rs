@@ -54,7 +54,7 @@ fn a_json_body_may_start_with_a_byte_order_mark() {
 
 #[test]
 fn siblings_are_accepted_only_while_they_can_be_read() {
-    let node = Starter::three(&["--command-budget", "10s", "--request-timeout", "20s"]).start();
+    let node = Starter::three(&[]).start();
     let mut client = node.client();
     let mut put =
         |n: u8, context: &str| client.call(&["VPUT", "k", &n.to_string().repeat(1 << 20), context]);
