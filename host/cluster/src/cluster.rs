@@ -30,6 +30,7 @@ use crate::peers::{PeerError, Peers};
 use crate::raft::{Consensus, ConsensusError};
 use crate::standing::{Standing, StandingError, StandingFile};
 use crate::stream::PeerStream;
+use crate::task::essential;
 use crate::tls::Tls;
 use crate::wire;
 
@@ -248,7 +249,7 @@ impl Cluster {
         let consensus = self.consensus();
         let mut maps = consensus.maps();
         let this = Arc::clone(self);
-        tokio::spawn(async move {
+        tokio::spawn(essential("cluster map", async move {
             loop {
                 let map = maps.borrow_and_update().clone();
                 if !Arc::ptr_eq(&this.consensus(), &consensus) {
@@ -261,7 +262,7 @@ impl Cluster {
                     return;
                 }
             }
-        });
+        }));
     }
 
     /// Takes a map for the present one. Not one of the time before this node was a member, nor one older than what it knows:

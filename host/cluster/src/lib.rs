@@ -14,6 +14,7 @@
 //! - `standing` is what the node is to its cluster, on disk; [`events`] is the feed for those who watch.
 //! - [`features`] tracks which formats every member understands, for rolling upgrades.
 //! - [`mod@failpoint`] ends the node where a test wants it to, or has something fail there.
+//! - [`task`] stops the node when a task that it needs panics.
 //! - [`directory`] creates directories durably.
 //! - [`net`] is the network: the machine's or the simulator's.
 //!
@@ -41,6 +42,7 @@ pub mod recovery;
 mod returning;
 mod standing;
 pub mod stream;
+pub mod task;
 pub mod tls;
 pub mod wire;
 

@@ -24,6 +24,7 @@ use self::objections::Objections;
 use super::damping::{Damping, Sight};
 use super::peers::{Peers, Verdict};
 use super::wire::{LIVENESS_BYTES_MAX, PacketCodec};
+use crate::task::essential;
 
 /// How often a node asks another one whether it is there.
 pub const PROBE_EVERY: Duration = Duration::from_millis(180);
@@ -137,7 +138,8 @@ impl Liveness {
             outside,
             show,
         };
-        let task = tokio::spawn(looker.run(packets_read, gone, leave_read)).abort_handle();
+        let detector = looker.run(packets_read, gone, leave_read);
+        let task = tokio::spawn(essential("failure detector", detector)).abort_handle();
         Liveness {
             packets,
             leave,

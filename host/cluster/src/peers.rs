@@ -22,6 +22,7 @@ use super::link::{self, CallError, Ended, MessageHandler, RequestHandler};
 use super::wire::{Hello, Purpose};
 use crate::net::{TcpListener, TcpStream};
 use crate::stream::PeerStream;
+use crate::task::essential;
 
 /// Connections that may be greeted or served at once. Further ones are closed.
 pub const ACCEPTED_MAX: usize = 1024;
@@ -171,7 +172,7 @@ impl Peers {
             self.gone.clone(),
             rng,
         );
-        let keeper = tokio::spawn(keeping).abort_handle();
+        let keeper = tokio::spawn(essential("peer link", keeping)).abort_handle();
         known.insert(node.clone(), Known { peer, keeper });
     }
 

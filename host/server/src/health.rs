@@ -233,7 +233,7 @@ impl HealthReport {
     }
 }
 
-fn failed_tasks(supervisor: &Supervisor) -> impl Iterator<Item = Problem> {
+pub(crate) fn failed_tasks(supervisor: &Supervisor) -> impl Iterator<Item = Problem> {
     let failed = supervisor.panics().into_iter();
     let recent = failed.filter(|(_, panics)| panics.is_recent());
     recent.map(|(task, panics)| {

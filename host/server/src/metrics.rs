@@ -402,8 +402,7 @@ impl NodeCollector {
                 None,
             )?;
         let help = "Panics of background tasks, each followed by a restart of the task";
-        let panics = self.coordinator.health.supervisor.panics();
-        let panics: u64 = panics.values().map(|task| task.count).sum();
+        let panics = self.coordinator.health.supervisor.panic_count();
         encoder
             .encode_descriptor("task_panics", help, None, MetricType::Counter)?
             .encode_counter::<NoLabelSet, _, u64>(&panics, None)?;

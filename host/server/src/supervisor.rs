@@ -2,16 +2,15 @@
 //!
 //! A loop that can start over is restarted with backoff, and its failure shows in the log, in
 //! `host status` and in the metrics. Stopping the process instead would lose a memory store. A task
-//! that cannot start over is [`essential`]: its panic stops the process.
+//! that cannot start over is [essential](vnode_cluster::task::essential): its panic stops the
+//! process.
 
-use std::any::Any;
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use tokio::time::Instant;
+use vnode_cluster::task::catch_panic;
 
 /// Delay before the first restart. It doubles with each panic in a row.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -78,6 +77,11 @@ impl Supervisor {
         self.lock().clone()
     }
 
+    /// The number of panics of all tasks together.
+    pub(crate) fn panic_count(&self) -> u64 {
+        self.lock().values().map(|task| task.count).sum()
+    }
+
     fn record(&self, name: &'static str, last_message: String) {
         let mut all = self.lock();
         let panics = Panics {
@@ -91,34 +95,6 @@ impl Supervisor {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<&'static str, Panics>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Runs a task that the node cannot serve without, and stops the process if it panics.
-pub(crate) async fn essential(name: &'static str, task: impl Future<Output = ()>) {
-    if let Err(panic) = catch_panic(task).await {
-        tracing::error!(
-            task = name,
-            panic,
-            "an essential task failed; stopping the node"
-        );
-        std::process::abort();
-    }
-}
-
-/// Returns the message of a panic. The simulator gets the panic itself, which fails its run.
-fn catch_panic(task: impl Future<Output = ()>) -> impl Future<Output = Result<(), String>> {
-    let caught = AssertUnwindSafe(Box::pin(task)).catch_unwind();
-    caught.map(|outcome| match outcome {
-        Ok(()) => Ok(()),
-        Err(panic) if cfg!(feature = "sim") => std::panic::resume_unwind(panic),
-        Err(panic) => Err(message(&*panic).to_owned()),
-    })
-}
-
-fn message(panic: &(dyn Any + Send)) -> &str {
-    let formatted = panic.downcast_ref::<String>().map(String::as_str);
-    let literal = panic.downcast_ref::<&str>().copied();
-    formatted.or(literal).unwrap_or("no message")
 }
 
 #[cfg(all(test, not(feature = "sim")))]
@@ -142,5 +118,9 @@ mod tests {
         let panics = &supervisor.panics()["flaky"];
         assert_eq!((panics.count, &*panics.last_message), (2, "run 1 fails"));
         assert!(panics.is_recent());
+        assert_eq!(supervisor.panic_count(), 2);
+        let problems: Vec<_> = crate::health::failed_tasks(&supervisor).collect();
+        assert_eq!((problems.len(), problems[0].code), (1, "task_failed"));
+        assert!(problems[0].text.contains("the flaky task panicked"));
     }
 }

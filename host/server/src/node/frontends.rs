@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use tokio::sync::{oneshot, watch};
 use tokio::task::{AbortHandle, JoinHandle};
+use vnode_cluster::task::essential;
 use vnode_config::Config;
 use vnode_ring::NodeName;
 use vnode_runtime::peer::net;
@@ -18,7 +19,6 @@ use super::listener::accept;
 use super::{Addresses, NodeError, Shared, system};
 use crate::about::About;
 use crate::http::loading::Server;
-use crate::supervisor::essential;
 
 /// How far the start of a node has come.
 #[derive(Clone)]

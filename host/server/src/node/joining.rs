@@ -155,10 +155,10 @@ impl Search {
 pub(super) async fn complete(node: &Arc<Shared>) {
     let held_back = Arc::new(AtomicBool::new(false));
     if node.config.auto_commit {
-        tokio::spawn(auto_commit::commit(
-            Arc::clone(node),
-            Arc::clone(&held_back),
-        ));
+        let (supervisor, held_back) = (&node.health().supervisor, Arc::clone(&held_back));
+        supervisor.spawn("auto-commit", node, move |node| {
+            auto_commit::commit(node, Arc::clone(&held_back))
+        });
     }
     let is_complete = || {
         let commits = node.config.auto_commit && !held_back.load(Ordering::Relaxed);

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use vnode::service::Service;
 use vnode_cluster::liveness::Liveness;
 use vnode_cluster::peers::Doors;
+use vnode_cluster::task::essential;
 use vnode_cluster::tls::Tls;
 use vnode_cluster::wire::Purpose;
 use vnode_cluster::{Cluster, ClusterError, Founding, Greeter, driver};
@@ -24,7 +25,6 @@ use vnode_runtime::scheduler::load;
 use vnode_store::data_dir::{DataDir, DataDirError};
 
 use super::{Addresses, NodeError, Shared, system, tasks};
-use crate::supervisor::essential;
 
 /// Time for the other members to say whether this node is one still, before it serves.
 const ASKED_WITHIN: Duration = Duration::from_secs(2);

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::runtime::Runtime;
 use tokio::signal::unix::Signal;
+use vnode_cluster::task::essential;
 use vnode_cluster::tls::Tls;
 use vnode_config::Config;
 use vnode_ring::{HashId, NodeName, RingSize};
@@ -16,7 +17,6 @@ use super::frontends::Frontends;
 use super::joining::{self, Search};
 use super::membership::{self, Membership};
 use super::{Addresses, NodeError, Shared, system};
-use crate::supervisor::essential;
 
 pub(super) struct Startup<'a> {
     pub(super) control: &'a Runtime,
