@@ -162,7 +162,10 @@ impl Cluster {
         // Whoever asked for this goes on with the cluster, and would find the one that this node has left.
         let mut maps = self.maps();
         let here = maps.wait_for(|map| map.as_ref().is_some_and(|map| map.cluster() == cluster));
-        drop(timeout(MAP_WITHIN, here).await);
+        let has_arrived = timeout(MAP_WITHIN, here).await.is_ok();
+        if !has_arrived && let Some(about) = self.about_at(address).await {
+            self.learn_by_hearsay(about.map);
+        }
         Ok(())
     }
 
