@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use tests::resp::Reply;
-use tests::{Cluster, Starter};
+use tests::{Cluster, Starter, arg, eventually};
 
 use super::discovery::{FLAGS, assert_loading, formed, settle};
 use super::{get_everywhere, set_and_get_everywhere};
@@ -182,7 +182,19 @@ fn an_emptied_node_at_a_new_address_is_found_through_the_seeds() {
 
 #[test]
 fn the_only_copy_is_given_up_only_by_an_operator() {
-    let mut cluster = Cluster::of(2, &[FLAGS, &["--n", "1"]].concat());
+    give_up_the_only_copy(&["--n", "1"]);
+}
+
+#[test]
+fn the_only_copy_of_one_service_is_given_up_only_by_an_operator() {
+    let config = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&config, "[service.kv]\nn = 1\nr = 1\nw = 1\n").expect("a file");
+    give_up_the_only_copy(&["--config", arg(&config.path())]);
+}
+
+/// Starts the second of two nodes without its volume, under flags that leave `kv` one replica.
+fn give_up_the_only_copy(flags: &[&str]) {
+    let mut cluster = Cluster::of(2, &[FLAGS, flags].concat());
     cluster.seated();
     set_and_get_everywhere(&cluster, "k", KEYS);
     let (seed, port) = (
@@ -192,6 +204,10 @@ fn the_only_copy_is_given_up_only_by_an_operator() {
     let start_empty = |cluster: &mut Cluster| {
         let node = cluster.spawn(2, port, &["--join", &seed]);
         assert_loading(node, "joining", "host cluster down node2@test");
+        eventually("node1 to lead as the only voter", || {
+            let view = cluster.node(1).json("/v1/cluster");
+            (view["claimant"] == "node1@test" && view["members"][1]["votes"] == false).then_some(())
+        });
     };
     let (data, unmounted) = (
         cluster.node(2).data.clone(),

@@ -72,10 +72,12 @@ impl Cluster {
             *self.lost_voter.slot() = Some(old.card.number);
         }
         // After the step above, without which a cluster of two could not mark the member down.
-        if view.map().n() == 1 && old.status != MemberStatus::Down {
+        let n = self.replicas.values().copied().min();
+        let n = n.unwrap_or_else(|| view.map().n());
+        if old.status != MemberStatus::Down && holds_only_copy(view.ring().owners(), node, n) {
             return Answer::Failed(format!(
-                "with n=1 its old data directory has the only copy of its keys; restart it on that \
-                 directory, or give the keys up with `host cluster down {node}`"
+                "with n={n} its old data directory has the only copy of some keys; restart it on \
+                 that directory, or give the keys up with `host cluster down {node}`"
             ));
         }
         let event = MapEvent::Replaced {
@@ -115,6 +117,14 @@ impl Cluster {
     }
 }
 
+/// Whether `node` owns all `n` replicas of some range, which are consecutive partitions.
+fn holds_only_copy(owners: &[NodeName], node: &NodeName, n: u16) -> bool {
+    (0..owners.len()).any(|first| {
+        let mut replicas = owners.iter().cycle().skip(first).take(n.into());
+        replicas.all(|owner| owner == node)
+    })
+}
+
 /// Whether `me` and `lost` are the only voters, and `lost` cannot have committed anything alone.
 /// There are two voter sets while a change of voters is in progress.
 fn is_only_survivor(voter_sets: &[BTreeSet<u64>], me: u64, lost: u64) -> bool {
@@ -125,6 +135,23 @@ fn is_only_survivor(voter_sets: &[BTreeSet<u64>], me: u64, lost: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_holds_the_only_copy_if_it_owns_n_consecutive_partitions() {
+        let name = |letter: char| NodeName::new(&letter.to_string()).unwrap();
+        for (ring, n, expected) in [
+            ("abababab", 1, true),
+            ("bcbcbcbc", 1, false),
+            ("abababab", 2, false),
+            ("abaabbab", 2, true),
+            ("abaabbab", 3, false),
+            ("aabbbbba", 3, true),
+        ] {
+            let owners: Vec<_> = ring.chars().map(name).collect();
+            let found = holds_only_copy(&owners, &name('a'), n);
+            assert_eq!(found, expected, "{ring} with n={n}");
+        }
+    }
 
     #[test]
     fn only_a_voter_that_was_in_every_majority_continues_alone() {
