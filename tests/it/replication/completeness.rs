@@ -162,3 +162,23 @@ fn a_node_that_kept_its_disk_is_ready_once_it_has_the_writes_that_it_missed() {
     await_ready(cluster.node(3));
     assert!(cluster.nodes().all(|node| hints(node).is_empty()));
 }
+
+#[test]
+fn a_node_that_became_ready_alone_waits_for_the_hints_of_peers_that_appear() {
+    let mut cluster = Cluster::of(3, &[]);
+    pause_transfers(&cluster);
+    stop(&mut cluster, 3);
+    seen_down(&cluster, &[3]);
+    expect(cluster.node(1), "SET k# v", 0..KEYS, Reply::ok());
+    (1..=2).for_each(|number| stop(&mut cluster, number));
+    cluster.restart(3);
+    await_ready(cluster.node(3));
+    (1..=2).for_each(|number| cluster.restart(number));
+    cluster.agree();
+    eventually("the reason", || {
+        problem(cluster.node(3), "replicas_incomplete")
+    });
+    assert_eq!(cluster.node(3).get("/readyz").0, 503);
+    cluster.node(1).must(&["transfers", "resume"]);
+    await_ready(cluster.node(3));
+}

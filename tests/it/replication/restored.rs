@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 
 use tests::resp::Reply;
-use tests::{Cluster, eventually};
+use tests::{Cluster, Node, Starter, eventually};
 
 use super::operator::{
-    await_ready, await_settled, back_up, expect, for_each, replace, retrying, stop, stored,
+    await_ready, await_settled, back_up, expect, for_each, problem, replace, retrying, stop, stored,
 };
 use super::seen_down;
 
 const KEYS: usize = 300;
+const NO_GRACE: &[&str] = &["--tombstone-grace", "1ms"];
 
 /// Takes a copy of the third node between two of its runs.
 fn copy_of_third(cluster: &mut Cluster) -> PathBuf {
@@ -34,6 +35,49 @@ fn start_the_others(cluster: &mut Cluster) {
     (1..=2).for_each(|number| cluster.restart(number));
     await_settled(cluster);
     cluster.nodes().for_each(await_ready);
+}
+
+/// Writes the value `old` under the keys `gone#` and `kept#`.
+fn fill(node: &Node) {
+    for prefix in ["gone", "kept"] {
+        let set = format!("VNODE.WITH W 3 -- SET {prefix}# old");
+        expect(node, &set, 0..KEYS, Reply::ok());
+    }
+}
+
+/// Deletes the keys with these prefixes, and waits until their tombstones are gone.
+fn delete_and_reap(cluster: &Cluster, prefixes: &[&str]) {
+    for prefix in prefixes {
+        // A read can be repeated until the links are up; a delete that timed out cannot.
+        let get = format!("VNODE.WITH R 3 -- GET {prefix}#");
+        expect(cluster.node(1), &get, 0..KEYS, "old");
+        expect(cluster.node(1), &format!("DEL {prefix}#"), 0..KEYS, 1);
+    }
+    eventually("the tombstones to go", || {
+        let reaped = cluster
+            .nodes()
+            .filter_map(|node| node.metric("vnode_reaped_tombstones_total"));
+        (reaped.sum::<f64>() >= (prefixes.len() * KEYS) as f64).then_some(())
+    });
+}
+
+/// Empties the third node and lets it take its old place under a new member number.
+fn replace_third(cluster: &mut Cluster) {
+    cluster.seated();
+    cluster.wipe(3);
+    rejoin_third(cluster);
+}
+
+fn rejoin_third(cluster: &mut Cluster) {
+    let seed = cluster.node(1).peer.to_string();
+    cluster.restart_with(3, &["--join", &seed]);
+    await_ready(cluster.node(3));
+    await_settled(cluster);
+}
+
+fn assert_nothing_came_back(node: &Node) {
+    expect(node, "VNODE.WITH R 3 -- GET gone#", 0..KEYS, Reply::Nil);
+    expect(node, "VNODE.WITH R 3 -- GET kept#", 0..KEYS, "old");
 }
 
 #[test]
@@ -96,19 +140,13 @@ fn a_copy_is_refilled_before_it_is_ready() {
 #[test]
 fn a_copy_brings_no_reaped_key_back() {
     for starts_first in [false, true] {
-        let mut cluster = Cluster::of(3, &["--tombstone-grace", "1ms"]);
+        let mut cluster = Cluster::of(3, NO_GRACE);
         for prefix in ["gone", "reused", "kept"] {
             let set = format!("VNODE.WITH W 3 -- SET {prefix}# old");
             expect(cluster.node(1), &set, 0..KEYS, Reply::ok());
         }
         let backup = copy_of_third(&mut cluster);
-        expect(cluster.node(1), "DEL gone# reused#", 0..KEYS, 2);
-        eventually("the tombstones to go", || {
-            let reaped = cluster
-                .nodes()
-                .filter_map(|node| node.metric("vnode_reaped_tombstones_total"));
-            (reaped.sum::<f64>() >= 2.0 * KEYS as f64).then_some(())
-        });
+        delete_and_reap(&cluster, &["gone", "reused"]);
         expect(
             cluster.node(1),
             "VNODE.WITH W 3 -- SET reused# new",
@@ -141,4 +179,80 @@ fn a_copy_brings_no_reaped_key_back() {
             assert_eq!(reply.items().remove(1).items(), ["new".into()]);
         }
     }
+}
+
+#[test]
+fn a_directory_from_before_a_replacement_is_no_replica() {
+    let mut cluster = Cluster::of(3, NO_GRACE);
+    fill(cluster.node(1));
+    let backup = copy_of_third(&mut cluster);
+    replace_third(&mut cluster);
+    delete_and_reap(&cluster, &["gone"]);
+    stop(&mut cluster, 3);
+    replace(&cluster.node(3).data, &backup);
+    cluster.spawn(3, cluster.node(3).resp.port(), &[]);
+    eventually("the old directory to be turned away", || {
+        for reply in for_each(cluster.node(1), "VNODE.WITH R 3 -- GET gone#", 0..KEYS) {
+            assert!(matches!(reply, Reply::Nil | Reply::Error(_)), "{reply:?}");
+        }
+        cluster.node_mut(3).has_ended().then_some(())
+    });
+    seen_down(&cluster, &[3]);
+    assert_nothing_came_back(cluster.node(1));
+}
+
+#[test]
+fn a_copy_from_before_the_join_brings_no_reaped_key_back() {
+    // If the member was never replaced, the copy arrives at the same member number.
+    for was_replaced in [false, true] {
+        let mut cluster = Cluster::apart(3, NO_GRACE);
+        fill(cluster.node(3));
+        stop(&mut cluster, 3);
+        let backup = back_up(cluster.node(3));
+        cluster.restart(3);
+        (2..=3).for_each(|number| cluster.join(number));
+        cluster.commit();
+        await_settled(&cluster);
+        if was_replaced {
+            replace_third(&mut cluster);
+        }
+        delete_and_reap(&cluster, &["gone"]);
+        cluster.seated();
+        stop(&mut cluster, 3);
+        replace(&cluster.node(3).data, &backup);
+        rejoin_third(&mut cluster);
+        assert_nothing_came_back(cluster.node(3));
+    }
+}
+
+#[test]
+fn a_quarantined_node_does_not_use_its_own_replicas() {
+    let mut cluster = Cluster::of(2, NO_GRACE);
+    fill(cluster.node(1));
+    expect(cluster.node(1), "VNODE.WITH W 3 -- INCR c", 0..1, 1);
+    stop(&mut cluster, 2);
+    let backup = back_up(cluster.node(2));
+    cluster.restart(2);
+    await_settled(&cluster);
+    delete_and_reap(&cluster, &["gone"]);
+    stop(&mut cluster, 2);
+    let second = cluster.node(2);
+    replace(&second.data, &backup);
+    // Without the guest of one of its services the node stays in quarantine.
+    let quarantined = Starter::new(&["--vnode", "kv", "--port", &second.resp.port().to_string()])
+        .own_ports()
+        .named(&second.name)
+        .data(&second.data)
+        .start();
+    eventually("the quarantine", || problem(&quarantined, "restored_copy"));
+    for command in ["GET gone#", "VNODE.WITH R 1 W 1 -- SET gone# new"] {
+        for reply in for_each(&quarantined, command, 0..KEYS) {
+            assert!(matches!(reply, Reply::Error(_)), "{command}: {reply:?}");
+        }
+    }
+    quarantined.terminate();
+    cluster.restart(2);
+    await_ready(cluster.node(2));
+    await_settled(&cluster);
+    assert_nothing_came_back(cluster.node(2));
 }

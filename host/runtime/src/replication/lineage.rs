@@ -132,6 +132,7 @@ pub async fn answer(
     theirs: &Summary,
     action: Action,
 ) -> Result<Summary, String> {
+    require_current_member(&runtime.view(), theirs)?;
     compare(runtime, &theirs.node, Some(theirs));
     act(runtime, action).await?;
     summary(runtime, &theirs.node)
@@ -147,6 +148,9 @@ async fn exchange(
     let reply: Option<Result<Summary, String>> =
         rpc::call_optional(runtime, peer, &request).await?;
     let theirs = reply.transpose()?;
+    if let Some(theirs) = &theirs {
+        require_current_member(&runtime.view(), theirs)?;
+    }
     compare(runtime, peer, theirs.as_ref());
     Ok(theirs)
 }
@@ -192,6 +196,18 @@ fn summary(runtime: &Runtime, peer: &NodeName) -> Result<Summary, String> {
             .map(|hint| hint.service.name().to_owned())
             .collect(),
     })
+}
+
+/// Refuses a data directory from before its member was replaced. The checkpoints that would show
+/// how old it is were forgotten along with its member number.
+fn require_current_member(view: &View, theirs: &Summary) -> Result<(), String> {
+    match view.map().members().get(&theirs.node) {
+        Some(member) if member.card.number != theirs.member => Err(format!(
+            "the data directory of {} is not the one that the cluster map lists",
+            theirs.node
+        )),
+        _ => Ok(()),
+    }
 }
 
 fn require_trusted(runtime: &Runtime, theirs: Option<&Summary>) -> Result<(), String> {

@@ -3,7 +3,7 @@
 //! Reads, readiness, status and `settled` all follow from it. [`completeness`] says which replicas
 //! hold all their rows, [`lineage`] detects a store that was restored from an older copy, and
 //! [`survey`] decides where missing rows come from. The loops that act on it are
-//! `coordinator::{refill, restore}`.
+//! `vnode_handoff::{refill, restore}`.
 //!
 //! Changes are saved in the background. That is safe because rows are durable before their replica
 //! is marked complete, and peers only ever hear the saved lineage.
@@ -12,6 +12,7 @@ mod completeness;
 mod file;
 mod lineage;
 pub mod persist;
+mod readiness;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -30,6 +31,7 @@ use vnode_store::{Engine, StoreError};
 use self::completeness::Positions;
 use self::file::{Record, RecordFile};
 use self::lineage::Loss;
+use self::readiness::Readiness;
 
 pub(crate) use self::lineage::Lineage;
 pub use self::survey::Location;
@@ -65,10 +67,7 @@ struct State {
     era: u64,
     /// Partitions that are being handed to this node. A restart forgets them, as it may the rows.
     arriving: BTreeMap<PartitionId, Manifest>,
-    /// The peers that this run has compared lineages with, and whether each holds hints for it.
-    compared: BTreeMap<NodeName, bool>,
-    /// The node has been ready as an owner since it last may have lost rows.
-    caught_up: bool,
+    readiness: Readiness,
     /// Why the refill does not proceed.
     obstacle: Option<String>,
     /// The store had rows of an earlier run when this one began.
@@ -103,8 +102,7 @@ impl ReplicaState {
                 saved,
                 era: run,
                 arriving: BTreeMap::new(),
-                compared: BTreeMap::new(),
-                caught_up: false,
+                readiness: Readiness::default(),
                 obstacle: None,
                 reopened,
             }),
@@ -124,6 +122,9 @@ impl ReplicaState {
             let before = std::mem::replace(&mut state.view, Arc::clone(view));
             if !state.record.complete.is_of_cluster(view) {
                 state.distrust();
+                // A new member begins without partitions, a replacement with those of the old one.
+                let replaces = view.nodes().len() > 1 && state.owns_any();
+                state.record.unverified = replaces && state.reopened;
             }
             state
                 .record
@@ -204,7 +205,7 @@ impl ReplicaState {
     /// get some at once, and a load balancer would be left without a node.
     pub fn is_ready(&self) -> bool {
         let state = self.lock();
-        state.caught_up || !state.owns_any() && !self.is_quarantined()
+        state.readiness.has_caught_up() || !state.owns_any() && !self.is_quarantined()
     }
 
     /// Why incomplete replicas wait, if they do.
@@ -253,16 +254,15 @@ impl ReplicaState {
     /// Notes that a peer has answered, and whether it holds writes that this node missed.
     pub(crate) fn heard_from(&self, peer: &NodeName, has_hints: bool) {
         self.change(|state| {
-            state.compared.insert(peer.clone(), has_hints);
+            state.readiness.heard_from(peer, has_hints);
+            state.record.unverified &= !state.readiness.has_heard_all(&state.view);
         });
     }
 
     /// The peers whose hints keep this node from being ready.
     pub fn awaited(&self) -> Vec<NodeName> {
         let state = self.lock();
-        let awaited =
-            |peer: &&NodeName| !state.caught_up && state.compared.get(*peer) == Some(&true);
-        peers_up(&state.view).filter(awaited).cloned().collect()
+        state.readiness.awaited(&state.view).cloned().collect()
     }
 
     /// Learns from the lineage of the peer with that member number. Rows written since
@@ -272,9 +272,12 @@ impl ReplicaState {
             let Some(me) = member_number(&state.view) else {
                 return;
             };
-            let Some(loss) = state.record.lineage.merge(me, number, theirs) else {
-                return;
-            };
+            let mut loss = state.record.lineage.merge(me, number, theirs);
+            let before_ms = theirs.reaped_before_ms();
+            if before_ms > 0 && std::mem::take(&mut state.record.unverified) {
+                loss = Some(Loss::Deletes { before_ms });
+            }
+            let Some(loss) = loss else { return };
             state.distrust();
             if state.reopened {
                 tracing::warn!("the data directory is older than a peer remembers; refilling");
@@ -339,8 +342,8 @@ impl ReplicaState {
             );
         }
         let complete = self.services.iter().all(|service| service.gaps.is_empty());
-        let compared = peers_up(view).all(|peer| state.compared.get(peer) == Some(&false));
-        state.caught_up |= complete && compared && state.owns_any();
+        let (view, is_complete_owner) = (Arc::clone(view), complete && state.owns_any());
+        state.readiness.update(&view, is_complete_owner);
         self.changes.send_replace(());
     }
 
@@ -355,7 +358,7 @@ impl State {
         self.record.complete.clear();
         self.arriving.clear();
         self.era = self.era.wrapping_add(1);
-        self.caught_up = false;
+        self.readiness.reset();
     }
 
     fn owns_any(&self) -> bool {

@@ -17,6 +17,10 @@ pub(super) struct Record {
     pub(super) lineage: Lineage,
     /// Set while rows older than this may be deleted keys, milliseconds since 1970.
     pub(super) suspect_before_ms: Option<u64>,
+    /// Set from when the node replaces a member with rows in its store until it has asked its peers
+    /// about removed tombstones. The rows may be a copy from before that member joined.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) unverified: bool,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -138,22 +138,25 @@ impl Survey {
         before_ms: u64,
     ) -> Result<Option<Location<'_>>, String> {
         let primaries = self.primaries(service, n, range);
-        let found = primaries.iter().find(|((node, _), state)| {
-            let is_current = self
-                .report(node)
-                .is_some_and(|one| one.reaped_before_ms >= before_ms);
-            *state == Primary::Complete && is_current && *node != self.view.me()
-        });
-        // Even a member that is marked down may return, and would then take the deleted keys in.
-        let away = primaries
-            .iter()
-            .find(|((node, _), _)| !self.reports.contains_key(*node));
-        match (found, away) {
-            (Some((location, _)), _) => Ok(Some(*location)),
-            (None, Some(((node, _), _))) => Err(format!(
-                "only {node} can tell which keys were deleted; start it, or force-remove it"
-            )),
-            (None, None) => self.require_available(service, &primaries).map(|()| None),
+        let mut obstacle = None;
+        for &((node, partition), state) in &primaries {
+            let why = match self.reports.get(node) {
+                // Even a member that is marked down may return, and would take the deleted keys in.
+                None => "is not up; start it, or force-remove it",
+                _ if state != Primary::Complete || node == self.view.me() => continue,
+                Some(None) => "runs an older release; upgrade it",
+                Some(Some(report)) if report.reaped_before_ms < before_ms => {
+                    "has not heard of the latest removal of tombstones yet"
+                }
+                Some(Some(_)) => return Ok(Some((node, partition))),
+            };
+            obstacle = Some(format!(
+                "{node} is needed to tell which keys were deleted, but {why}"
+            ));
+        }
+        match obstacle {
+            Some(why) => Err(why),
+            None => self.require_available(service, &primaries).map(|()| None),
         }
     }
 

@@ -160,11 +160,52 @@ fn a_restored_copy_waits_for_every_member_that_could_be_its_witness() {
         ([Partial, Empty], Some(false)),
         ([Partial, Away], None),
         ([Partial, MarkedDown], None),
+        ([OldRelease, Complete], Some(true)),
+        ([OldRelease, Partial], None),
     ] {
         let found = survey(peers)
             .witness(("kv", 3), eight().at(0), 0)
             .map(|one| one.is_some());
         assert_eq!(found.ok(), expected, "{peers:?}");
+    }
+}
+
+#[test]
+fn a_complete_replica_that_cannot_be_a_witness_yet_is_waited_for() {
+    for (peer, advice) in [
+        (Peer::OldRelease, "upgrade it"),
+        (Peer::Complete, "has not heard"),
+    ] {
+        let survey = survey([peer, Peer::Empty]);
+        let why = survey.witness(("kv", 3), eight().at(0), 1).unwrap_err();
+        assert!(why.contains(advice), "{why}");
+    }
+}
+
+#[test]
+fn a_node_that_caught_up_alone_waits_once_for_the_hints_of_each_peer() {
+    let map = Arc::new(cluster(1, eight(), &["a", "b", "c"]));
+    let seeing = |up: &[&str]| {
+        let up = up.iter().copied().map(name).collect();
+        View::new(name("a"), Arc::clone(&map), &up, None)
+    };
+    let mut readiness = Readiness::default();
+    readiness.update(&seeing(&[]), true);
+    assert!(readiness.has_caught_up());
+    for (peer, has_hints, up, expected) in [
+        ("b", false, &["b"][..], true),
+        ("c", true, &["b"], true),
+        ("b", false, &["b", "c"], false),
+        ("c", false, &["b", "c"], true),
+        ("c", true, &["b", "c"], true),
+    ] {
+        readiness.heard_from(&name(peer), has_hints);
+        readiness.update(&seeing(up), true);
+        assert_eq!(
+            readiness.has_caught_up(),
+            expected,
+            "{peer} {has_hints} {up:?}"
+        );
     }
 }
 

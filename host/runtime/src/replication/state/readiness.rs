@@ -1,0 +1,66 @@
+//! Whether a node has caught up with the writes that it missed. Pure state.
+//!
+//! Once it has, it stays so: hints that arise later must not take a serving node out of a load
+//! balancer. The exception is a node that caught up while it reached nobody, as the first node of a
+//! cold start or a lone survivor must. It still waits for the hints of each peer that appears.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vnode_ring::{NodeName, View};
+
+use super::peers_up;
+
+#[derive(Default)]
+pub(super) struct Readiness {
+    /// The peers that this run has compared lineages with, and whether each holds hints for it.
+    has_hints: BTreeMap<NodeName, bool>,
+    /// The node has been ready as an owner since it last may have lost rows.
+    caught_up: bool,
+    /// The peers that have not answered since the node caught up alone.
+    unasked: BTreeSet<NodeName>,
+}
+
+impl Readiness {
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.caught_up
+    }
+
+    /// Notes that the node may have lost rows.
+    pub(super) fn reset(&mut self) {
+        self.caught_up = false;
+    }
+
+    pub(super) fn heard_from(&mut self, peer: &NodeName, has_hints: bool) {
+        self.has_hints.insert(peer.clone(), has_hints);
+    }
+
+    /// Whether every peer that is up has answered.
+    pub(super) fn has_heard_all(&self, view: &View) -> bool {
+        peers_up(view).all(|peer| self.has_hints.contains_key(peer))
+    }
+
+    /// The peers whose hints the node waits for.
+    pub(super) fn awaited<'a>(&'a self, view: &'a View) -> impl Iterator<Item = &'a NodeName> {
+        peers_up(view).filter(|peer| !self.caught_up && self.has_hints.get(*peer) == Some(&true))
+    }
+
+    /// To be called after every change of the view, the replicas or the peers' answers.
+    pub(super) fn update(&mut self, view: &View, is_complete_owner: bool) {
+        for peer in peers_up(view) {
+            if let Some(&has_hints) = self.has_hints.get(peer)
+                && self.unasked.remove(peer)
+            {
+                self.caught_up &= !has_hints;
+            }
+        }
+        let no_hints = peers_up(view).all(|peer| self.has_hints.get(peer) == Some(&false));
+        if self.caught_up || !is_complete_owner || !no_hints {
+            return;
+        }
+        self.caught_up = true;
+        if peers_up(view).next().is_none() {
+            let peers = view.nodes().iter().filter(|node| *node != view.me());
+            self.unasked = peers.cloned().collect();
+        }
+    }
+}
