@@ -38,14 +38,7 @@ fn get(node: &Node, key: usize) -> Option<Vec<u8>> {
 /// Writes half of the keys to tables and half to the journal, and deletes all but one.
 fn deleted_rows_are_reclaimed(keys: usize) {
     let data = tempfile::tempdir().unwrap();
-    let flags = [
-        "--n",
-        "1",
-        "--tombstone-grace",
-        "1ms",
-        "--request-timeout",
-        "30s",
-    ];
+    let flags = ["--n", "1", "--tombstone-grace", "1ms"];
     let start = || Starter::three(&flags).data(data.path()).start();
     let node = start();
     fill(&node, keys / 2);
@@ -90,8 +83,6 @@ fn partitions_that_move_away_give_their_space_back() {
         "8",
         "--transfers-retention",
         "0s",
-        "--request-timeout",
-        "30s",
     ];
     let mut cluster = Cluster::apart(2, &flags);
     fill(cluster.node(1), KEYS);
@@ -107,6 +98,13 @@ fn partitions_that_move_away_give_their_space_back() {
     cluster.commit();
     eventually("the store to shrink", || {
         (size(&store) < before * 3 / 4).then_some(())
+    });
+    cluster
+        .node(1)
+        .must(&["cluster", "weight", "node1@test", "0"]);
+    cluster.commit();
+    eventually("the store to be nearly empty", || {
+        (size(&store) < before / 10).then_some(())
     });
     for key in 0..KEYS {
         assert_eq!(get(cluster.node(1), key), Some(value(key)));

@@ -3,7 +3,7 @@
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tests::resp::{Client, Reply, line};
-use tests::{Cluster, Starter, arg};
+use tests::{Cluster, Starter, arg, eventually};
 
 use super::{MEMORY, key_on, kv_route, led_by, send_signal, take_down};
 
@@ -41,7 +41,12 @@ fn a_write_that_misses_its_quorum_times_out_and_counts_once() {
     send_signal("STOP", cluster.node(3));
     let write = format!("VNODE.WITH PW 3 TIMEOUT 300 -- INCR {key}");
     let reply = like_go_redis(&mut client, &[write]).remove(0);
-    let count = client.run(&format!("COUNT {key}")).int();
+    let count = eventually("a read without node3", || {
+        match client.run(&format!("COUNT {key}")) {
+            Reply::Error(_) => None,
+            count => Some(count.int()),
+        }
+    });
     // On a slow machine node3 may be known to be down already, and then nothing runs.
     let applied_max = i64::from(reply.is_error("TIMEOUT"));
     assert!(count <= applied_max, "counted {count} after {reply:?}");
@@ -121,7 +126,7 @@ fn outcomes_are_counted_as_clients_see_them() {
 #[test]
 fn a_request_may_take_longer_than_the_node_would_wait() {
     let short = ["--request-timeout", "1ms", "--coverage-timeout", "1ms"];
-    let node = Starter::three(&[&short[..], &["--command-budget", "10s"]].concat()).start();
+    let node = Starter::three(&short).start();
     let mut client = node.client();
     let value = "v".repeat(1 << 20);
     let mut patiently = |command: &[&str]| {

@@ -2,10 +2,19 @@
 
 use std::time::{Duration, Instant};
 
-use tests::resp::{Reply, line};
+use tests::resp::{Client, Reply, line};
 use tests::{Cluster, Node, eventually};
 
 use super::{MEMORY, key_on, led_by, send_signal, take_down};
+
+/// Asserts that `WAIT 2` times out with one replica. That one may need more than one attempt to
+/// answer in time, or to count as up again.
+fn assert_only_one_replica(client: &mut Client) {
+    let count = eventually("a replica to be counted", || {
+        Some(client.run("WAIT 2 100").int()).filter(|count| *count > 0)
+    });
+    assert_eq!(count, 1);
+}
 
 #[test]
 fn wait_blocks_until_stopped_replicas_have_the_write() {
@@ -23,12 +32,20 @@ fn wait_blocks_until_stopped_replicas_have_the_write() {
     client.send(&line("WAIT 1 0"));
     send_signal("CONT", cluster.node(2));
     assert_eq!(client.reply(), Reply::Int(1));
-    assert_eq!(client.run("WAIT 2 100"), Reply::Int(1));
+    assert_only_one_replica(&mut client);
 
     client.send(&line("WAIT 2 0"));
     send_signal("CONT", cluster.node(3));
     assert_eq!(client.reply(), Reply::Int(2));
-    for replica in client.call(&["VNODE.REPLICAS", &key]).items() {
+    let replicas = eventually("all three primaries to answer", || {
+        let replicas = client.call(&["VNODE.REPLICAS", &key]).items();
+        let has_answered = |replica: &Reply| {
+            let fields = replica.clone().items();
+            fields[2].text() == "primary" && !matches!(fields[3], Reply::Error(_))
+        };
+        replicas.iter().all(has_answered).then_some(replicas)
+    });
+    for replica in replicas {
         assert_eq!(replica.items()[3], ["v"].into());
     }
 }
@@ -41,7 +58,8 @@ fn wait_finds_a_write_whose_coordinator_is_gone() {
     assert_eq!(client.call(&["SET", &key, "v"]), Reply::ok());
     take_down(&mut cluster, 3);
     assert_eq!(client.run("WAIT 1 0"), Reply::Int(1));
-    assert_eq!(client.run("WAIT 2 100"), Reply::Int(1), "no fallback");
+    // The fallback does not count.
+    assert_only_one_replica(&mut client);
 
     client.send(&line("WAIT 2 0"));
     drop(client);

@@ -66,8 +66,12 @@ pub(super) fn for_each(node: &Node, command: &str, numbers: Range<usize>) -> Vec
 /// The same, repeating what is safe to repeat: a link to a node that has just returned may pause.
 pub(super) fn retrying(node: &Node, command: &str, numbers: Range<usize>) -> Vec<Reply> {
     let is_final = |reply: &Reply| {
-        let refused = reply.is_error("NOREPLICAS") || reply.is_error("TRYAGAIN");
-        !(refused || reply.is_error("TIMEOUT") && command.contains("SET "))
+        let refusals = ["NOREPLICAS", "TRYAGAIN", "CLUSTERDOWN"];
+        let refused = refusals.iter().any(|word| reply.is_error(word));
+        // The first refusal of a pipeline with writes is reported as a timeout.
+        let may_repeat =
+            || command.contains("SET ") || reply.text().contains("command was refused");
+        !(refused || reply.is_error("TIMEOUT") && may_repeat())
     };
     let replies = for_each(node, command, numbers.clone())
         .into_iter()

@@ -33,7 +33,7 @@ fn replicas_are_filled_and_trimmed_before_settled() {
             restart_all(&mut cluster, flags);
             assert_eq!(stored(&cluster, "kv"), copies * KEYS, "{nodes} nodes");
             let first = cluster.node(1);
-            assert_eq!(first.client().run("DBSIZE").int(), KEYS as i64);
+            expect(first, "DBSIZE", 0..1, KEYS as i64);
             expect(first, "GET k#", 0..KEYS, "v");
             expect(first, "INCR c#", 0..KEYS, round);
         }
