@@ -1,7 +1,34 @@
-//! One partition's rows as a replica.
+//! One partition's rows as a replica: versioned writes, merges, hash trees and change tracking.
+//!
+//! A [`Replica`] owns the partition's store. Changes are staged in a batch and applied together by
+//! [`Replica::commit`]. Values are opaque bytes here, so nothing in this crate needs a guest.
+//!
+//! - `replica` has the type, the staging of local writes and the commit.
+//! - `writer` gives each local write its dot and timestamp.
+//! - `merge` stages what other replicas ask for: merges and conditional removals.
+//! - `read` answers their queries: digests, pages of rows, tombstones and tree leaves.
+//! - `trees` keeps the hash trees for anti-entropy, and `changes` tracks writes during a resize.
+//! - `surplus` detects rows of ranges that the partition does not replicate.
+//! - `id` and `gaps` name replicas and list those that are incomplete.
 
+mod changes;
+pub mod cursor;
+mod error;
 mod gaps;
 mod id;
+mod merge;
+mod read;
+mod replica;
+mod surplus;
+#[cfg(test)]
+mod tests;
+mod trees;
+mod writer;
 
+pub use self::error::ReplicaError;
 pub use self::gaps::Gaps;
 pub use self::id::{ReplicaId, position};
+pub use self::merge::SchemasSeen;
+pub use self::read::{Compared, Digests};
+pub use self::replica::Replica;
+pub use self::writer::Update;

@@ -27,6 +27,7 @@ pub struct Liveness {
 
 impl Liveness {
     /// What the change adds to the number of live rows.
+    #[inline]
     pub fn delta(self) -> i64 {
         i64::from(self.after) - i64::from(self.before)
     }
@@ -64,6 +65,7 @@ impl Batch {
     }
 
     /// Forgets the changes, keeps the buffer.
+    #[inline]
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(KEPT_BYTES_MAX);
@@ -71,6 +73,7 @@ impl Batch {
     }
 
     /// How much there is, for [`Batch::truncate`].
+    #[inline]
     pub fn mark(&self) -> Mark {
         Mark {
             bytes: self.bytes.len(),
@@ -79,6 +82,7 @@ impl Batch {
     }
 
     /// Forgets what was added after the mark.
+    #[inline]
     pub fn truncate(&mut self, mark: Mark) {
         self.bytes.truncate(mark.bytes);
         self.len = self.len.min(mark.len);
@@ -107,16 +111,19 @@ impl Batch {
     }
 
     /// Number of changes.
+    #[inline]
     pub fn len(&self) -> usize {
         self.len as usize
     }
 
     /// Whether there is nothing to do.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// Stores an encoded object, tombstones included.
+    #[inline]
     pub fn put(
         &mut self,
         row: RowKey<'_>,
@@ -157,11 +164,13 @@ impl Batch {
     }
 
     /// The changes in the order they were added.
+    #[inline]
     pub fn changes(&self) -> Changes<'_> {
         Changes { rest: &self.bytes }
     }
 
     /// The rows as the journal keeps them, which [`Changes::new`] reads.
+    #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -199,6 +208,7 @@ impl Batch {
     }
 }
 
+#[inline]
 fn fits(what: &'static str, size: usize, max: usize) -> Result<u32, StoreError> {
     match u32::try_from(size) {
         Ok(len) if size <= max => Ok(len),
@@ -214,15 +224,18 @@ pub struct Changes<'a> {
 
 impl<'a> Changes<'a> {
     /// The changes in these bytes.
+    #[inline]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
     /// Whether every byte belonged to a row. Asked after the last row.
+    #[inline]
     pub fn is_whole(&self) -> bool {
         self.rest.is_empty()
     }
 
+    #[inline]
     fn decode(&self) -> Option<(Change<'a>, &'a [u8])> {
         let (hash, rest) = self.rest.split_first_chunk()?;
         let (flags, rest) = rest.split_first()?;
@@ -249,6 +262,7 @@ impl<'a> Changes<'a> {
 impl<'a> Iterator for Changes<'a> {
     type Item = Change<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Change<'a>> {
         let (change, rest) = self.decode()?;
         self.rest = rest;

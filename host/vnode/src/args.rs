@@ -1,12 +1,12 @@
-//! The words of a command.
+//! The name and arguments of a command, without copying them out of the read buffer.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-/// The words of a command, the name first: ranges of the buffer that they arrived in, shared with the other commands of
-/// the same read.
+/// The words of a command, name first, as ranges of the buffer in which they arrived. The commands
+/// of one read share that buffer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandArgs {
     buffer: Bytes,
@@ -25,6 +25,7 @@ impl CommandArgs {
     }
 
     /// Adds the word that lies at `range` of the buffer.
+    #[inline]
     pub fn push(&mut self, range: Range<usize>) {
         self.ranges.push(short(&range));
     }
@@ -55,6 +56,7 @@ impl CommandArgs {
     }
 
     /// How many words, the name included.
+    #[inline]
     pub fn len(&self) -> usize {
         self.ranges.len()
     }
@@ -65,6 +67,7 @@ impl CommandArgs {
     }
 
     /// The word at `position`, 0 being the name; empty past the end.
+    #[inline]
     pub fn get(&self, position: usize) -> &[u8] {
         self.ranges
             .get(position)
@@ -86,6 +89,7 @@ impl CommandArgs {
         self.iter().map(<[u8]>::len).sum()
     }
 
+    #[inline]
     fn slice(&self, range: &Range<u32>) -> &[u8] {
         self.buffer
             .get(range.start as usize..range.end as usize)
@@ -94,6 +98,7 @@ impl CommandArgs {
 }
 
 /// Half the size: requests are moved often, and their buffers stay far below 4 GiB.
+#[inline]
 fn short(range: &Range<usize>) -> Range<u32> {
     let bound = |at: usize| u32::try_from(at).unwrap_or(u32::MAX);
     bound(range.start)..bound(range.end)

@@ -24,14 +24,16 @@ use super::service::{CommandStats, Ended};
 use super::touched::Meeting;
 use super::{Guest, Ran, Vnode, fail, finish, seeds};
 
-/// Commands of one call through the packed door.
+/// Commands of one call through the batch interface.
 pub(super) const BATCH_COMMANDS_MAX: usize = 128;
-/// Bytes of one call through the packed door, arguments and values. A command begins only below it, and may go beyond by its arguments or a value.
+/// Bytes of one call through the batch interface, arguments and values. A command begins only below
+/// it, and may go beyond by its arguments or a value.
 pub(super) const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 impl Vnode {
-    /// Takes commands from the mailbox into `call`, behind those of other vnodes, and writes their frames. Stops at a command that needs
-    /// another door, at one whose keys meet those of a writer of this vnode, and at the limits. Says whether it took any.
+    /// Takes commands from the mailbox into `call`, behind those of other vnodes, and writes their
+    /// frames. Stops at a command that needs the typed interface, at one whose keys meet those of a
+    /// writer of this vnode, and at the limits. Says whether it took any.
     pub(super) fn fill(
         &mut self,
         call: &mut Call,
@@ -141,7 +143,7 @@ impl Vnode {
             .commit()
             .map_err(|error| Failure::of_store(&error, self.partition));
         // What a command has seen must not be gone after a crash either.
-        let seen = instance.state().last_commit();
+        let seen = instance.state().replica().last_commit();
         let rest = call.requests.split_off(answered);
         let mut written = match (call.requests.first(), &committed) {
             (Some(first), Ok(Some(commit))) if first.replicates() => {
@@ -256,8 +258,9 @@ impl Vnode {
         Ok(call.requests.len())
     }
 
-    /// Puts commands back at the front of the mailbox, the first of which asked for the typed door. The instance may
-    /// have run what followed it, so it goes: it must not remember what did not happen.
+    /// Puts commands back at the front of the mailbox, the first of which asked for the typed
+    /// interface. The instance may have run what followed it, so it goes: it must not remember what
+    /// did not happen.
     fn defer(
         &mut self,
         mut rest: Vec<Box<Request>>,

@@ -1,4 +1,5 @@
-//! One call through the packed door: the commands in it, of one vnode or of several that share an instance.
+//! One call through the batch interface: the commands in it, of one vnode or of several that share
+//! an instance.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -29,7 +30,7 @@ pub struct Call {
     pub(super) parts: VecDeque<Part>,
     pub(super) touched: Touched,
     pub(super) shared_instances: SharedInstances,
-    /// Editions whose vnodes share no calls, until then.
+    /// Guest versions whose vnodes share no calls, each until the given time.
     apart: Vec<(Weak<GuestVersion>, Instant)>,
     /// The commands of the vnode that settles what was answered.
     pub(super) requests: Vec<Box<Request>>,
@@ -85,7 +86,8 @@ impl Call {
 }
 
 impl Vnode {
-    /// Whether its next commands can be in one call with those of other vnodes that run the same. Those that need another door cannot.
+    /// Whether its next commands can be in one call with those of other vnodes that run the same.
+    /// Those that need the typed interface cannot.
     pub fn shares(&self, call: &Call, mailbox: &VecDeque<Box<Request>>) -> bool {
         let serves_any = matches!(&self.guest, Guest::Running(own) if own.serves_any());
         let typed = mailbox.front().is_some_and(|front| self.runs_typed(front));
@@ -110,15 +112,15 @@ impl Vnode {
             return Ok(Vec::new());
         };
         let scope = scope(first);
-        let hand = match own.serves_any() {
+        let shared = match own.serves_any() {
             true => call.shared_instances.of(&self.guest_version, own, budget),
             false => None,
         };
-        let is_own = hand.is_none();
-        let instance = match hand {
-            Some(hand) => {
-                hand.state().begin(scope);
-                hand
+        let is_own = shared.is_none();
+        let instance = match shared {
+            Some(shared) => {
+                shared.state().begin(scope);
+                shared
             }
             None => {
                 own.state().allow(budget);
@@ -146,9 +148,9 @@ pub(super) fn scope(first: &Request) -> Scope {
     }
 }
 
-/// A vnode that runs commands from its mailbox.
+/// A vnode that takes part in a shared call, with its mailbox.
 pub struct BatchMember {
-    /// The number of its cell.
+    /// The index of its cell in the scheduler's vnode table.
     pub seat: usize,
     /// Itself.
     pub vnode: Box<Vnode>,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_replica::ReplicaError;
 use vnode_ring::PartitionId;
 use vnode_store::StoreError;
 use vnode_wasm::{GuestError, Refusal};
@@ -151,6 +152,12 @@ pub enum Failure {
         /// The setting that says so.
         limit: &'static str,
     },
+}
+
+impl From<ReplicaError> for Failure {
+    fn from(error: ReplicaError) -> Failure {
+        Refusal::from(error).into()
+    }
 }
 
 impl From<Refusal> for Failure {

@@ -1,7 +1,8 @@
-//! One version of a service's guest on this node: its commands under the numbers that the service gives them, how many replicas
-//! they have, and what they did.
+//! One version of a service's guest on this node: its commands by the service's command numbers,
+//! their quorums, and their counters.
 //!
-//! Never changes but for what is counted and learned. A vnode that takes another version over has another version from then on.
+//! Only the counters and the record of which commands need the typed interface ever change. An
+//! upgrade gives the vnode another [`GuestVersion`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -37,7 +38,7 @@ struct Own {
     /// Its position in the guest's descriptor.
     position: u16,
     consistency: Consistency,
-    /// It was seen to need the typed door.
+    /// It was seen to need the typed interface.
     typed: AtomicBool,
 }
 
@@ -120,13 +121,13 @@ impl GuestVersion {
         }
     }
 
-    /// Whether a command goes through the typed door.
+    /// Whether a command goes through the typed interface.
     pub fn is_typed(&self, command: u16) -> bool {
         self.own(command)
             .is_none_or(|own| own.typed.load(Ordering::Relaxed))
     }
 
-    /// Remembers that a command needs the typed door.
+    /// Remembers that a command needs the typed interface.
     pub fn set_typed(&self, command: u16) {
         if let Some(own) = self.own(command) {
             own.typed.store(true, Ordering::Relaxed);

@@ -1,18 +1,19 @@
-//! Local vnodes: one partition of one service each, with one guest instance, run serially.
+//! A vnode: one partition of one service, with one guest instance that runs its commands serially.
 //!
-//! - [`service`] is what all vnodes of a service share, [`guest_version`] is one version of its guest.
-//! - [`request`] is one command on its way, and its reply; [`words`] are what it says, [`failure`] why there is no reply.
-//! - [`batch`] runs many commands in one [`call`], which vnodes may share.
-//! - [`shadow`] has another version run beside the one that serves, and [`comparison`] keeps what was seen of it.
-//! - `life` has the guest start, fail, give way to another version and end.
-//! - `resize targets` copies rows to the vnodes of another ring.
-//! - [`replica`] is what needs no guest: merging what other replicas have written, and showing what is here.
-//! - this file runs the commands of one vnode, in batches where the guest has the packed door. Which thread it is on is
-//!   the business of `executor`.
+//! - This file runs commands, in batches if the guest has the batch interface. The runtime's
+//!   scheduler chooses the thread.
+//! - [`service`] is what the vnodes of a service share, and [`guest_version`] is one version of its
+//!   guest.
+//! - [`request`] is a command and its reply, [`args`] its arguments, and [`failure`] its errors.
+//! - `batch` runs many commands in one [`call`], which several vnodes may share.
+//! - `shadow` dry-runs another version beside the serving one; [`comparison`] keeps the results.
+//! - `life` starts, restarts, upgrades and stops the guest.
+//! - [`replica`] serves other replicas, `resize` copies rows to the vnodes of a resized ring, and
+//!   `cleanup` removes surplus rows. These work on the vnode's [`Replica`] and run no guest code.
 //!
-//! **Invariants.** A vnode is in one place at a time, so its commands are serial. Nothing of a command is visible before
-//! its batch is applied. After a trap or a deadline the instance is dropped, its state stays, and commands that shared
-//! the call are run again, those of each vnode by themselves: none of them had been applied.
+//! **Invariants.** A vnode is on one thread at a time, so its commands are serial. No write is
+//! visible before its batch is applied. After a trap or a timeout the instance is dropped and its
+//! state is kept. None of the commands in that call was applied, so each vnode retries its own.
 
 pub mod args;
 mod batch;
@@ -41,6 +42,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use vnode_replica::Replica;
 use vnode_ring::{PartitionId, Role};
 use vnode_store::Commit;
 use vnode_wasm::{Done, GuestError, Instance, Scope, TypedCommand, VnodeState, answers};
@@ -184,11 +186,11 @@ impl Vnode {
         let (down, memory_bytes, store) = match &mut self.guest {
             Guest::Running(instance) => {
                 let memory_bytes = instance.memory_bytes();
-                (None, memory_bytes, instance.state().store().stats())
+                (None, memory_bytes, instance.rows().stats())
             }
-            Guest::Ended(state) => (None, 0, state.store().stats()),
+            Guest::Ended(state) => (None, 0, state.replica().store().stats()),
             Guest::Down { state, why, .. } => {
-                let store = state.as_ref().map(|state| state.store().stats());
+                let store = state.as_ref().map(|state| state.replica().store().stats());
                 (Some(why.as_str().into()), 0, store.unwrap_or_default())
             }
         };
@@ -239,7 +241,7 @@ impl Vnode {
             Ok(answers) => {
                 if let Some(begun) = begun {
                     let requests = call.staged.make_contiguous();
-                    self.rehearse(requests, &answers, begun.elapsed(), budget);
+                    self.dry_run_batch(requests, &answers, begun.elapsed(), budget);
                 }
                 self.settle(call, &answers, mailbox, replies, stats, budget)
             }
@@ -291,7 +293,7 @@ impl Vnode {
         }
     }
 
-    /// Whether a command goes through the typed door.
+    /// Whether a command goes through the typed interface.
     fn runs_typed(&self, request: &Request) -> bool {
         request.alone || self.guest_version.is_typed(request.command)
     }
@@ -305,8 +307,8 @@ impl Vnode {
         }
     }
 
-    /// Runs one command through the typed door. Gives it back when the guest ran out of a budget that is smaller than
-    /// the command's own.
+    /// Runs one command through the typed interface. Gives it back when the guest ran out of a
+    /// budget that is smaller than the command's own.
     pub fn run_one(
         &mut self,
         mut request: Box<Request>,
@@ -327,11 +329,11 @@ impl Vnode {
         };
         let command = typed_command(spec, &request);
         let partition = self.partition;
-        let rehearsed = match &self.shadow {
-            Some(_) => self.rehearse_one(&request, budget),
+        let dry_run = match &self.shadow {
+            Some(_) => self.dry_run_one(&request, budget),
             None => None,
         };
-        let begun = rehearsed.is_some().then(Instant::now);
+        let begun = dry_run.is_some().then(Instant::now);
         let ended = match self.instance() {
             Err(failure) => Err(failure),
             Ok(instance) => {
@@ -354,8 +356,8 @@ impl Vnode {
                 }
             }
         };
-        if let (Some(rehearsed), Some(begun)) = (rehearsed, begun) {
-            self.compare(rehearsed, &request, &ended, begun.elapsed());
+        if let (Some(dry_run), Some(begun)) = (dry_run, begun) {
+            self.compare(dry_run, &request, &ended, begun.elapsed());
         }
         match ended {
             Ok((reply, Some(commit))) if request.replicates() => {
@@ -370,7 +372,7 @@ impl Vnode {
                 let done = ended.is_ok();
                 finish(&self.guest_version, replies, stats, request, ended);
                 if done {
-                    replies.rest_on(self.state().and_then(|state| state.last_commit()));
+                    replies.rest_on(self.replica().and_then(|replica| replica.last_commit()));
                 }
             }
         }
@@ -391,8 +393,8 @@ impl Vnode {
         commit: Commit,
     ) -> Written {
         let rows = self
-            .state()
-            .map(|state| state.committed().as_bytes().to_vec());
+            .replica()
+            .map(|replica| replica.committed().as_bytes().to_vec());
         Written {
             service: self.service.index,
             partition: self.partition,
@@ -449,6 +451,20 @@ impl Vnode {
         Some(heard)
     }
 
+    /// The guest's state, unless the vnode is shutting down.
+    fn state(&mut self) -> Option<&mut VnodeState> {
+        match &mut self.guest {
+            Guest::Running(instance) => Some(instance.state()),
+            Guest::Ended(state) => Some(state),
+            Guest::Down { state, .. } => state.as_deref_mut(),
+        }
+    }
+
+    /// The vnode's rows, unless it is shutting down.
+    fn replica(&mut self) -> Option<&mut Replica> {
+        self.state().map(VnodeState::replica_mut)
+    }
+
     /// Why a command is refused that other versions have.
     fn lacks(&self) -> Failure {
         let version = &self.guest_version.guest.descriptor().version;
@@ -459,7 +475,7 @@ impl Vnode {
     }
 }
 
-/// The command as the typed door takes it.
+/// The command as the typed interface takes it.
 fn typed_command(
     spec: &vnode_protocol::descriptor::CommandSpec,
     request: &Request,

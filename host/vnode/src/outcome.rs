@@ -31,8 +31,8 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    /// What an answer of the packed door says. Its values are as its vnode would store them: two versions may write different schemas
-    /// and leave the same. None if that cannot be told.
+    /// What an answer of the batch interface says. Its values are as its vnode would store them:
+    /// two versions may write different schemas and leave the same. None if that cannot be told.
     pub(super) fn of_answer(
         vnode: &mut VnodeState,
         spec: &CommandSpec,
@@ -65,7 +65,8 @@ impl Outcome {
         Some(outcome)
     }
 
-    /// Without the deletions of what is not there: they do nothing, and the typed door does not even mention them.
+    /// Without the deletions of what is not there: they do nothing, and the typed interface does
+    /// not even mention them.
     pub(super) fn on_rows_of(mut self, vnode: &mut VnodeState) -> Outcome {
         self.effects.retain(|key, values| {
             let hash = vnode.placement().hash_of(key);
@@ -116,7 +117,7 @@ impl Outcome {
     }
 }
 
-/// Whether two replies mean the same: the doors may write one value in more than one way.
+/// Whether two replies mean the same: the two interfaces may write one value in more than one way.
 fn same_reply(one: &Reply, other: &Reply) -> bool {
     let value = |reply: &[u8]| Value::parse(reply, &ReplyLimits::default()).ok();
     match (one, other) {

@@ -7,9 +7,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
+use vnode_replica::{Compared, Digests, Replica};
 use vnode_ring::Leaves;
 use vnode_store::{Ahead, Changes, RowKey};
-use vnode_wasm::{Compared, Digests, Refusal, VnodeState};
+use vnode_wasm::{Refusal, VnodeState};
 
 use super::args::CommandArgs;
 use super::failure::Failure;
@@ -160,8 +161,7 @@ impl Vnode {
                 Work::Look => self.look(front, replies),
                 Work::Fetch => self.fetch(front, replies),
                 Work::Page => self.give_page(front, replies),
-                Work::Forget => self.forget(front, replies),
-                Work::Reap => self.reap(front, replies),
+                Work::Forget | Work::Reap => self.remove(front, replies),
                 Work::Leaves | Work::Leaf | Work::Tombstones => self.sum_up(front, replies),
             }
         }
@@ -170,7 +170,7 @@ impl Vnode {
 
     /// Under which name it writes.
     pub(super) fn actor(&mut self) -> Option<u64> {
-        self.state().map(|state| state.actor())
+        self.replica().map(|replica| replica.actor())
     }
 
     /// Has the guest start again if it was told a name that is not the vnode's any more.
@@ -229,7 +229,7 @@ impl Vnode {
                     vnode_cluster::failpoint("page-merged");
                 }
                 // What was there already may not be on disk yet.
-                let commit = commit.or(state.last_commit());
+                let commit = commit.or(state.replica().last_commit());
                 for (to, on_disk, traced) in merged {
                     replies.answer(to, commit, on_disk, &self.done(traced));
                 }
@@ -256,14 +256,14 @@ impl Vnode {
             .map(|_| &**self.guest_version.version());
         let incomplete = self.service.gaps.contains(self.partition, request.range);
         let mut out = SmallVec::from_slice(&fetch_header(version, incomplete));
-        let fetched = match self.state() {
+        let fetched = match self.replica() {
             None => Err(Failure::Draining),
-            Some(state) => fetch(state, &request, &mut out).map_err(Failure::from),
+            Some(replica) => fetch(replica, &request, &mut out).map_err(Failure::from),
         };
         match fetched {
             Ok(()) => {
                 let on_disk = request.consistency.dw > 0;
-                let last = on_disk.then(|| self.state()?.last_commit()).flatten();
+                let last = on_disk.then(|| self.replica()?.last_commit()).flatten();
                 replies.answer(request.reply_to, last, on_disk, &out);
             }
             Err(failure) => replies.fail(request.reply_to, &failure),
@@ -273,9 +273,9 @@ impl Vnode {
     /// Answers with its next rows.
     fn give_page(&mut self, request: Box<Request>, replies: &mut Replies) {
         let from = request.words.get(0);
-        let given = match self.state() {
+        let given = match self.replica() {
             None => Err(Failure::Draining),
-            Some(state) => state.page(from, PAGE_BYTES).map_err(Failure::from),
+            Some(replica) => replica.page(from, PAGE_BYTES).map_err(Failure::from),
         };
         match given {
             Ok((rows, next)) => replies.push(request.reply_to, None, |out| {
@@ -288,51 +288,18 @@ impl Vnode {
         }
     }
 
-    /// Removes rows that are as its asker has seen them.
-    fn forget(&mut self, request: Box<Request>, replies: &mut Replies) {
-        let partition = self.partition;
-        let forgotten = match self.state() {
-            None => Err(Failure::Draining),
-            Some(state) => {
-                state.roll_back();
-                let staged = pairs(&request.words).try_for_each(|pair| {
-                    let (row, digest) = pair?;
-                    state.forget(row, digest)
-                });
-                match staged {
-                    Ok(()) => state
-                        .commit()
-                        .map_err(|error| Failure::of_store(&error, partition)),
-                    Err(refusal) => Err(refusal.into()),
+    /// Removes the rows of a [`Work::Forget`] or [`Work::Reap`] that still have the given digests.
+    fn remove(&mut self, request: Box<Request>, replies: &mut Replies) {
+        let removed = self.commit_removals(|replica| {
+            pairs(&request.words).try_for_each(|pair| {
+                let (row, digest) = pair?;
+                match request.work {
+                    Work::Reap => Ok(replica.reap(row, digest)?),
+                    _ => Ok(replica.forget(row, digest)?),
                 }
-            }
-        };
-        match forgotten {
-            Ok(commit) => replies.push(request.reply_to, commit, |out| out.extend_from_slice(DONE)),
-            Err(failure) => replies.fail(request.reply_to, &failure),
-        }
-    }
-
-    /// Removes tombstones that are as its asker has seen them.
-    fn reap(&mut self, request: Box<Request>, replies: &mut Replies) {
-        let partition = self.partition;
-        let reaped = match self.state() {
-            None => Err(Failure::Draining),
-            Some(state) => {
-                state.roll_back();
-                let staged = pairs(&request.words).try_for_each(|pair| {
-                    let (row, digest) = pair?;
-                    state.reap(row, digest)
-                });
-                match staged {
-                    Ok(()) => state
-                        .commit()
-                        .map_err(|error| Failure::of_store(&error, partition)),
-                    Err(refusal) => Err(refusal.into()),
-                }
-            }
-        };
-        match reaped {
+            })
+        });
+        match removed {
             Ok(commit) => replies.push(request.reply_to, commit, |out| out.extend_from_slice(DONE)),
             Err(failure) => replies.fail(request.reply_to, &failure),
         }
@@ -341,11 +308,11 @@ impl Vnode {
     /// Answers with the leaves of a range, the rows of one of them, or its tombstones.
     fn sum_up(&mut self, request: Box<Request>, replies: &mut Replies) {
         let mut out = DONE.to_vec();
-        let summed = match self.state() {
+        let summed = match self.replica() {
             None => Err(Failure::Draining),
-            Some(state) => match request.work {
-                Work::Leaves => give_leaves(state, &request, &mut out),
-                _ => list(state, &request, &mut out),
+            Some(replica) => match request.work {
+                Work::Leaves => give_leaves(replica, &request, &mut out),
+                _ => list(replica, &request, &mut out),
             }
             .map_err(Failure::from),
         };
@@ -361,7 +328,7 @@ impl Vnode {
     fn look(&mut self, mut request: Box<Request>, replies: &mut Replies) {
         self.note_version(&mut request);
         let mut held = SmallVec::new();
-        let looked = match self.state() {
+        let looked = match self.replica() {
             None => Err(Failure::Draining),
             Some(_) => self.digests(&request, &mut held).map_err(Failure::from),
         };
@@ -377,14 +344,14 @@ impl Vnode {
         held: &mut SmallVec<[Held; 1]>,
     ) -> Result<(), Refusal> {
         let (service, guest_version) = (Arc::clone(&self.service), Arc::clone(&self.guest_version));
-        let (Some(spec), Some(state)) = (guest_version.command(request.command), self.state())
+        let (Some(spec), Some(replica)) = (guest_version.command(request.command), self.replica())
         else {
             return Ok(());
         };
         for (nth, position) in spec.key_positions(request.words.len()).enumerate() {
             let key = request.words.get(position);
             let hash = request.hash_of(nth, key, &service.placement);
-            let digest = state.digest(RowKey { hash, key })?;
+            let digest = replica.digest(RowKey { hash, key })?;
             held.push(Held { hash, digest });
         }
         Ok(())
@@ -411,15 +378,6 @@ impl Vnode {
             }
         }
     }
-
-    /// The rows, unless the vnode is on its way out.
-    pub(super) fn state(&mut self) -> Option<&mut VnodeState> {
-        match &mut self.guest {
-            Guest::Running(instance) => Some(instance.state()),
-            Guest::Ended(state) => Some(state),
-            Guest::Down { state, .. } => state.as_deref_mut(),
-        }
-    }
 }
 
 /// Whether rows are as they were sent, as far as their sender has said.
@@ -429,12 +387,8 @@ fn is_sound(words: &CommandArgs) -> bool {
 }
 
 /// Nothing while the tree is being built; its root if the asker has the same; otherwise its leaves.
-fn give_leaves(
-    state: &mut VnodeState,
-    request: &Request,
-    out: &mut Vec<u8>,
-) -> Result<(), Refusal> {
-    if let Some(leaves) = state.leaves(request.range)? {
+fn give_leaves(replica: &mut Replica, request: &Request, out: &mut Vec<u8>) -> Result<(), Refusal> {
+    if let Some(leaves) = replica.leaves(request.range)? {
         let own = leaves.root().to_le_bytes();
         match request.words.get(0) == own {
             true => out.extend(own),
@@ -446,16 +400,16 @@ fn give_leaves(
 
 /// The length of the next place (u32) and the next place; then for each row of a leaf, or each tombstone, its digest, the length of
 /// its place (u32) and its place.
-fn list(state: &mut VnodeState, request: &Request, out: &mut Vec<u8>) -> Result<(), Refusal> {
+fn list(replica: &mut Replica, request: &Request, out: &mut Vec<u8>) -> Result<(), Refusal> {
     let (range, from, of) = (request.range, request.words.get(0), request.words.get(1));
     let (rows, next) = match request.work {
         Work::Tombstones => {
             let before = of.try_into().map_err(|_| Refusal::BadRows)?;
-            state.tombstones(range, from, u64::from_le_bytes(before))
+            replica.tombstones(range, from, u64::from_le_bytes(before))
         }
         _ => {
             let leaf = of.try_into().map_err(|_| Refusal::BadRows)?;
-            state.leaf((range, u16::from_le_bytes(leaf)), from, LEAF_BYTES)
+            replica.leaf(range, u16::from_le_bytes(leaf), from, LEAF_BYTES)
         }
     }?;
     out.extend(u32::try_from(next.len()).unwrap_or(0).to_le_bytes());
@@ -499,13 +453,13 @@ fn pairs(words: &CommandArgs) -> impl Iterator<Item = Result<(RowKey<'_>, u64), 
 }
 
 fn fetch(
-    state: &mut VnodeState,
+    replica: &mut Replica,
     request: &Request,
     out: &mut SmallVec<[u8; FETCHED_BYTES]>,
 ) -> Result<(), Refusal> {
     for pair in pairs(&request.words) {
         let (row, digest) = pair?;
-        match state.compare(row, digest)? {
+        match replica.compare(row, digest)? {
             Compared::Same => out.extend_from_slice(&SAME.to_le_bytes()),
             Compared::Nothing => out.extend_from_slice(&[0; 4]),
             Compared::Other(object) => {

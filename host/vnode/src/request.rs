@@ -228,7 +228,7 @@ pub struct Request {
     pub now_ms: u64,
     /// Name of the command in the cluster.
     pub id: u64,
-    /// It runs through the typed door, whatever others of its kind do.
+    /// It runs through the typed interface, whatever others of its kind do.
     pub alone: bool,
     /// As what the vnode serves it.
     pub role: Role,

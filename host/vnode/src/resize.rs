@@ -1,7 +1,7 @@
-//! A vnode and those that take over its rows when the ring is resized.
+//! Copies a vnode's rows to its resize targets: the vnodes that own them in the resized ring.
 
+use vnode_replica::Replica;
 use vnode_store::{Batch, Changes, Commit, Page};
-use vnode_wasm::VnodeState;
 
 use super::Vnode;
 use super::failure::Failure;
@@ -14,15 +14,15 @@ const DROPPED_ROWS: usize = 1024;
 impl Vnode {
     /// Takes down from now on which of its rows change.
     pub fn watch_changes(&mut self) {
-        if let Some(state) = self.state() {
-            state.watch_changes();
+        if let Some(replica) = self.replica() {
+            replica.watch_changes();
         }
     }
 
     /// Takes down no longer which of its rows change.
     pub fn ignore_changes(&mut self) {
-        if let Some(state) = self.state() {
-            state.ignore_changes();
+        if let Some(replica) = self.replica() {
+            replica.ignore_changes();
         }
     }
 
@@ -45,8 +45,8 @@ impl Vnode {
 
     /// The resize targets have the rows that were taken last.
     pub fn confirm_changed(&mut self) {
-        if let Some(state) = self.state() {
-            state.confirm_changed();
+        if let Some(replica) = self.replica() {
+            replica.confirm_changed();
         }
     }
 
@@ -57,7 +57,7 @@ impl Vnode {
     /// When they cannot be read or written; nothing is changed then.
     pub fn take_in(&mut self, rows: &Batch) -> Result<Option<Commit>, Failure> {
         let (partition, told) = (self.partition, self.actor());
-        let state = self.rows_of()?;
+        let state = self.state().ok_or(Failure::Draining)?;
         state.roll_back();
         let merged = Changes::new(rows.as_bytes()).try_for_each(|change| match change.object {
             Some(object) => state.merge(change.row, object),
@@ -69,7 +69,7 @@ impl Vnode {
         }
         let commit = state.commit();
         let commit = commit.map_err(|error| Failure::of_store(&error, partition))?;
-        let commit = commit.or(state.last_commit());
+        let commit = commit.or(state.replica().last_commit());
         self.retell(told);
         Ok(commit)
     }
@@ -85,7 +85,7 @@ impl Vnode {
         Ok(page == Page::Last)
     }
 
-    fn rows_of(&mut self) -> Result<&mut VnodeState, Failure> {
-        self.state().ok_or(Failure::Draining)
+    fn rows_of(&mut self) -> Result<&mut Replica, Failure> {
+        self.replica().ok_or(Failure::Draining)
     }
 }

@@ -1,8 +1,9 @@
 //! Another version of the guest beside the one that serves: it gets the same commands over the same rows, and nothing that it does
 //! is kept.
 //!
-//! It runs while the rows are as they were before the commands, right after the serving instance in the packed door and right before it
-//! in the typed one. Its rows are lent for the call, its writes stay in its transaction, its lines reach no log.
+//! It runs while the rows are as they were before the commands, right after the serving instance in
+//! the batch interface and right before it in the typed one. Its rows are lent for the call, its
+//! writes stay in its transaction, its lines reach no log.
 //!
 //! **Invariant.** No command fails because of it, and none waits for it longer than half of the time that a call of its own has. A
 //! shadow that fails is given up after a few tries ([`Patience`]); it is made again by whoever looks after shadows, on no data thread.
@@ -43,7 +44,7 @@ pub(super) struct Shadow {
 }
 
 /// What the shadow made of a command, before the vnode's own guest runs it.
-pub(super) struct Rehearsed {
+pub(super) struct DryRun {
     outcome: Outcome,
     took: Duration,
 }
@@ -69,7 +70,7 @@ impl Vnode {
     }
 
     /// Gives the shadow what a call has just answered, before any of it is applied.
-    pub(super) fn rehearse(
+    pub(super) fn dry_run_batch(
         &mut self,
         requests: &[Box<Request>],
         answers: &[Answer<'_>],
@@ -89,12 +90,8 @@ impl Vnode {
         }
     }
 
-    /// Gives the shadow a command that is about to go through the typed door.
-    pub(super) fn rehearse_one(
-        &mut self,
-        request: &Request,
-        budget: Duration,
-    ) -> Option<Rehearsed> {
+    /// Gives the shadow a command that is about to go through the typed interface.
+    pub(super) fn dry_run_one(&mut self, request: &Request, budget: Duration) -> Option<DryRun> {
         let shadow = self.shadow.as_mut()?;
         let Guest::Running(running) = &mut self.guest else {
             return None;
@@ -105,7 +102,7 @@ impl Vnode {
     /// Compares what the shadow made of a command with what the vnode's guest has made of it since.
     pub(super) fn compare(
         &mut self,
-        rehearsed: Rehearsed,
+        dry_run: DryRun,
         request: &Request,
         ended: &Result<(Vec<u8>, Option<Commit>), Failure>,
         took: Duration,
@@ -134,10 +131,10 @@ impl Vnode {
         };
         let verdict = Verdict {
             command: spec.name.clone(),
-            differences: outcome.differences(&rehearsed.outcome, spec, request),
-            refused: rehearsed.outcome.reply.is_err(),
+            differences: outcome.differences(&dry_run.outcome, spec, request),
+            refused: dry_run.outcome.reply.is_err(),
             running: took.saturating_sub(running.state().waited()),
-            shadow: rehearsed.took,
+            shadow: dry_run.took,
         };
         let memory = (running.memory_bytes(), shadow.memory_bytes());
         shadow.comparison.add([verdict], memory);
@@ -169,7 +166,7 @@ impl Shadow {
             return;
         }
         let guest = Arc::clone(&self.comparison.edition.guest);
-        let mut state = match rows.rehearsal(guest) {
+        let mut state = match rows.dry_run(guest) {
             Ok(state) => state,
             Err(error) => return self.stands(Standing::Ended(Some(error.to_string()))),
         };
@@ -227,7 +224,7 @@ impl Shadow {
         known.copied().unwrap_or(false)
     }
 
-    /// Runs what the packed door has answered, and compares.
+    /// Runs what the batch interface has answered, and compares.
     fn follow(
         &mut self,
         running: &mut Instance,
@@ -289,19 +286,19 @@ impl Shadow {
         let comparison = Arc::clone(&self.comparison);
         let own = &comparison.edition;
         let until = Instant::now() + budget;
-        let (typed, packed): (Vec<_>, Vec<_>) = pairs
+        let (typed, batched): (Vec<_>, Vec<_>) = pairs
             .iter()
             .partition(|(request, _)| request.alone || own.is_typed(request.command));
         let mut verdicts = Vec::with_capacity(pairs.len());
-        let keeps = self.run_packed(
+        let keeps = self.run_batch(
             instance,
             running,
             guest_version,
-            &packed,
+            &batched,
             (took, budget),
             &mut verdicts,
         );
-        let keeps = keeps.map_err(|error| (error, only_name(guest_version, &packed)))?;
+        let keeps = keeps.map_err(|error| (error, only_name(guest_version, &batched)))?;
         for (request, answer) in typed.into_iter().filter(|_| keeps) {
             let left = until.saturating_duration_since(Instant::now());
             let Some(spec) = guest_version
@@ -310,16 +307,16 @@ impl Shadow {
             else {
                 break;
             };
-            let rehearsed = one(instance, own, request, left);
-            let rehearsed = rehearsed.map_err(|error| (error, Some(spec.name.clone())))?;
+            let dry_run = one(instance, own, request, left);
+            let dry_run = dry_run.map_err(|error| (error, Some(spec.name.clone())))?;
             let was = Outcome::of_answer(running, spec, request, answer);
             if let (
                 Some(was),
-                Some(Rehearsed {
+                Some(DryRun {
                     outcome,
                     took: shadow,
                 }),
-            ) = (was, rehearsed)
+            ) = (was, dry_run)
             {
                 let was = was.on_rows_of(instance.state());
                 verdicts.push(Verdict {
@@ -334,7 +331,7 @@ impl Shadow {
         Ok((verdicts, keeps))
     }
 
-    fn run_packed(
+    fn run_batch(
         &mut self,
         instance: &mut Instance,
         running: &mut VnodeState,
@@ -408,25 +405,25 @@ impl Shadow {
         Ok(true)
     }
 
-    /// Runs a command through the typed door before the vnode's own guest does.
+    /// Runs a command through the typed interface before the vnode's own guest does.
     fn try_one(
         &mut self,
         running: &mut Instance,
         request: &Request,
         budget: Duration,
-    ) -> Option<Rehearsed> {
+    ) -> Option<DryRun> {
         if !self.is_comparable(request.command) || self.due(1) == 0 {
             return None;
         }
         let mut instance = self.instance.take()?;
         instance.state().trade_rows(running.state());
-        let rehearsed = one(&mut instance, &self.comparison.edition, request, budget);
+        let dry_run = one(&mut instance, &self.comparison.edition, request, budget);
         instance.state().trade_rows(running.state());
-        match rehearsed {
-            Ok(rehearsed) => {
+        match dry_run {
+            Ok(dry_run) => {
                 self.patience.succeed(1);
                 self.instance = Some(instance);
-                rehearsed
+                dry_run
             }
             Err(error) => {
                 let guest_version = Arc::clone(&self.comparison.edition);
@@ -446,13 +443,14 @@ impl Drop for Shadow {
     }
 }
 
-/// Runs one command through the typed door of an instance that has its rows. None if it does not have it, or what it wrote cannot be read.
+/// Runs one command through the typed interface of an instance that has its rows. None if it does
+/// not have it, or what it wrote cannot be read.
 fn one(
     instance: &mut Instance,
     guest_version: &GuestVersion,
     request: &Request,
     budget: Duration,
-) -> Result<Option<Rehearsed>, GuestError> {
+) -> Result<Option<DryRun>, GuestError> {
     let Some(spec) = guest_version.command(request.command) else {
         return Ok(None);
     };
@@ -463,11 +461,11 @@ fn one(
     // Values are migrated only until a version is final.
     let took = begun.elapsed().saturating_sub(instance.state().waited());
     let (reply, effects) = match done {
-        Done::Ok((), _) => (Ok(reply), instance.state().rehearsed()),
+        Done::Ok((), _) => (Ok(reply), instance.state().pending_writes()),
         Done::Refused { code, message } => (Err((code, message)), Ok(Vec::new())),
         Done::Store(_) => return Ok(None),
     };
-    Ok(effects.ok().map(|effects| Rehearsed {
+    Ok(effects.ok().map(|effects| DryRun {
         outcome: Outcome {
             reply,
             effects: effects.into_iter().collect(),

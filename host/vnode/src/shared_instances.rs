@@ -1,6 +1,6 @@
-//! Instances that run the commands of many vnodes, for guests that keep nothing of a vnode in their memory.
+//! Instances that run the commands of many vnodes, for guests that keep no per-vnode state.
 //!
-//! An instance that has just run is still in the processor's cache, and that of each vnode would have to be fetched.
+//! A shared instance stays in the CPU cache, where one instance for each vnode would not.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -9,42 +9,44 @@ use vnode_wasm::Instance;
 
 use super::guest_version::GuestVersion;
 
-/// So many versions have one at the same time; the one that was used longest ago loses it first.
+/// The most shared instances at a time. The least recently used one is dropped first.
 const SHARED_INSTANCES_MAX: usize = 64;
 
-struct Hand {
+struct SharedInstance {
     guest_version: Weak<GuestVersion>,
-    /// None when it does not start: then it is left at that.
+    /// `None` if it failed to start, which is not retried.
     instance: Option<Instance>,
 }
 
-impl Hand {
+impl SharedInstance {
     fn is_of(&self, guest_version: &Arc<GuestVersion>) -> bool {
         is(&self.guest_version, guest_version)
     }
 }
 
-/// Whether that is what is left of an version.
+/// Whether `left` points to `guest_version`.
 pub(super) fn is(left: &Weak<GuestVersion>, guest_version: &Arc<GuestVersion>) -> bool {
     std::ptr::eq(left.as_ptr(), Arc::as_ptr(guest_version))
 }
 
 /// One instance for each version whose vnodes can share it.
 #[derive(Default)]
-pub(super) struct SharedInstances(Vec<Hand>);
+pub(super) struct SharedInstances(Vec<SharedInstance>);
 
 impl SharedInstances {
-    /// The instance of an version, made like that of a vnode if there is none. None when that does not succeed within `budget`.
+    /// The shared instance of a version, started on first use with the placement of `of_vnode`.
+    /// `None` if it did not start within `budget`.
     pub(super) fn of(
         &mut self,
         guest_version: &Arc<GuestVersion>,
         of_vnode: &mut Instance,
         budget: Duration,
     ) -> Option<&mut Instance> {
-        match self.0.iter().position(|hand| hand.is_of(guest_version)) {
+        match self.0.iter().position(|shared| shared.is_of(guest_version)) {
             Some(at) => self.0.get_mut(at..)?.rotate_left(1),
             None => {
-                self.0.retain(|hand| hand.guest_version.strong_count() > 0);
+                self.0
+                    .retain(|shared| shared.guest_version.strong_count() > 0);
                 if self.0.len() >= SHARED_INSTANCES_MAX {
                     self.0.remove(0);
                 }
@@ -52,7 +54,7 @@ impl SharedInstances {
                     .state()
                     .without_rows(Arc::clone(&guest_version.guest));
                 let start = |state| Instance::start_within(state, budget).ok();
-                self.0.push(Hand {
+                self.0.push(SharedInstance {
                     guest_version: Arc::downgrade(guest_version),
                     instance: state.ok().and_then(start),
                 });
@@ -61,8 +63,8 @@ impl SharedInstances {
         self.0.last_mut()?.instance.as_mut()
     }
 
-    /// Ends the instance of an version, which has failed.
+    /// Drops the instance of a version after a failure.
     pub(super) fn forget(&mut self, guest_version: &Arc<GuestVersion>) {
-        self.0.retain(|hand| !hand.is_of(guest_version));
+        self.0.retain(|shared| !shared.is_of(guest_version));
     }
 }

@@ -1,4 +1,4 @@
-//! Where in the guest it happened: the functions that had been called when a call failed.
+//! The guest's call stack at a trap, shortened for logs.
 
 use std::fmt;
 
@@ -18,7 +18,8 @@ const MACHINERY: [&str; 7] = [
 /// Where the sources of Rust's standard library were when it was built.
 const LIBRARY: &str = "/rustc/";
 
-/// Functions, the innermost first, each with its file and line where the component brings them along. One without names has none.
+/// A guest's stack frames, innermost first, with file and line if the component has debug
+/// information. Empty if the component has no function names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GuestBacktrace(Vec<String>);
 

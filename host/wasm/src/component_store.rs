@@ -1,6 +1,7 @@
-//! The components of guests that this node has: by digest, in its data directory, checked and compiled when they are opened.
+//! Stores guest components in the node's data directory, by digest.
 //!
-//! A component is what its digest says, whoever gave it and whatever the disk did to it since; anything else is not taken.
+//! A component is checked against its digest and compiled when it is opened, so a damaged or
+//! substituted file is rejected.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Seek, SeekFrom};
@@ -12,7 +13,7 @@ use crate::{CompileCache, Engine, Guest, LoadError, digest_of};
 /// Hexadecimal digits of a digest.
 const DIGEST_DIGITS: usize = 64;
 
-/// Why a component is not to be had here.
+/// Why a component cannot be stored or opened.
 #[derive(Debug, thiserror::Error)]
 pub enum ComponentStoreError {
     /// It is not here.

@@ -20,7 +20,7 @@ use super::imports::{self, Scratch};
 use super::instance::Bound;
 use super::migration::Migration;
 use super::state::VnodeState;
-use super::{GuestError, bindings, doors, one_line, wasi};
+use super::{GuestError, bindings, one_line, optional_exports, wasi};
 
 /// The contract's package and version.
 pub mod interface {
@@ -112,8 +112,8 @@ pub struct Guest {
     pre: InstancePre<VnodeState>,
     indices: bindings::GuestIndices,
     scratch: bindings::GuestPre<Scratch>,
-    batch: Option<doors::BatchDoorIndices>,
-    lifecycle: Option<doors::LifecycleDoorIndices>,
+    batch: Option<optional_exports::BatchExportIndices>,
+    lifecycle: Option<optional_exports::LifecycleExportIndices>,
     migration: Option<Migration>,
     digest: String,
     bytes: usize,
@@ -157,11 +157,11 @@ impl Guest {
         descriptor.check()?;
         let has = |interface: &str| exports.iter().any(|name| name == interface);
         let batch = has(interface::BATCH)
-            .then(|| doors::BatchDoorIndices::new(&pre))
+            .then(|| optional_exports::BatchExportIndices::new(&pre))
             .transpose()
             .map_err(types)?;
         let lifecycle = has(interface::LIFECYCLE)
-            .then(|| doors::LifecycleDoorIndices::new(&pre))
+            .then(|| optional_exports::LifecycleExportIndices::new(&pre))
             .transpose()
             .map_err(types)?;
         let migration = has(interface::MIGRATION)
@@ -213,7 +213,7 @@ impl Guest {
         &self.exports
     }
 
-    /// Whether it has the packed door.
+    /// Whether it has the batch interface.
     pub fn has_batch(&self) -> bool {
         self.batch.is_some()
     }
@@ -271,18 +271,18 @@ impl Guest {
         instance: &Instance,
     ) -> wasmtime::Result<Bound> {
         let batch = match &self.batch {
-            Some(door) => Some(door.load(&mut *store, instance)?),
+            Some(exports) => Some(exports.load(&mut *store, instance)?),
             None => None,
         };
         Ok(Bound {
             vnode: self.indices.load(&mut *store, instance)?,
             serves_any: match &batch {
-                Some(door) => door.vnode_host_batch().call_serves_any(&mut *store)?,
+                Some(exports) => exports.vnode_host_batch().call_serves_any(&mut *store)?,
                 None => false,
             },
             batch,
             lifecycle: match &self.lifecycle {
-                Some(door) => Some(door.load(&mut *store, instance)?),
+                Some(exports) => Some(exports.load(&mut *store, instance)?),
                 None => None,
             },
         })

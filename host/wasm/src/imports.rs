@@ -132,7 +132,7 @@ impl contract::store::Host for VnodeState {
 
 impl contract::log::Host for VnodeState {
     fn write(&mut self, level: Level, message: String) -> wasmtime::Result<()> {
-        if self.rehearses() {
+        if self.replica().is_dry_run() {
             return Ok(());
         }
         let service = self.placement().service.clone();

@@ -13,9 +13,9 @@ use super::bindings::exports::vnode::host::vnode as exported;
 use super::bindings::vnode::host::types as contract;
 use super::engine::ticks;
 use super::state::{Scope, VnodeState};
-use super::{GuestBacktrace, GuestError, bindings, doors, reply};
+use super::{GuestBacktrace, GuestError, bindings, optional_exports, reply};
 
-/// One command for the typed door.
+/// One command for the typed interface.
 #[derive(Clone, Debug)]
 pub struct TypedCommand {
     /// As the descriptor spells it.
@@ -81,10 +81,10 @@ pub struct Instance {
 /// The exports of one instance.
 pub(super) struct Bound {
     pub(super) vnode: bindings::Guest,
-    pub(super) batch: Option<doors::BatchDoor>,
-    /// The packed door may be given the commands of any vnode.
+    pub(super) batch: Option<optional_exports::BatchExport>,
+    /// The batch interface may be given the commands of any vnode.
     pub(super) serves_any: bool,
-    pub(super) lifecycle: Option<doors::LifecycleDoor>,
+    pub(super) lifecycle: Option<optional_exports::LifecycleExport>,
 }
 
 impl Instance {
@@ -116,7 +116,7 @@ impl Instance {
             partition_index: state.ring_size().index_decimal(partition),
             ring_size: u32::from(state.ring_size().get()),
             node: state.node().to_owned(),
-            actor: state.actor(),
+            actor: state.replica().actor(),
         };
         let mut store = Store::new(guest.engine().wasmtime(), state);
         store.limiter(|state| &mut state.memory);
@@ -150,13 +150,15 @@ impl Instance {
     }
 
     /// The rows and limits around the guest.
+    #[inline]
     pub fn state(&mut self) -> &mut VnodeState {
         self.store.data_mut()
     }
 
     /// The rows alone.
+    #[inline]
     pub fn rows(&self) -> &dyn vnode_store::Store {
-        self.store.data().store()
+        self.store.data().replica().store()
     }
 
     /// Ends the instance and keeps its state.
@@ -171,26 +173,26 @@ impl Instance {
         self.store.data().memory.memory_bytes()
     }
 
-    /// Whether the guest has the packed door.
+    /// Whether the guest has the batch interface.
     pub fn has_batch(&self) -> bool {
         self.guest.batch.is_some()
     }
 
-    /// Whether an instance of this guest can run what came for the packed door of another one.
+    /// Whether an instance of this guest can run what came for the batch interface of another one.
     pub fn serves_any(&self) -> bool {
         self.guest.serves_any
     }
 
     /// Tells a guest that listens that this instance ends in good order. A guest that fails at it ends all the same.
     pub fn terminate(&mut self, reason: &str, budget: Duration) {
-        let Some(door) = &self.guest.lifecycle else {
+        let Some(exports) = &self.guest.lifecycle else {
             return;
         };
         self.store.data_mut().allow(budget);
         self.store.data_mut().random.begin_lifecycle_call();
-        let door = door.vnode_host_lifecycle();
+        let exports = exports.vnode_host_lifecycle();
         let ended = call(&mut self.store, budget, 1, |store| {
-            door.call_terminate(store, reason)
+            exports.call_terminate(store, reason)
         });
         if let Err(error) = ended {
             tracing::warn!(%error, "guest failed in terminate");
@@ -204,7 +206,7 @@ impl Instance {
         hook: &Hook,
         budget: Duration,
     ) -> Result<Result<(), String>, GuestError> {
-        let Some(door) = &self.guest.lifecycle else {
+        let Some(exports) = &self.guest.lifecycle else {
             return Ok(Ok(()));
         };
         let state = self.store.data_mut();
@@ -214,28 +216,29 @@ impl Instance {
             ..*state.scope()
         });
         state.random.begin_lifecycle_call();
-        let door = door.vnode_host_lifecycle();
+        let exports = exports.vnode_host_lifecycle();
         let heard = call(&mut self.store, budget, 1, |store| match hook {
-            Hook::HandoffStarting(node) => door.call_handoff_starting(store, node),
-            Hook::HandoffFinished(node) => door.call_handoff_finished(store, node).map(Ok),
-            Hook::HandoffCancelled(node) => door.call_handoff_cancelled(store, node).map(Ok),
-            Hook::Deleted => door.call_deleted(store).map(Ok),
+            Hook::HandoffStarting(node) => exports.call_handoff_starting(store, node),
+            Hook::HandoffFinished(node) => exports.call_handoff_finished(store, node).map(Ok),
+            Hook::HandoffCancelled(node) => exports.call_handoff_cancelled(store, node).map(Ok),
+            Hook::Deleted => exports.call_deleted(store).map(Ok),
         });
         heard.map(|answer| answer.map_err(|why| super::one_line(&why)))
     }
 
-    /// Runs packed frames, which have so many commands, within `budget`. The caller applies the effects: see `VnodeState::stage`.
+    /// Runs the frames of a batch of commands within `budget`. The caller applies the effects with
+    /// [`VnodeState::stage`].
     pub fn handle_batch(
         &mut self,
         (frames, commands): (&[u8], usize),
         budget: Duration,
     ) -> Result<Vec<u8>, GuestError> {
-        let Some(door) = &self.guest.batch else {
-            return Err(GuestError::Contract("no packed door".into()));
+        let Some(exports) = &self.guest.batch else {
+            return Err(GuestError::Contract("no batch interface".into()));
         };
-        let door = door.vnode_host_batch();
+        let exports = exports.vnode_host_batch();
         call(&mut self.store, budget, commands, |store| {
-            door.call_handle_batch(store, frames)
+            exports.call_handle_batch(store, frames)
         })
     }
 
@@ -247,9 +250,9 @@ impl Instance {
         out: &mut Vec<u8>,
     ) -> Result<Done<()>, GuestError> {
         let request = self.begin(command, budget);
-        let door = self.guest.vnode.vnode_host_vnode();
+        let exports = self.guest.vnode.vnode_host_vnode();
         let answer = call(&mut self.store, budget, 1, |store| {
-            door.call_handle(store, &request)
+            exports.call_handle(store, &request)
         })?;
         let state = self.store.data_mut();
         let nodes = match answer {
@@ -279,9 +282,9 @@ impl Instance {
     ) -> Result<Done<CoveragePage>, GuestError> {
         let request = self.begin(command, budget);
         self.store.data_mut().random.begin_page(cursor);
-        let door = self.guest.vnode.vnode_host_vnode();
+        let exports = self.guest.vnode.vnode_host_vnode();
         let answer = call(&mut self.store, budget, 1, |store| {
-            door.call_handle_coverage(store, &request, cursor)
+            exports.call_handle_coverage(store, &request, cursor)
         })?;
         let state = self.store.data_mut();
         let page = match answer {

@@ -5,15 +5,16 @@
 //! Read `guest` for what is accepted at load, `instance` for the calls, `imports` for what a guest may ask.
 
 mod backtrace;
+mod batch;
 mod cache;
+mod compat;
 pub mod component_store;
-mod doors;
 mod engine;
 mod guest;
 mod imports;
 mod instance;
 mod migration;
-mod packed;
+mod optional_exports;
 pub mod random;
 mod refusal;
 mod reply;
@@ -24,14 +25,15 @@ mod values;
 mod wasi;
 
 pub use backtrace::GuestBacktrace;
+pub use batch::{Answer, Effect, Effects, FrameHead, FrameWriter, answers};
 pub use cache::CompileCache;
 pub use engine::{Engine, Limits};
 pub use guest::{Guest, LoadError, digest_of, interface};
 pub use instance::{CoveragePage, Done, Hook, Instance, TypedCommand};
-pub use packed::{Answer, Effect, Effects, FrameHead, FrameWriter, answers};
 pub use refusal::Refusal;
-pub use state::{Compared, Digests, Placement, Scope, VnodeState, Written};
+pub use state::{Placement, Scope, VnodeState, Written};
 pub use values::{Schemas, Values};
+pub use vnode_replica::{Compared, Digests};
 
 use bindings::exports::vnode::host::vnode as exported;
 use vnode_protocol::descriptor::{

@@ -9,10 +9,10 @@ use vnode_protocol::descriptor::Descriptor;
 use wasmtime::Store;
 use wasmtime::component::InstancePre;
 
-use super::doors::{MigrationDoor, MigrationDoorIndices, Row};
 use super::engine::{Engine, ticks};
 use super::guest::{Guest, LoadError};
 use super::imports::Scratch;
+use super::optional_exports::{MigrationExport, MigrationExportIndices, Row};
 use super::{GuestBacktrace, GuestError, bindings, one_line};
 
 /// Older schemas that a guest is asked about.
@@ -20,7 +20,7 @@ const BACK_MAX: u32 = 64;
 
 /// What a guest can do for values of other schemas.
 pub(super) struct Migration {
-    indices: MigrationDoorIndices,
+    indices: MigrationExportIndices,
     /// The oldest schema into which it puts what it writes.
     back_to: u32,
 }
@@ -32,7 +32,8 @@ impl Migration {
         pre: &bindings::GuestPre<Scratch>,
         descriptor: &Descriptor,
     ) -> Result<Migration, LoadError> {
-        let indices = MigrationDoorIndices::new(pre.instance_pre()).map_err(super::guest::types)?;
+        let indices =
+            MigrationExportIndices::new(pre.instance_pre()).map_err(super::guest::types)?;
         let (oldest, own) = (descriptor.schema_reads_from, descriptor.schema_writes);
         let budget = engine.limits().command_budget;
         let failed = |schema: u32| {
@@ -67,7 +68,7 @@ impl Migration {
 /// An instance that migrates.
 pub(super) struct Migrator {
     store: Store<Scratch>,
-    door: MigrationDoor,
+    exports: MigrationExport,
 }
 
 impl Migrator {
@@ -83,16 +84,16 @@ impl Migrator {
     fn start(
         engine: &Engine,
         pre: &InstancePre<Scratch>,
-        indices: &MigrationDoorIndices,
+        indices: &MigrationExportIndices,
         budget: Duration,
     ) -> Result<Migrator, GuestError> {
         let mut store = Scratch::store(engine, budget);
-        let mut start = || -> wasmtime::Result<MigrationDoor> {
+        let mut start = || -> wasmtime::Result<MigrationExport> {
             let instance = pre.instantiate(&mut store)?;
             indices.load(&mut store, &instance)
         };
         match start() {
-            Ok(door) => Ok(Migrator { store, door }),
+            Ok(exports) => Ok(Migrator { store, exports }),
             Err(error) => Err(failed(&mut store, &error)),
         }
     }
@@ -107,10 +108,12 @@ impl Migrator {
     ) -> Result<Vec<Vec<u8>>, GuestError> {
         self.store.set_epoch_deadline(ticks(budget));
         self.store.data_mut().hear();
-        let migrated =
-            self.door
-                .vnode_host_migration()
-                .call_migrate(&mut self.store, written, wanted, &rows);
+        let migrated = self.exports.vnode_host_migration().call_migrate(
+            &mut self.store,
+            written,
+            wanted,
+            &rows,
+        );
         match migrated {
             Ok(Ok(values)) if values.len() == rows.len() => Ok(values),
             Ok(Ok(values)) => Err(GuestError::Contract(format!(

@@ -1,5 +1,6 @@
 //! Why a guest's request to its store is refused, in words that may reach a client.
 
+use vnode_replica::ReplicaError;
 use vnode_ring::PartitionId;
 use vnode_store::StoreError;
 
@@ -110,6 +111,15 @@ pub enum Refusal {
         /// What happened.
         error: GuestError,
     },
+}
+
+impl From<ReplicaError> for Refusal {
+    fn from(error: ReplicaError) -> Refusal {
+        match error {
+            ReplicaError::Object(error) => Refusal::Object(error),
+            ReplicaError::Store(error) => Refusal::Store(error),
+        }
+    }
 }
 
 impl Refusal {

@@ -1,4 +1,4 @@
-//! The typed door's reply, a pre-order list of nodes, written as one RESP3 value.
+//! The typed interface's reply, a pre-order list of nodes, written as one RESP3 value.
 
 use vnode_protocol::resp::{Protocol, write};
 

@@ -3,10 +3,12 @@
 use std::iter::Peekable;
 use std::ops::{Bound, ControlFlow};
 
-use vnode_store::{Page, RowKey, Scan, Store};
+use vnode_replica::{Replica, cursor};
+use vnode_ring::ObjectRef;
+use vnode_store::{Page, RowKey, Scan};
 
 use super::refusal::Refusal;
-use super::state::{Write, is_live};
+use super::state::Write;
 use super::values::Values;
 
 /// Bytes of a page, keys and values together.
@@ -43,20 +45,20 @@ where
     /// the cursor of a Redis client can name.
     pub(super) fn page(
         &mut self,
-        store: &mut dyn Store,
+        replica: &mut Replica,
         last: u64,
         limit: usize,
     ) -> Result<Option<Vec<u8>>, Refusal> {
         // A place without a key is the start of a hash; with one it is the last row seen.
         let seen = self.reached.len() > 8;
-        let next = match self.read(store, seen, last, limit)? {
+        let next = match self.read(replica, seen, last, limit)? {
             Page::Last => None,
             Page::More => {
-                let (hash, _) = split_position(&self.reached)?;
-                let more = self.read(store, true, hash, TAG_ROWS_MAX)?;
+                let hash = cursor::row(&self.reached).hash;
+                let more = self.read(replica, true, hash, TAG_ROWS_MAX)?;
                 match (more, hash.checked_add(1)) {
                     (Page::More, _) => Some(self.reached.clone()),
-                    (Page::Last, Some(after)) if after <= last => Some(position(after, b"")),
+                    (Page::Last, Some(after)) if after <= last => Some(cursor::encode(after, b"")),
                     (Page::Last, _) => None,
                 }
             }
@@ -65,7 +67,7 @@ where
             .written
             .next_if(|(at, _)| next.as_ref().is_none_or(|next| *at < next))
         {
-            if self.emit(key_of(at), &write.object).is_break() {
+            if self.emit(cursor::row(at).key, &write.object).is_break() {
                 break;
             }
         }
@@ -75,14 +77,13 @@ where
     /// Visits rows from the position on that was reached, or behind it if its row was `seen`.
     fn read(
         &mut self,
-        store: &mut dyn Store,
+        replica: &mut Replica,
         seen: bool,
         last: u64,
         limit: usize,
     ) -> Result<Page, Refusal> {
         let from = self.reached.clone();
-        let (hash, key) = split_position(&from)?;
-        let row = RowKey { hash, key };
+        let row = cursor::decode(&from).ok_or(Refusal::BadCursor)?;
         let scan = Scan {
             from: match seen {
                 true => Bound::Excluded(row),
@@ -92,7 +93,7 @@ where
             max_rows: limit,
             max_bytes: PAGE_BYTES_MAX,
         };
-        Ok(store.scan(&scan, &mut |row, object| self.row(row, object))?)
+        Ok(replica.scan(&scan, &mut |row, object| self.row(row, object))?)
     }
 
     fn row(&mut self, row: RowKey<'_>, object: &[u8]) -> ControlFlow<()> {
@@ -100,7 +101,7 @@ where
         self.reached.extend_from_slice(&row.hash.to_be_bytes());
         self.reached.extend_from_slice(row.key);
         while let Some((at, write)) = self.written.next_if(|(at, _)| **at < self.reached) {
-            self.emit(key_of(at), &write.object)?;
+            self.emit(cursor::row(at).key, &write.object)?;
         }
         match self.written.next_if(|(at, _)| **at == self.reached) {
             Some((_, write)) => self.emit(row.key, &write.object),
@@ -112,7 +113,7 @@ where
         self.value.clear();
         let live = match &mut self.values {
             Some(values) => values.read(key, object, &mut self.value),
-            None => is_live(Some(object)),
+            None => is_live(object),
         };
         match live {
             Ok(true) => (self.visit)(key, &self.value),
@@ -126,22 +127,8 @@ where
     }
 }
 
-/// Where a row lies in a scan, which is also what a cursor says: 8 bytes of hash, then the key.
-pub(super) fn position(hash: u64, key: &[u8]) -> Vec<u8> {
-    let mut position = hash.to_be_bytes().to_vec();
-    position.extend_from_slice(key);
-    position
-}
-
-fn split_position(position: &[u8]) -> Result<(u64, &[u8]), Refusal> {
-    match position.split_first_chunk::<8>() {
-        Some((hash, key)) => Ok((u64::from_be_bytes(*hash), key)),
-        None => Err(Refusal::BadCursor),
-    }
-}
-
-fn key_of(position: &[u8]) -> &[u8] {
-    position.get(8..).unwrap_or_default()
+fn is_live(object: &[u8]) -> Result<bool, Refusal> {
+    Ok(ObjectRef::parse(object)?.is_live())
 }
 
 #[cfg(test)]
@@ -149,7 +136,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use proptest::prelude::*;
-    use vnode_ring::{Actor, Dot, FIRST_SCHEMA, Hlc, VersionRef, encode_successor};
+    use vnode_ring::{Actor, Dot, FIRST_SCHEMA, Hlc, RingSize, VersionRef, encode_successor};
 
     use super::*;
     use vnode_store::{Batch, Engine};
@@ -173,10 +160,12 @@ mod tests {
         }
         let mut store = Engine::memory().open("kv", 0).unwrap();
         store.apply(&batch).unwrap();
+        let size = RingSize::new(8).unwrap();
+        let mut replica = Replica::new(size, size.at(0), 1, store).unwrap();
 
         let written = BTreeMap::new();
         let mut pages = Vec::new();
-        let mut next = Some(position(0, b""));
+        let mut next = Some(cursor::encode(0, b""));
         while let Some(reached) = next {
             let mut keys = Vec::new();
             let mut rows = Rows {
@@ -187,7 +176,7 @@ mod tests {
                 failed: None,
                 visit: |key: &[u8], _: &[u8]| keys.push(key.to_vec()),
             };
-            next = rows.page(store.as_mut(), u64::MAX, limit).unwrap();
+            next = rows.page(&mut replica, u64::MAX, limit).unwrap();
             pages.push(keys);
         }
         pages

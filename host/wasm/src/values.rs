@@ -2,7 +2,7 @@
 //! put into the right one.
 //!
 //! Reading writes nothing. A value that was migrated is migrated again when it is read again, until somebody writes it or it is
-//! brought up in the background (`coordinator/schemas.rs`).
+//! brought up in the background.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,13 +12,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode_protocol::descriptor::MergePolicy;
+use vnode_replica::SchemasSeen;
 use vnode_ring::{Object, ObjectRef, VersionRef};
 use vnode_store::{Batch, Changes};
 
 use super::GuestError;
-use super::doors::Row;
 use super::guest::Guest;
 use super::migration::Migrator;
+use super::optional_exports::Row;
 use super::refusal::Refusal;
 
 /// Rows that a version migrates in the time of one command.
@@ -85,9 +86,9 @@ impl Values {
         }
     }
 
-    /// Those of another version beside this one. What it writes is to be held against what this one stores, so it is stored in no newer
-    /// schema.
-    pub(super) fn rehearsal(&self, guest: Arc<Guest>) -> Values {
+    /// The values of a dry run of `guest`. Its writes are compared with this version's, so they are
+    /// stored in no newer schema.
+    pub(super) fn dry_run(&self, guest: Arc<Guest>) -> Values {
         let schema = self.guest.descriptor().schema_writes;
         let schemas = Schemas::default();
         schemas.set_ceiling(self.schemas.ceiling().min(schema));
@@ -250,14 +251,13 @@ impl Values {
         Ok((ceiling, Some(Cow::Owned(migrated))))
     }
 
-    /// Takes down what came from another replica, if some of it is to be brought up.
-    pub(super) fn came(&self, object: &ObjectRef<'_>) {
+    /// Notes whether another replica has sent a value that background migration must upgrade.
+    pub(super) fn note_received(&self, seen: &SchemasSeen<'_>) {
         if self.guest.migration().is_none() {
             return;
         }
         let own = self.guest.descriptor().schema_writes;
-        let older = |version: VersionRef<'_>| version.value.is_some() && version.schema < own;
-        if object.versions().any(older) {
+        if seen.oldest().is_some_and(|schema| schema < own) {
             self.schemas.older.store(true, Ordering::Relaxed);
         }
     }

@@ -15,9 +15,9 @@ use vnode::failure::Failure;
 use vnode::replica::{Fetched, Summed, fetched, leaves, listed};
 use vnode::request::{Held, Work};
 use vnode::service::Service;
+use vnode_replica::Digests;
 use vnode_ring::{Leaves, PartitionId};
 use vnode_store::{Batch, RowKey};
-use vnode_wasm::Digests;
 
 use crate::replication::replicas::{self, To, page_words};
 use crate::replication::throttle::Turns;

@@ -21,8 +21,8 @@ use vnode::replica::{Fetched, fetched, listed};
 use vnode::request::{Held, Work};
 use vnode::service::Service;
 use vnode_config::N_MAX;
+use vnode_replica::Digests;
 use vnode_ring::{PartitionId, Role, View};
-use vnode_wasm::Digests;
 
 use crate::replication::lineage;
 use crate::replication::replicas::{self, To};

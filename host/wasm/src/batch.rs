@@ -1,6 +1,6 @@
-//! The packed door's bytes, as wit/batch.wit lays them out: frames go in, answers come out.
+//! Encodes the frames and decodes the answers of the batch interface, defined in wit/batch.wit.
 //!
-//! Answers come from a guest and are not trusted: every length is checked against what is there.
+//! Answers come from a guest and are not trusted: every length is checked.
 
 use vnode_ring::PartitionId;
 
@@ -121,7 +121,7 @@ pub enum Answer<'a> {
         /// The rest.
         message: &'a [u8],
     },
-    /// It needs the typed door.
+    /// It needs the typed interface.
     Deferred,
 }
 

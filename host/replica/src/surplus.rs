@@ -1,20 +1,19 @@
-//! Whether a vnode holds rows of ranges that it does not replicate, as after `n` was lowered.
+//! Detects rows of ranges that a partition does not replicate, such as after `n` was lowered.
 
 use std::ops::{Bound, ControlFlow};
 
-use vnode_replica::position;
 use vnode_store::{RowKey, Scan};
 
-use super::VnodeState;
+use crate::{Replica, position};
 
-impl VnodeState {
-    /// Whether there may be such rows.
+impl Replica {
+    /// Whether the store may hold rows of ranges that this partition does not replicate.
     pub fn has_surplus(&self) -> bool {
         self.surplus
     }
 
-    /// Finds out with two seeks: the vnode's ranges are one arc of the ring, so a surplus begins
-    /// at the first row of all or at the first row after the arc.
+    /// Updates [`has_surplus`](Self::has_surplus) with two seeks. The replicated ranges form one
+    /// arc of the ring, so a surplus begins at the very first row or at the first after the arc.
     pub fn check_surplus(&mut self) {
         let (_, arc_end) = self.ring_size.hash_range(self.partition);
         self.surplus = self.store.stats().bytes > 0
@@ -24,12 +23,13 @@ impl VnodeState {
             });
     }
 
-    pub(super) fn is_surplus(&self, hash: u64) -> bool {
+    #[inline]
+    pub(crate) fn is_surplus(&self, hash: u64) -> bool {
         position(
             self.ring_size,
             self.partition,
             self.ring_size.range_of(hash),
-        ) >= self.placement.n
+        ) >= self.n
     }
 
     /// The hash of the first readable row from `hash` on.

@@ -1,63 +1,65 @@
-//! Which rows have changed since somebody began to copy them.
+//! Tracks which rows change while a resize copies them to their new partitions.
 
 use std::collections::BTreeSet;
 use std::mem;
 
-use vnode_store::{Batch, RowKey};
+use vnode_store::Batch;
 
-use super::VnodeState;
-use crate::Refusal;
-use crate::scan::position;
+use crate::{Replica, ReplicaError, cursor};
 
-/// Rows that are taken down, and bytes of their places. Beyond, all count as changed.
+/// Limits on the tracked rows and on the size of their cursors. Past either, tracking stops.
 const ROWS_MAX: usize = 64 * 1024;
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// What is known of changes.
+/// The rows that have changed since tracking began.
 #[derive(Default)]
-pub(super) enum Changed {
-    /// Nothing: nobody asked, or too much has changed.
+pub(crate) enum ChangeTracker {
+    /// Tracking is off or has overflowed, so any row may have changed.
     #[default]
     Unknown,
-    /// The rows at these places have changed.
+    /// The cursors of the changed rows.
     Rows {
-        /// Those that nobody has taken since.
+        /// Not taken yet.
         waiting: BTreeSet<Vec<u8>>,
-        /// Those that somebody has taken and not confirmed: he may have failed to store them.
+        /// Taken but not confirmed: the receiver may have failed to store them.
         taken: Vec<Vec<u8>>,
-        /// Size of those that wait.
+        /// The total size of `waiting`.
         bytes: usize,
     },
 }
 
-impl Changed {
-    /// Nothing has changed yet.
-    fn watch() -> Changed {
-        Changed::Rows {
+impl ChangeTracker {
+    fn watch() -> ChangeTracker {
+        ChangeTracker::Rows {
             waiting: BTreeSet::new(),
             taken: Vec::new(),
             bytes: 0,
         }
     }
 
-    /// The rows at these places change now.
-    fn note(&mut self, places: impl Iterator<Item = Vec<u8>>) {
-        let Changed::Rows { waiting, bytes, .. } = self else {
+    /// Records the rows that a batch changes.
+    pub(crate) fn record_batch(&mut self, batch: &Batch) {
+        let rows = batch.changes().map(|change| change.row);
+        self.record(rows.map(|row| cursor::encode(row.hash, row.key)));
+    }
+
+    fn record(&mut self, cursors: impl Iterator<Item = Vec<u8>>) {
+        let ChangeTracker::Rows { waiting, bytes, .. } = self else {
             return;
         };
-        for place in places {
-            let size = place.len();
-            if waiting.insert(place) {
+        for at in cursors {
+            let size = at.len();
+            if waiting.insert(at) {
                 *bytes += size;
             }
         }
         if waiting.len() > ROWS_MAX || *bytes > BYTES_MAX {
-            *self = Changed::Unknown;
+            *self = ChangeTracker::Unknown;
         }
     }
 
-    /// Takes the next places as long as `wants` does, those first that were taken before and not confirmed. Whether these are all;
-    /// none if it is not known.
+    /// Takes changed rows, unconfirmed ones included, for as long as `wants` returns true. Returns
+    /// whether none are left, or `None` if the changes are unknown.
     ///
     /// # Errors
     /// Those of `wants`. Nothing is taken then.
@@ -65,11 +67,11 @@ impl Changed {
         &mut self,
         mut wants: impl FnMut(&[u8]) -> Result<bool, E>,
     ) -> Result<Option<bool>, E> {
-        if let Changed::Rows { taken, .. } = self {
+        if let ChangeTracker::Rows { taken, .. } = self {
             let again = mem::take(taken);
-            self.note(again.into_iter());
+            self.record(again.into_iter());
         }
-        let Changed::Rows {
+        let ChangeTracker::Rows {
             waiting,
             taken,
             bytes,
@@ -78,55 +80,56 @@ impl Changed {
             return Ok(None);
         };
         let mut wanted = 0;
-        for place in waiting.iter() {
-            if !wants(place)? {
+        for at in waiting.iter() {
+            if !wants(at)? {
                 break;
             }
             wanted += 1;
         }
         while taken.len() < wanted
-            && let Some(place) = waiting.pop_first()
+            && let Some(at) = waiting.pop_first()
         {
-            *bytes -= place.len();
-            taken.push(place);
+            *bytes -= at.len();
+            taken.push(at);
         }
         Ok(Some(waiting.is_empty()))
     }
 
-    /// What was taken last is stored where it belongs.
     fn confirm(&mut self) {
-        if let Changed::Rows { taken, .. } = self {
+        if let ChangeTracker::Rows { taken, .. } = self {
             taken.clear();
         }
     }
 }
 
-impl VnodeState {
-    /// Takes down from now on which rows change.
+impl Replica {
+    /// Starts tracking which rows change.
     pub fn watch_changes(&mut self) {
-        self.changed = Changed::watch();
+        self.changes = ChangeTracker::watch();
     }
 
-    /// Takes down no longer which rows change.
+    /// Stops tracking which rows change.
     pub fn ignore_changes(&mut self) {
-        self.changed = Changed::Unknown;
+        self.changes = ChangeTracker::Unknown;
     }
 
-    /// The next rows that have changed since they were asked for, about so many bytes of them, and whether that was all. None if it is
-    /// not known which have. They come again unless they are [confirmed](Self::confirm_changed).
+    /// About `max_bytes` of changed rows and whether those are all, or `None` if the changes are
+    /// unknown. The rows are returned again until they are [confirmed](Self::confirm_changed).
     ///
     /// # Errors
-    /// When the store cannot be read. Nothing is forgotten then.
-    pub fn take_changed(&mut self, max_bytes: usize) -> Result<Option<(Batch, bool)>, Refusal> {
+    /// When the store cannot be read. No change is lost then.
+    pub fn take_changed(
+        &mut self,
+        max_bytes: usize,
+    ) -> Result<Option<(Batch, bool)>, ReplicaError> {
         let mut rows = Batch::new();
-        let store = &mut self.store;
-        let all = self.changed.take(|place| {
+        let all = self.changes.take(|at| {
             if rows.as_bytes().len() >= max_bytes {
-                return Ok::<_, Refusal>(false);
+                return Ok::<_, ReplicaError>(false);
             }
-            let row = row_at(place);
-            // What was removed is nobody's to have.
-            if let Some(object) = store.get(row)? {
+            let row = cursor::row(at);
+            // A removed row needs no copy.
+            if let Some(object) = self.store.get(row)? {
                 rows.pass_on(row, object);
             }
             Ok(true)
@@ -134,29 +137,9 @@ impl VnodeState {
         Ok(all.map(|all| (rows, all)))
     }
 
-    /// The rows that were taken last are where they belong. What has changed of them since comes all the same.
+    /// Confirms that the rows taken last are stored. Any that changed since are returned again.
     pub fn confirm_changed(&mut self) {
-        self.changed.confirm();
-    }
-
-    /// Takes down what the batch is about to change.
-    pub(super) fn note_changes(&mut self) {
-        let changes = self.batch.changes();
-        self.changed
-            .note(changes.map(|change| position(change.row.hash, change.row.key)));
-    }
-}
-
-fn row_at(place: &[u8]) -> RowKey<'_> {
-    match place.split_first_chunk::<8>() {
-        Some((hash, key)) => RowKey {
-            hash: u64::from_be_bytes(*hash),
-            key,
-        },
-        None => RowKey {
-            hash: 0,
-            key: place,
-        },
+        self.changes.confirm();
     }
 }
 
@@ -172,9 +155,9 @@ mod tests {
     enum Step {
         /// A row gets another value.
         Write(u8),
-        /// So many rows are taken; then some are written; then they are stored, or that fails.
+        /// Rows are taken, some are written meanwhile, and the target stores them or fails.
         Copy(usize, Vec<u8>, bool),
-        /// They cannot be read after so many.
+        /// Reading fails after this many rows.
         Unread(usize),
     }
 
@@ -193,16 +176,16 @@ mod tests {
 
     /// A vnode and its resize target, with the number of each row's last write.
     struct Pair {
-        changed: Changed,
+        changed: ChangeTracker,
         own: BTreeMap<Vec<u8>, u32>,
-        heir: BTreeMap<Vec<u8>, u32>,
+        target: BTreeMap<Vec<u8>, u32>,
         writes: u32,
     }
 
     impl Pair {
         fn write(&mut self, row: u8) {
             self.writes += 1;
-            self.changed.note([vec![row]].into_iter());
+            self.changed.record([vec![row]].into_iter());
             self.own.insert(vec![row], self.writes);
         }
 
@@ -218,7 +201,7 @@ mod tests {
             });
             writes.iter().for_each(|row| self.write(*row));
             if stored {
-                self.heir.extend(rows);
+                self.target.extend(rows);
                 self.changed.confirm();
             }
             all.unwrap().unwrap()
@@ -226,13 +209,13 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever fails on the way, and whatever is written meanwhile, the resize target has all rows as they are when all were copied.
+        /// Despite failures and concurrent writes, the target ends up with the latest rows.
         #[test]
         fn what_was_taken_and_not_stored_comes_again(steps in prop::collection::vec(step(), 0..80)) {
             let mut pair = Pair {
-                changed: Changed::watch(),
+                changed: ChangeTracker::watch(),
                 own: BTreeMap::new(),
-                heir: BTreeMap::new(),
+                target: BTreeMap::new(),
                 writes: 0,
             };
             for step in steps {
@@ -252,26 +235,26 @@ mod tests {
                 }
             }
             while !pair.copy(3, &[], true) {}
-            prop_assert_eq!(pair.heir, pair.own);
+            prop_assert_eq!(pair.target, pair.own);
         }
     }
 
     #[test]
     fn beyond_a_limit_nothing_is_known() {
         let place = |n: usize| n.to_be_bytes().to_vec();
-        let mut changed = Changed::watch();
-        changed.note((0..ROWS_MAX).map(place));
+        let mut changed = ChangeTracker::watch();
+        changed.record((0..ROWS_MAX).map(place));
         assert_eq!(changed.take(|_| Ok::<_, ()>(false)), Ok(Some(false)));
-        changed.note((0..=ROWS_MAX).map(place));
+        changed.record((0..=ROWS_MAX).map(place));
         assert_eq!(changed.take(|_| Ok::<_, ()>(true)), Ok(None));
 
         let long = |n: u8| vec![n; BYTES_MAX / 4];
-        let mut changed = Changed::watch();
-        changed.note((0..4).map(long));
-        // Written again, they are no more than they were.
-        changed.note((0..4).map(long));
+        let mut changed = ChangeTracker::watch();
+        changed.record((0..4).map(long));
+        // Rows that change again are not counted twice.
+        changed.record((0..4).map(long));
         assert_eq!(changed.take(|_| Ok::<_, ()>(true)), Ok(Some(true)));
-        changed.note((0..5).map(long));
+        changed.record((0..5).map(long));
         assert_eq!(changed.take(|_| Ok::<_, ()>(true)), Ok(None));
     }
 }

@@ -1,0 +1,90 @@
+//! Stages the changes that other replicas ask for: merges and conditional removals.
+
+use vnode_protocol::descriptor::MergePolicy;
+use vnode_ring::{Merged, ObjectRef, merge_encoded};
+use vnode_store::{Liveness, RowKey};
+
+use crate::{Replica, ReplicaError};
+
+/// The schemas of the values in a received object. They are decoded only on request.
+pub struct SchemasSeen<'a>(ObjectRef<'a>);
+
+impl SchemasSeen<'_> {
+    /// The oldest schema, or `None` if the object is a tombstone.
+    pub fn oldest(&self) -> Option<u32> {
+        let live = self.0.versions().filter(|version| version.value.is_some());
+        live.map(|version| version.schema).min()
+    }
+}
+
+impl Replica {
+    /// Stages the merge of a row with another replica's object. Concurrent versions are kept as
+    /// siblings unless the policy is [`MergePolicy::LastWrite`].
+    pub fn merge<'a>(
+        &mut self,
+        row: RowKey<'_>,
+        object: &'a [u8],
+        policy: MergePolicy,
+    ) -> Result<SchemasSeen<'a>, ReplicaError> {
+        self.trees.prefetch_leaf(row.hash);
+        let theirs = ObjectRef::parse(object)?;
+        self.surplus |= self.is_surplus(row.hash);
+        self.writer.observe(&theirs, self.store.as_mut())?;
+        let old = self.store.get(row)?.map(ObjectRef::parse).transpose()?;
+        let mut merged = theirs;
+        let mut bytes = object;
+        if let Some(ours) = &old {
+            self.scratch.clear();
+            match merge_encoded(ours, &theirs, &mut self.scratch) {
+                Merged::Ours => return Ok(SchemasSeen(theirs)),
+                Merged::Theirs => {}
+                Merged::Both => {
+                    bytes = &self.scratch;
+                    merged = ObjectRef::parse(bytes)?;
+                }
+            }
+        }
+        let before = old.as_ref().is_some_and(ObjectRef::is_live);
+        if policy == MergePolicy::LastWrite && merged.versions_len() != 1 {
+            let mut latest = old.map(|ours| ours.to_object()).unwrap_or_default();
+            latest.merge_latest(theirs.to_object());
+            let after = !latest.is_deleted();
+            let live = Liveness { before, after };
+            self.staged
+                .put_with(row, live, |bytes| latest.encode(bytes))?;
+        } else {
+            let after = merged.is_live();
+            self.staged.put(row, bytes, Liveness { before, after })?;
+        }
+        Ok(SchemasSeen(theirs))
+    }
+
+    /// Stages the removal of a row if it still has this digest, and switches to a new actor.
+    ///
+    /// Other replicas keep what the old actor wrote to the key. A later write by the same actor
+    /// would cover those versions without having seen them (riak_kv issue 679).
+    pub fn forget(&mut self, row: RowKey<'_>, digest: u64) -> Result<(), ReplicaError> {
+        if let Some(object) = self.store.get(row)? {
+            let object = ObjectRef::parse(object)?;
+            if object.digest() == digest {
+                self.staged.remove(row, object.is_live())?;
+                self.writer.change_actor(self.store.as_mut())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stages the removal of a tombstone if it still has this digest.
+    ///
+    /// Unlike [`forget`](Self::forget) this keeps the actor: the caller has checked that no replica
+    /// holds a version that the tombstone replaced.
+    pub fn reap(&mut self, row: RowKey<'_>, digest: u64) -> Result<(), ReplicaError> {
+        if let Some(object) = self.store.get(row)? {
+            let object = ObjectRef::parse(object)?;
+            if object.is_deleted() && object.digest() == digest {
+                self.staged.remove(row, false)?;
+            }
+        }
+        Ok(())
+    }
+}

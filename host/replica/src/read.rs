@@ -1,0 +1,139 @@
+//! Answers the queries of other replicas: digests, pages of rows, tombstones and tree leaves.
+//!
+//! A paged query takes a [`cursor`], empty for the first page, and returns the cursor of the next
+//! page, empty after the last.
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
+
+use vnode_ring::{Leaves, ObjectRef, PartitionId, Tree};
+use vnode_store::{Batch, Page, RowKey, Scan};
+
+use crate::trees::scan_tree_rows;
+use crate::{Replica, ReplicaError, cursor};
+
+/// Rows that one search for tombstones examines.
+const TOMBSTONE_ROWS: usize = 4096;
+
+/// The digests of rows, by [`cursor`].
+pub type Digests = BTreeMap<Vec<u8>, u64>;
+
+/// How a row compares with another replica's copy.
+pub enum Compared<'a> {
+    /// Both hold the same object, or neither holds one.
+    Same,
+    /// Only the other replica holds an object.
+    Nothing,
+    /// This replica holds a different object.
+    Other(&'a [u8]),
+}
+
+impl Replica {
+    /// The digest of a row, or 0 if there is no such row.
+    #[inline]
+    pub fn digest(&mut self, row: RowKey<'_>) -> Result<u64, ReplicaError> {
+        match self.store.get(row)? {
+            None => Ok(0),
+            Some(object) => Ok(ObjectRef::parse(object)?.digest()),
+        }
+    }
+
+    /// Compares a row with another replica's digest of it.
+    #[inline]
+    pub fn compare(&mut self, row: RowKey<'_>, digest: u64) -> Result<Compared<'_>, ReplicaError> {
+        Ok(match self.store.get(row)? {
+            None if digest == 0 => Compared::Same,
+            None => Compared::Nothing,
+            Some(object) if ObjectRef::parse(object)?.digest() == digest => Compared::Same,
+            Some(object) => Compared::Other(object),
+        })
+    }
+
+    /// A page of rows of all ranges, in ring order. Incomplete hash trees reuse the rows.
+    pub fn page(
+        &mut self,
+        from: &[u8],
+        max_bytes: usize,
+    ) -> Result<(Batch, Vec<u8>), ReplicaError> {
+        let after = (!from.is_empty()).then(|| cursor::row(from));
+        let scan = Scan {
+            from: after.map_or(Bound::Unbounded, Bound::Excluded),
+            to_hash: u64::MAX,
+            max_rows: usize::MAX,
+            max_bytes,
+        };
+        let mut rows = Batch::new();
+        let mut next = Vec::new();
+        let page = self.store.scan(&scan, &mut |row, object| {
+            rows.pass_on(row, object);
+            next = cursor::encode(row.hash, row.key);
+            ControlFlow::Continue(())
+        })?;
+        if page == Page::Last {
+            next.clear();
+        }
+        self.trees.add_page(after, &rows, page);
+        Ok((rows, next))
+    }
+
+    /// A page of the tombstones in `range` whose newest delete is older than `before_ms`.
+    pub fn tombstones(
+        &mut self,
+        range: PartitionId,
+        from: &[u8],
+        before_ms: u64,
+    ) -> Result<(Digests, Vec<u8>), ReplicaError> {
+        let (first, to_hash) = self.ring_size.hash_range(range);
+        let scan = Scan {
+            from: cursor::resume(from, first),
+            to_hash,
+            max_rows: TOMBSTONE_ROWS,
+            max_bytes: usize::MAX,
+        };
+        let (mut found, mut next) = (Digests::new(), Vec::new());
+        let page = self.store.scan(&scan, &mut |row, object| {
+            next = cursor::encode(row.hash, row.key);
+            // An unreadable object does not count as a tombstone.
+            if let Ok(object) = ObjectRef::parse(object)
+                && object.is_deleted()
+                && object.hlc().millis() < before_ms
+            {
+                found.insert(next.clone(), object.digest());
+            }
+            ControlFlow::Continue(())
+        })?;
+        if page == Page::Last {
+            next.clear();
+        }
+        Ok((found, next))
+    }
+
+    /// The leaves of a range's hash tree, or `None` while it is incomplete. Each call builds more.
+    pub fn leaves(&mut self, range: PartitionId) -> Result<Option<&Leaves>, ReplicaError> {
+        self.trees.leaves(range, self.store.as_mut())
+    }
+
+    /// A page of the rows under one leaf of a range's hash tree.
+    pub fn leaf(
+        &mut self,
+        range: PartitionId,
+        leaf: u16,
+        from: &[u8],
+        max_bytes: usize,
+    ) -> Result<(Digests, Vec<u8>), ReplicaError> {
+        let Some((first, to_hash)) = Tree::new(self.ring_size, range).leaf_range(leaf) else {
+            return Ok((Digests::new(), Vec::new()));
+        };
+        let scan = Scan {
+            from: cursor::resume(from, first),
+            to_hash,
+            max_rows: usize::MAX,
+            max_bytes,
+        };
+        let (rows, page) = scan_tree_rows(self.store.as_mut(), &scan)?;
+        let last = rows.last().filter(|_| page == Page::More);
+        let next = last.map_or(Vec::new(), |(at, _)| at.clone());
+        let digests = rows.into_iter().map(|(at, row)| (at, row.digest));
+        Ok((digests.collect(), next))
+    }
+}

@@ -1,0 +1,277 @@
+//! The [`Replica`] type: stages local writes and commits them.
+
+use std::mem;
+
+use vnode_ring::{Dot, Hlc, ObjectRef, PartitionId, RingSize, encode_successor};
+use vnode_store::{Batch, Commit, Liveness, Mark, Page, RowKey, Scan, Store, StoreError, Visit};
+
+use crate::ReplicaError;
+use crate::changes::ChangeTracker;
+use crate::trees::Trees;
+use crate::writer::{Update, Writer};
+
+/// Capacity of the merge buffer that is kept between commits.
+const SCRATCH_BYTES_MAX: usize = 64 * 1024;
+
+/// The rows of one partition of one service.
+///
+/// Reads see committed rows only, so stage at most one change of a row between two commits.
+pub struct Replica {
+    pub(crate) ring_size: RingSize,
+    pub(crate) partition: PartitionId,
+    /// Replicas of each key.
+    pub(crate) n: u16,
+    pub(crate) store: Box<dyn Store>,
+    first_dot: vnode_store::Dot,
+    pub(crate) writer: Writer,
+    /// Changes for the next commit.
+    pub(crate) staged: Batch,
+    /// Changes of the last commit.
+    committed: Batch,
+    last_commit: Option<Commit>,
+    pub(crate) trees: Trees,
+    pub(crate) changes: ChangeTracker,
+    /// Buffer for merged objects.
+    pub(crate) scratch: Vec<u8>,
+    /// The store may hold rows of ranges that this partition does not replicate.
+    pub(crate) surplus: bool,
+}
+
+impl Replica {
+    /// The replica of `partition` with the rows of `store`, where each key has `n` replicas.
+    pub fn new(
+        ring_size: RingSize,
+        partition: PartitionId,
+        n: u16,
+        mut store: Box<dyn Store>,
+    ) -> Result<Replica, StoreError> {
+        let first_dot = store.next_dot()?;
+        let mut replica = Replica {
+            ring_size,
+            partition,
+            n,
+            store,
+            first_dot,
+            writer: Writer::new(first_dot),
+            staged: Batch::new(),
+            committed: Batch::new(),
+            last_commit: None,
+            trees: Trees::new(ring_size),
+            changes: ChangeTracker::default(),
+            scratch: Vec::new(),
+            surplus: false,
+        };
+        replica.check_surplus();
+        Ok(replica)
+    }
+
+    /// The size of the ring.
+    #[inline]
+    pub fn ring_size(&self) -> RingSize {
+        self.ring_size
+    }
+
+    /// The partition that stores the rows.
+    #[inline]
+    pub fn partition(&self) -> PartitionId {
+        self.partition
+    }
+
+    /// The store, for statistics and prefetching.
+    #[inline]
+    pub fn store(&self) -> &dyn Store {
+        self.store.as_ref()
+    }
+
+    /// The actor in the dots of this replica's writes.
+    #[inline]
+    pub fn actor(&self) -> u64 {
+        self.writer.actor()
+    }
+
+    /// The dot that was reserved when the replica was opened. No other opening has the same one.
+    pub fn first_dot(&self) -> vnode_store::Dot {
+        self.first_dot
+    }
+
+    /// The encoded object of a row, which may be a tombstone.
+    #[inline]
+    pub fn get(&mut self, row: RowKey<'_>) -> Result<Option<&[u8]>, StoreError> {
+        self.store.get(row)
+    }
+
+    /// Visits one page of rows in ring order.
+    pub fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
+        self.store.scan(scan, visit)
+    }
+
+    /// The number of live rows in `range`, if it is known without a scan.
+    pub fn live_rows(&self, range: PartitionId) -> Option<u64> {
+        // With one replica of each key, a partition holds no rows of other ranges.
+        match self.n == 1 && !self.surplus && range == self.partition {
+            true => Some(self.store.stats().live),
+            false => self.trees.live_rows(range),
+        }
+    }
+
+    /// The dot for a version that the caller builds itself.
+    pub fn next_dot(&mut self) -> Result<Dot, StoreError> {
+        self.writer.next_dot(self.store.as_mut())
+    }
+
+    /// The timestamp for a version that the caller builds itself; it is later than `seen`.
+    pub fn tick(&mut self, seen: Option<Hlc>, now_ms: u64) -> Hlc {
+        self.writer.tick(seen, now_ms)
+    }
+
+    /// Encodes the object that `update` makes of a row, without staging it. `pending` is the
+    /// caller's own uncommitted object for the row and takes the place of the stored one.
+    ///
+    /// Returns `None` if the update deletes a key that has no value.
+    pub fn successor(
+        &mut self,
+        row: RowKey<'_>,
+        pending: Option<&[u8]>,
+        update: Update<'_>,
+    ) -> Result<Option<(Vec<u8>, Liveness)>, ReplicaError> {
+        let dot = self.next_dot()?;
+        let old = match pending {
+            Some(object) => Some(object),
+            None => self.store.get(row)?,
+        };
+        let old = old.map(ObjectRef::parse).transpose()?;
+        let Some((version, live)) = self.writer.version(old.as_ref(), dot, update) else {
+            return Ok(None);
+        };
+        let mut object = Vec::new();
+        encode_successor(old.as_ref(), version, &mut object);
+        Ok(Some((object, live)))
+    }
+
+    /// Stages an update of a row, encoding it directly into the batch.
+    pub fn stage(&mut self, row: RowKey<'_>, update: Update<'_>) -> Result<(), ReplicaError> {
+        self.trees.prefetch_leaf(row.hash);
+        let dot = self.next_dot()?;
+        let old = self.store.get(row)?.map(ObjectRef::parse).transpose()?;
+        let Some((version, live)) = self.writer.version(old.as_ref(), dot, update) else {
+            return Ok(());
+        };
+        let before = self.staged.mark();
+        let mut object_bytes = 0;
+        self.staged.put_with(row, live, |out| {
+            let start = out.len();
+            encode_successor(old.as_ref(), version, out);
+            object_bytes = out.len() - start;
+        })?;
+        // A check at the commit would also fail the deletes of other commands in the batch.
+        if live.after
+            && let Err(error) = self.store.check_room(row, object_bytes)
+        {
+            self.staged.truncate(before);
+            return Err(error.into());
+        }
+        Ok(())
+    }
+
+    /// Stages a local write that is already encoded.
+    pub fn stage_object(
+        &mut self,
+        row: RowKey<'_>,
+        object: &[u8],
+        live: Liveness,
+    ) -> Result<(), StoreError> {
+        if live.after {
+            self.store.check_room(row, object.len())?;
+        }
+        self.staged.put(row, object, live)
+    }
+
+    /// The current end of the staged changes, for [`unstage`](Self::unstage).
+    #[inline]
+    pub fn mark(&self) -> Mark {
+        self.staged.mark()
+    }
+
+    /// Discards what was staged after `mark`.
+    #[inline]
+    pub fn unstage(&mut self, mark: Mark) {
+        self.staged.truncate(mark);
+    }
+
+    /// Discards the change of `row` that was staged before `mark`. Returns the adjusted mark.
+    #[inline]
+    pub fn unstage_row(&mut self, row: RowKey<'_>, mark: Mark) -> Mark {
+        self.staged.forget(row, mark)
+    }
+
+    /// Discards all staged changes.
+    #[inline]
+    pub fn roll_back(&mut self) {
+        self.staged.clear();
+    }
+
+    /// Applies the staged changes atomically. Returns `None` if there are none, or in a dry run.
+    pub fn commit(&mut self) -> Result<Option<Commit>, StoreError> {
+        if self.staged.is_empty() || self.is_dry_run() {
+            return Ok(None);
+        }
+        let commit = self.apply();
+        match commit {
+            Ok(commit) => self.last_commit = Some(commit),
+            // The trees include changes that the store rejected. They are rebuilt on demand.
+            Err(_) => self.trees.clear(),
+        }
+        mem::swap(&mut self.staged, &mut self.committed);
+        self.staged.clear();
+        self.scratch.clear();
+        self.scratch.shrink_to(SCRATCH_BYTES_MAX);
+        commit.map(Some)
+    }
+
+    fn apply(&mut self) -> Result<Commit, StoreError> {
+        self.trees.update(&self.staged, self.store.as_mut())?;
+        self.changes.record_batch(&self.staged);
+        self.store.apply(&self.staged)
+    }
+
+    /// The last commit since the replica was opened. Anything older is already durable.
+    #[inline]
+    pub fn last_commit(&self) -> Option<Commit> {
+        self.last_commit
+    }
+
+    /// The changes of the last commit.
+    #[inline]
+    pub fn committed(&self) -> &Batch {
+        &self.committed
+    }
+
+    /// Removes up to `max_rows` rows without leaving tombstones.
+    pub fn drop_rows(&mut self, max_rows: usize) -> Result<Page, StoreError> {
+        self.trees.clear();
+        self.store.drop_rows(max_rows)
+    }
+
+    /// Makes this a dry-run replica, which commits nothing and takes no dots from its store.
+    pub fn set_dry_run(&mut self) {
+        self.writer.set_dry_run();
+    }
+
+    /// Whether this is a dry-run replica.
+    #[inline]
+    pub fn is_dry_run(&self) -> bool {
+        self.writer.is_dry_run()
+    }
+
+    /// Exchanges rows with `other`; a second call gives them back. A dry-run replica also adopts
+    /// the actor and clock of `other`, so its writes get the dots and timestamps they would there.
+    pub fn swap_rows(&mut self, other: &mut Replica) {
+        other.writer.learn_seq(other.store.as_mut());
+        mem::swap(&mut self.store, &mut other.store);
+        mem::swap(&mut self.trees, &mut other.trees);
+        if self.is_dry_run() {
+            self.writer.follow(&other.writer);
+            self.surplus = other.surplus;
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! The hash trees that anti-entropy compares, one for each range.
+//!
+//! A tree is created on first use and filled by an incremental scan. Every commit updates it.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use vnode_ring::{Leaves, ObjectRef, PartitionId, RingSize, Tree, TreeRow};
+use vnode_store::{Batch, Change, Page, RowKey, Scan, Store, StoreError, prefetch};
+
+use crate::{ReplicaError, cursor};
+
+/// Rows that one step of the scan adds to an incomplete tree.
+const STEP_ROWS: usize = 256;
+
+/// The trees of the ranges that have been compared with another replica.
+pub(crate) struct Trees {
+    ring_size: RingSize,
+    by_range: BTreeMap<PartitionId, RangeTree>,
+}
+
+impl Trees {
+    pub(crate) fn new(ring_size: RingSize) -> Trees {
+        Trees {
+            ring_size,
+            by_range: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.by_range.clear();
+    }
+
+    /// The leaves of a range's tree. An incomplete tree is first advanced by one step.
+    pub(crate) fn leaves(
+        &mut self,
+        range: PartitionId,
+        store: &mut dyn Store,
+    ) -> Result<Option<&Leaves>, ReplicaError> {
+        let entry = self.by_range.entry(range);
+        let entry = entry.or_insert_with(|| RangeTree::new(self.ring_size, range));
+        if !entry.tree.is_complete() {
+            entry.step(store)?;
+        }
+        Ok(entry.tree.leaves())
+    }
+
+    /// The number of live rows in a range, if its tree is complete.
+    pub(crate) fn live_rows(&self, range: PartitionId) -> Option<u64> {
+        self.by_range.get(&range)?.tree.live()
+    }
+
+    /// Offers the incomplete trees a page of rows that was read for another purpose.
+    pub(crate) fn add_page(&mut self, after: Option<RowKey<'_>>, rows: &Batch, page: Page) {
+        for entry in self.by_range.values_mut() {
+            entry.add_page(after, rows, page);
+        }
+    }
+
+    /// Prefetches the leaf that a write to a row with this hash will change.
+    #[inline]
+    pub(crate) fn prefetch_leaf(&self, hash: u64) {
+        if self.by_range.is_empty() {
+            return;
+        }
+        let entry = self.by_range.get(&self.ring_size.range_of(hash));
+        if let Some(leaf) = entry.and_then(|entry| entry.tree.leaf(hash)) {
+            prefetch(leaf);
+        }
+    }
+
+    /// Updates the trees for a batch that is about to be applied to `store`.
+    pub(crate) fn update(
+        &mut self,
+        batch: &Batch,
+        store: &mut dyn Store,
+    ) -> Result<(), StoreError> {
+        if self.by_range.is_empty() {
+            return Ok(());
+        }
+        for change in batch.changes() {
+            let RowKey { hash, key } = change.row;
+            if let Some(entry) = self.by_range.get_mut(&self.ring_size.range_of(hash)) {
+                let old = store.get(change.row)?.and_then(tree_row);
+                let new = change.object.and_then(tree_row);
+                entry.tree.update(hash, key, old, new);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The tree of one range and the progress of the scan that fills it.
+struct RangeTree {
+    tree: Tree,
+    /// The first and the last hash of the range.
+    bounds: (u64, u64),
+    /// The cursor of the last row added; empty before the first.
+    reached: Vec<u8>,
+}
+
+impl RangeTree {
+    fn new(size: RingSize, range: PartitionId) -> RangeTree {
+        RangeTree {
+            tree: Tree::building(size, range),
+            bounds: size.hash_range(range),
+            reached: Vec::new(),
+        }
+    }
+
+    /// Adds the next rows of the range.
+    fn step(&mut self, store: &mut dyn Store) -> Result<(), ReplicaError> {
+        let (first, last) = self.bounds;
+        let scan = Scan {
+            from: cursor::resume(&self.reached, first),
+            to_hash: last,
+            max_rows: STEP_ROWS,
+            max_bytes: usize::MAX,
+        };
+        let (rows, page) = scan_tree_rows(store, &scan)?;
+        if let Some((at, _)) = rows.last() {
+            self.advance(cursor::row(at));
+        }
+        for (at, row) in &rows {
+            self.tree.scanned(cursor::row(at).hash, *row);
+        }
+        if page == Page::Last {
+            self.tree.finish();
+        }
+        Ok(())
+    }
+
+    /// Adds the rows of a page that continue the scan, and ignores a page that would leave a gap.
+    /// The page holds every row of any range between `after` (or the start) and its own last row.
+    fn add_page(&mut self, after: Option<RowKey<'_>>, rows: &Batch, page: Page) {
+        let (first, last) = self.bounds;
+        let reached = cursor::decode(&self.reached);
+        let continues = match reached {
+            None => after.is_none_or(|row| row.hash < first),
+            Some(_) => after <= reached,
+        };
+        if self.tree.is_complete() || !continues {
+            return;
+        }
+        let (mut added, mut complete) = (None, page == Page::Last);
+        for Change { row, object, .. } in rows.changes() {
+            if row.hash > last {
+                complete = true;
+                break;
+            }
+            if row.hash < first || Some(row) <= reached {
+                continue;
+            }
+            // Stop at an unreadable object. The next step reports the error.
+            let Some(tree_row) = object.and_then(tree_row) else {
+                complete = false;
+                break;
+            };
+            self.tree.scanned(row.hash, tree_row);
+            added = Some(row);
+        }
+        if let Some(row) = added {
+            self.advance(row);
+        }
+        if complete {
+            self.tree.finish();
+        }
+    }
+
+    fn advance(&mut self, row: RowKey<'_>) {
+        self.tree.advance(row.hash, Some(row.key));
+        self.reached = cursor::encode(row.hash, row.key);
+    }
+}
+
+fn tree_row(object: &[u8]) -> Option<TreeRow> {
+    let object = ObjectRef::parse(object).ok()?;
+    Some(TreeRow::from(&object))
+}
+
+/// Rows as a tree sees them, each with its cursor.
+type TreeRows = Vec<(Vec<u8>, TreeRow)>;
+
+/// Scans one page. Fails at an unreadable object.
+pub(crate) fn scan_tree_rows(
+    store: &mut dyn Store,
+    scan: &Scan<'_>,
+) -> Result<(TreeRows, Page), ReplicaError> {
+    let mut rows = Vec::new();
+    let mut failed = None;
+    let page = store.scan(scan, &mut |row, object| match ObjectRef::parse(object) {
+        Ok(object) => {
+            rows.push((cursor::encode(row.hash, row.key), TreeRow::from(&object)));
+            ControlFlow::Continue(())
+        }
+        Err(error) => {
+            failed = Some(error);
+            ControlFlow::Break(())
+        }
+    })?;
+    match failed {
+        Some(error) => Err(error.into()),
+        None => Ok((rows, page)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use vnode_ring::{Actor, Dot, FIRST_SCHEMA, Hlc, VersionRef, encode_successor};
+
+    use super::*;
+
+    /// A page of rows, each with an object of its own.
+    fn page(rows: &[(u64, u8)]) -> Batch {
+        let mut batch = Batch::new();
+        for (hash, key) in rows {
+            let actor = Actor(hash ^ u64::from(*key));
+            let version = VersionRef {
+                dot: Dot { actor, seq: 1 },
+                hlc: Hlc(1),
+                schema: FIRST_SCHEMA,
+                value: Some(b"v"),
+            };
+            let mut object = Vec::new();
+            encode_successor(None, version, &mut object);
+            let key = &[*key];
+            batch.pass_on(RowKey { hash: *hash, key }, &object);
+        }
+        batch
+    }
+
+    /// Hashes of a few ranges, among them the first and last ones of a range.
+    fn row() -> impl Strategy<Value = (u64, u8)> {
+        let size = RingSize::new(8).unwrap();
+        let (first, last) = size.hash_range(PartitionId::from_id(2));
+        let hash = prop_oneof![
+            0..3_u64,
+            first - 3..first + 3,
+            last - 3..=last,
+            last + 1..last + 3
+        ];
+        (hash, 0..3_u8)
+    }
+
+    proptest! {
+        /// For any page size and any progress of its own scan, the tree is complete after the last
+        /// page and has each row once.
+        #[test]
+        fn a_tree_grows_by_the_pages_that_are_read_for_others(
+            rows in prop::collection::btree_set(row(), 0..40),
+            page_rows in 1..10_usize,
+            scanned in prop::option::of(0..40_usize),
+        ) {
+            let (size, range) = (RingSize::new(8).unwrap(), PartitionId::from_id(2));
+            let rows: Vec<_> = rows.into_iter().collect();
+            let mut expected = RangeTree::new(size, range);
+            expected.add_page(None, &page(&rows), Page::Last);
+
+            let mut growing = RangeTree::new(size, range);
+            if let Some(scanned) = scanned {
+                let own: Vec<_> = rows.iter().copied().take(scanned).collect();
+                growing.add_page(None, &page(&own), Page::More);
+            }
+            let mut after = Vec::new();
+            for chunk in rows.chunks(page_rows) {
+                growing.add_page(cursor::decode(&after), &page(chunk), Page::More);
+                let (hash, key) = chunk[chunk.len() - 1];
+                after = cursor::encode(hash, &[key]);
+            }
+            growing.add_page(cursor::decode(&after), &Batch::new(), Page::Last);
+            prop_assert!(growing.tree.is_complete());
+            prop_assert_eq!(growing.tree.root(), expected.tree.root());
+            prop_assert_eq!(growing.tree.live(), expected.tree.live());
+            let (first, last) = growing.bounds;
+            let inside = rows.iter().filter(|(hash, _)| (first..=last).contains(hash));
+            prop_assert_eq!(growing.tree.live(), Some(inside.count() as u64));
+        }
+
+        /// A page that would leave a gap is ignored.
+        #[test]
+        fn a_page_from_further_on_is_left_alone(rows in prop::collection::btree_set(row(), 2..40)) {
+            let (size, range) = (RingSize::new(8).unwrap(), PartitionId::from_id(2));
+            let rows: Vec<_> = rows.into_iter().collect();
+            let mut growing = RangeTree::new(size, range);
+            let (hash, key) = rows[0];
+            if hash >= growing.bounds.0 {
+                let after = RowKey { hash, key: &[key] };
+                growing.add_page(Some(after), &page(&rows[1..]), Page::Last);
+                prop_assert!(!growing.tree.is_complete());
+            }
+        }
+    }
+}

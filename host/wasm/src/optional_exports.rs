@@ -1,0 +1,32 @@
+//! Bindings for a guest's optional exports, generated separately so that it may have any subset.
+
+#![allow(
+    missing_docs,
+    reason = "generated from wit/, which documents every item"
+)]
+
+mod batch {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world batch-export { export vnode:host/batch@0.1.0; }",
+    });
+}
+
+mod lifecycle {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world lifecycle-export { export vnode:host/lifecycle@0.1.0; }",
+    });
+}
+
+mod migration {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world migration-export { export vnode:host/migration@0.1.0; }",
+    });
+}
+
+pub(super) use batch::{BatchExport, BatchExportIndices};
+pub(super) use lifecycle::{LifecycleExport, LifecycleExportIndices};
+pub(super) use migration::exports::vnode::host::migration::Row;
+pub(super) use migration::{MigrationExport, MigrationExportIndices};

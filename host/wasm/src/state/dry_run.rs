@@ -1,0 +1,76 @@
+//! Dry runs: a second guest reads a vnode's rows, and its writes are inspected but never stored.
+//!
+//! A dry-run state has no rows of its own. It borrows those of the serving state for the length of
+//! a call, during which the serving guest does not run.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use vnode_replica::cursor;
+use vnode_ring::Object;
+use vnode_store::{Engine, StoreError};
+
+use super::VnodeState;
+use crate::{Guest, Refusal};
+
+/// The keys that a command wrote, each with its values, latest first. A deleted key has none.
+pub type Written = Vec<(Vec<u8>, Vec<Vec<u8>>)>;
+
+impl VnodeState {
+    /// A state in which the writes of `guest` are discarded. Lend it rows with
+    /// [`trade_rows`](Self::trade_rows).
+    pub fn dry_run(&self, guest: Arc<Guest>) -> Result<VnodeState, StoreError> {
+        let mut state = self.without_rows(guest)?;
+        state.replica.set_dry_run();
+        Ok(state)
+    }
+
+    /// A state with an empty store, for an instance that gets its values in batch frames.
+    pub fn without_rows(&self, guest: Arc<Guest>) -> Result<VnodeState, StoreError> {
+        let empty = Engine::memory().open(&self.placement.service, self.partition().number())?;
+        VnodeState::new(
+            self.values.dry_run(guest),
+            self.placement.clone(),
+            (self.ring_size(), self.partition()),
+            Arc::clone(&self.node),
+            empty,
+        )
+    }
+
+    /// Exchanges rows with `other`; see [`Replica::swap_rows`](vnode_replica::Replica::swap_rows).
+    pub fn trade_rows(&mut self, other: &mut VnodeState) {
+        self.replica.swap_rows(&mut other.replica);
+    }
+
+    /// The bytes that would be stored if the guest wrote `value` to `key`; `None` for a delete.
+    pub fn as_stored(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<Option<Vec<u8>>, Refusal> {
+        let (_, value) = self.values.stored(key, value)?;
+        Ok(value.map(Cow::into_owned))
+    }
+
+    /// The uncommitted writes of the last command that used the typed interface.
+    pub fn pending_writes(&self) -> Result<Written, Refusal> {
+        let writes = self.writes.iter();
+        let written =
+            writes.map(|(at, write)| Ok((cursor::row(at).key.to_vec(), values(&write.object)?)));
+        written.collect()
+    }
+
+    /// The writes of the last commit.
+    pub fn left(&self) -> Result<Written, Refusal> {
+        let changes = self.replica.committed().changes();
+        let written = changes.filter_map(|change| Some((change.row.key, change.object?)));
+        let written = written.map(|(key, object)| Ok((key.to_vec(), values(object)?)));
+        written.collect()
+    }
+}
+
+/// The values of an encoded object, latest first.
+fn values(object: &[u8]) -> Result<Vec<Vec<u8>>, Refusal> {
+    let object = Object::decode(object)?;
+    Ok(object.live().map(<[u8]>::to_vec).collect())
+}
