@@ -34,7 +34,18 @@ check_files() {
         compgen -G "$1/share/$pattern" >/dev/null || fail "$1/share/$pattern is missing"
     done
     grep -rq "Apache License" "$1/share/doc/vnode-host" || fail "the licence is missing in $1"
+    [ "$(complete_join "$1" "$2")" = join ] || fail "bash does not complete '$2 cluster jo'"
 }
+
+# complete_join PREFIX NAME: prints what bash offers for `NAME cluster jo`.
+complete_join() (
+    set +eu
+    # shellcheck disable=SC1090
+    . "$1/share/bash-completion/completions/$2"
+    COMP_WORDS=("$2" cluster jo) COMP_CWORD=2
+    "_${2//-/__}" "$2" jo cluster
+    echo "${COMPREPLY[*]}"
+)
 
 check_tarball() {
     echo "== $1"

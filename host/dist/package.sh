@@ -18,7 +18,9 @@ stage() {
     local program=$1/bin/$2 name=$2 share=$1/share zsh=$1/share/zsh/$3
     install -D --strip "$binary" "$program"
     mkdir -p "$share/bash-completion/completions" "$share/fish/vendor_completions.d" "$zsh"
-    "$program" completions bash >"$share/bash-completion/completions/$name"
+    # clap_complete spells a hyphenated program name in two ways, and then completes no subcommand.
+    "$program" completions bash | sed 's/vnode__subcmd__host/vnode__host/' \
+        >"$share/bash-completion/completions/$name"
     "$program" completions fish >"$share/fish/vendor_completions.d/$name.fish"
     "$program" completions zsh >"$zsh/_$name"
     "$program" man "$share/man/man1"
