@@ -8,7 +8,6 @@ pub(crate) mod capacity;
 mod frontends;
 mod guests;
 mod joining;
-mod limits;
 mod listener;
 mod membership;
 mod open_files;
@@ -41,14 +40,13 @@ use vnode_ring::{HashId, IndexError, NodeName, PlanId, RingError};
 use vnode_rollout::RolloutManager;
 use vnode_runtime::clock::now_ms;
 use vnode_runtime::scheduler::inbox::Message;
-use vnode_runtime::{Runtime, Stamps};
+use vnode_runtime::{Limits, Runtime, Stamps};
 use vnode_store::data_dir::{DataDir, DataDirError};
 use vnode_store::{Acknowledge, Engine, StoreError};
 use vnode_wasm::Placement;
 use vnode_wasm::component_store::ComponentStore;
 
 use self::frontends::Frontends;
-use self::limits::limits;
 use self::membership::Membership;
 use self::startup::Startup;
 use self::storage::open_store;
@@ -461,7 +459,7 @@ impl Parts {
             self.services,
             first_view,
             config.executor_count(),
-            limits(&config),
+            Limits::from(&config),
             self.acknowledge,
             stamps,
             (

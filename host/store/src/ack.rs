@@ -44,16 +44,6 @@ impl Acknowledge {
         }
     }
 
-    /// For a disk that never gets anywhere.
-    #[cfg(test)]
-    pub fn stuck() -> Self {
-        let nothing = Durable {
-            commit: Commit::NONE,
-            healthy: true,
-        };
-        Self::new(Some(watch::channel(nothing).1), None, Weak::new())
-    }
-
     /// Has the disk reach every commit so far now, and not only when its interval is over.
     pub fn hurry(&self) {
         if let Some(store) = self.store.upgrade() {

@@ -307,7 +307,8 @@ impl Task {
         }
         let heard = {
             let executor = self.executor.borrow();
-            executor.hears_first(spec, place.partition, &place.consistency)
+            let (replicator, view) = (&executor.replicator, &executor.view);
+            replicator.reads_first(view, spec, place.partition, &place.consistency)
         };
         let moving = || {
             let n = place.consistency.n.into();

@@ -15,7 +15,7 @@ use slab::Slab;
 use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 use vnode::failure::Failure;
-use vnode::request::{Entrusted, LinkEnd, Request};
+use vnode::request::{LinkEnd, Request};
 use vnode_cluster::Greeter;
 use vnode_cluster::stream::PeerStream;
 use vnode_ring::{NodeName, View};
@@ -24,6 +24,7 @@ use crate::client::outbox::{EAGER_BYTES, Outbox};
 use crate::peer::frame::{self, Answer};
 use crate::peer::net::{self, OwnedReadHalf, OwnedWriteHalf};
 use crate::replication::lineage;
+use crate::replication::quorum::SendOptions;
 use crate::scheduler::executor::Executor;
 use crate::scheduler::inbox::Inbox;
 use crate::scheduler::signal::Signal;
@@ -43,15 +44,6 @@ struct Pending {
     /// Tells the users of one place apart.
     nth: u32,
     request: Box<Request>,
-}
-
-/// On what terms a request goes to another node.
-#[derive(Default)]
-pub(crate) struct Terms {
-    /// Nobody may need its answer, which may come a little later, with others.
-    pub(crate) patient: bool,
-    /// Replies that the node gives out itself when it has done what it is asked.
-    pub(crate) entrusted: Vec<Entrusted>,
 }
 
 /// A link to another node.
@@ -104,15 +96,15 @@ impl Outbound {
     }
 
     /// Stages a command for the next write, which may be now. Returns how many wait for their replies.
-    fn push(&self, request: Box<Request>, epoch: u64, terms: &Terms) -> usize {
+    fn push(&self, request: Box<Request>, epoch: u64, options: &SendOptions) -> usize {
         let nth = self.sent.get().wrapping_add(1);
         self.sent.set(nth);
         let mut pending = self.pending.borrow_mut();
         let waiting = pending.len() + 1;
         let entry = pending.vacant_entry();
-        let id = frame::id(entry.key(), nth, waiting, terms.patient);
+        let id = frame::id(entry.key(), nth, waiting, options.patient);
         let mut out = self.out.borrow_mut();
-        frame::put_command(out.tail(), id, epoch, &request, &terms.entrusted);
+        frame::put_command(out.tail(), id, epoch, &request, &options.delegated);
         entry.insert(Pending { nth, request });
         let staged = out.len();
         drop(out);
@@ -228,7 +220,7 @@ impl OutboundLinks {
         node: usize,
         request: Box<Request>,
         epoch: u64,
-        terms: &Terms,
+        options: &SendOptions,
     ) -> Result<usize, Box<(Box<Request>, Failure)>> {
         let Some(link) = self.by_node.get(node).and_then(Option::as_ref) else {
             let partition = request.partition;
@@ -243,7 +235,7 @@ impl OutboundLinks {
             let node = link.node.to_string();
             return Err(Box::new((request, Failure::PeerBusy { node, waiting })));
         }
-        let waiting = link.push(request, epoch, terms);
+        let waiting = link.push(request, epoch, options);
         if !link.running.replace(true) {
             self.wanted.push(Rc::clone(link));
         }
@@ -505,13 +497,13 @@ mod tests {
         let link = Outbound::new(NodeName::new("node2@test").unwrap());
         link.sent.set(u32::MAX - 2);
         for id in 0..4 {
-            link.push(request(id), 1, &Terms::default());
+            link.push(request(id), 1, &SendOptions::default());
         }
         for (place, nth) in [(0, u32::MAX - 1), (2, 0)] {
             assert!(link.answered(frame::id(place, nth, 1, false)).is_some());
         }
         for id in 4..6 {
-            link.push(request(id), 1, &Terms::default());
+            link.push(request(id), 1, &SendOptions::default());
         }
         let ids: Vec<u64> = link.take_all().iter().map(|one| one.id).collect();
         assert_eq!(ids, [1, 3, 4, 5]);

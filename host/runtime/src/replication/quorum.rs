@@ -1,8 +1,219 @@
 //! Quorum replication: reads and writes that wait for several replicas.
+//!
+//! Each executor has one [`Replicator`]. It takes events, and everything that it learns about or
+//! does to the rest of the node goes through a [`Port`], so it needs no sockets, threads or guests.
+//!
+//! | Event                                   | Function                                          |
+//! |-----------------------------------------|---------------------------------------------------|
+//! | A command arrived                       | `on_command`                                      |
+//! | The local vnode committed a write       | `on_write_committed`                              |
+//! | The local vnode looked up a read's keys | `on_keys_looked_up`                               |
+//! | The local store refused a write         | `on_store_refused`                                |
+//! | A replica answered                      | `on_answer`, then `process_answers`               |
+//! | The router redirected a request         | `on_resubmitted`, `on_routed`                     |
+//! | The view changed                        | `on_view_changed`                                 |
+//! | Time passed                             | `on_tick`, `expire_requests`, `recheck_replicas`  |
+//!
+//! Start with `write`, which follows a `SET` from its arrival to its reply, and then `read`.
+//!
+//! # Re-entrancy
+//!
+//! An effect may cause further events before it returns: a request to a local vnode arrives as a
+//! command, and a new view reroutes requests. An event that has effects therefore takes the port
+//! instead of `&mut self` and borrows the replicator from it between effects. No reference to a
+//! request can outlive an effect; the request is looked up again by its id.
 
 mod delegated_reply;
+mod each;
+mod failover;
+mod in_flight;
 mod incomplete;
+mod port;
 mod read;
-pub(crate) mod rejoin_window;
-pub(crate) mod request;
+mod read_repair;
+mod rejoin_window;
+mod request;
+mod shortfall;
+mod split;
+#[cfg(test)]
+mod tests;
+mod trace;
 mod write;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use vnode::request::{Consistency, ReplyTo, Request};
+use vnode_protocol::descriptor::CommandSpec;
+use vnode_ring::quorum::{Outcome, Quorum};
+use vnode_ring::{Holder, PartitionId, View};
+
+use self::in_flight::{InFlight, RequestId};
+pub(crate) use self::port::{Port, SendOptions};
+use self::read_repair::PendingReadRepair;
+use self::rejoin_window::RejoinWindow;
+use self::request::{Purpose, QuorumRequest, ReplicaAnswer};
+pub(crate) use self::split::wait_for_parts;
+
+/// The usual number of replicas. Lists of up to this length are not allocated.
+const REPLICAS: usize = 3;
+
+/// Coordinates the quorum reads and writes of one executor.
+pub(crate) struct Replicator {
+    /// The index of that executor, which is part of the address that replicas answer to.
+    executor: usize,
+    requests: InFlight,
+    /// Answers that are not counted yet, in order of arrival.
+    answers: Vec<ReplicaAnswer>,
+    /// Oldest first.
+    pending_repairs: VecDeque<PendingReadRepair>,
+    rejoin_window: RejoinWindow,
+    /// Whether the local store refused writes when it was last checked.
+    read_only: bool,
+}
+
+impl Replicator {
+    /// The replicator of an executor on a node that starts with `view`.
+    pub(crate) fn new(executor: usize, view: &View) -> Replicator {
+        Replicator {
+            executor,
+            requests: InFlight::default(),
+            answers: Vec::new(),
+            pending_repairs: VecDeque::new(),
+            rejoin_window: RejoinWindow::at_start(view),
+            read_only: false,
+        }
+    }
+
+    /// The local store refused a command's write, so the command had no effect. Forwards it to the
+    /// next replica, or replies with `error` if there is none.
+    pub(crate) fn on_store_refused(port: &mut impl Port, request: Box<Request>, error: &[u8]) {
+        port.replicator_mut().read_only = port.is_store_read_only();
+        match failover::next_remote_primary(port, &request) {
+            Some(holder) => failover::forward(port, request, &holder),
+            None => port.reply(request.reply_to, error),
+        }
+    }
+
+    /// Opens the rejoin window for the members that have come back.
+    pub(crate) fn on_view_changed(&mut self, old: &View, new: &View) {
+        self.rejoin_window.open_for_rejoined(old, new);
+    }
+
+    /// A request is being routed again, perhaps through other nodes. If it is a replica's copy of
+    /// a write, that replica no longer sends the replies that were delegated to it.
+    pub(crate) fn on_resubmitted(&mut self, reply_to: &ReplyTo) {
+        if let Some((request, replica)) = self.waiting_at(reply_to)
+            && let Purpose::Write(written) = &mut request.purpose
+        {
+            written.replies.take_back(replica);
+        }
+    }
+
+    /// A request was routed to `holder`. If it is a replica's copy, `holder` takes that replica's
+    /// place in the quorum.
+    pub(crate) fn on_routed(&mut self, reply_to: &ReplyTo, holder: Holder, view: &View) {
+        if let Some((request, replica)) = self.waiting_at(reply_to) {
+            request.replace_replica(replica, holder, view);
+        }
+    }
+
+    /// Periodic upkeep: closes old rejoin windows and records the state of the local store.
+    pub(crate) fn on_tick(&mut self, now: Instant, store_is_read_only: bool) {
+        self.rejoin_window.close_expired(now);
+        self.read_only = store_is_read_only;
+    }
+
+    /// Ends the requests whose deadline has passed. Silent replicas count as failed.
+    pub(crate) fn expire_requests(port: &mut impl Port, now: Instant) {
+        for id in port.replicator().requests.expired(now) {
+            if let Some(request) = in_flight(port).get_mut(id) {
+                match request.stop_waiting() {
+                    _ if request.decided => {}
+                    Outcome::Enough => Self::succeed(port, id),
+                    _ => shortfall::fail(port, id),
+                }
+            }
+            Self::finish(port, id);
+        }
+    }
+
+    /// Continues the pending read repairs that have waited long enough.
+    pub(crate) fn recheck_replicas(port: &mut impl Port, now: Instant) {
+        let is_due = |pending: &mut PendingReadRepair| pending.is_due(now);
+        while let Some(pending) = port.replicator_mut().pending_repairs.pop_front_if(is_due) {
+            read_repair::fetch_again(port, pending, now);
+        }
+    }
+
+    /// Whether a command reads from other replicas before it runs.
+    pub(crate) fn reads_first(
+        &self,
+        view: &View,
+        spec: &CommandSpec,
+        range: PartitionId,
+        consistency: &Consistency,
+    ) -> bool {
+        let n = consistency.n.into();
+        let may_be_stale = || spec.writes() && self.rejoin_window.covers(view, range, n);
+        consistency.looks() && (spec.looks() || may_be_stale())
+    }
+
+    /// Whether [`Replicator::process_answers`] has work to do.
+    pub(crate) fn has_answers(&self) -> bool {
+        !self.answers.is_empty()
+    }
+
+    /// Whether no request, answer or read repair is outstanding.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.requests.is_empty() && self.answers.is_empty() && self.pending_repairs.is_empty()
+    }
+
+    /// The address to which the replica at a position of a request answers.
+    fn address(&self, id: RequestId, replica: usize) -> ReplyTo {
+        ReplyTo::Flight {
+            executor: u16::try_from(self.executor).unwrap_or(u16::MAX),
+            flight: id,
+            holder: u8::try_from(replica).unwrap_or(u8::MAX),
+        }
+    }
+
+    /// The inverse of [`Replicator::address`], for requests that are still in flight here.
+    fn waiting_at(&mut self, address: &ReplyTo) -> Option<(&mut QuorumRequest, usize)> {
+        match address {
+            ReplyTo::Flight {
+                executor,
+                flight,
+                holder,
+            } if usize::from(*executor) == self.executor => {
+                Some((self.requests.get_mut(*flight)?, usize::from(*holder)))
+            }
+            _ => None,
+        }
+    }
+}
+
+fn in_flight(port: &mut impl Port) -> &mut InFlight {
+    &mut port.replicator_mut().requests
+}
+
+/// Starts a request whose answers no quorum counts.
+fn start_uncounted(port: &mut impl Port, deadline: Instant, purpose: Purpose) -> RequestId {
+    let quorum = Quorum {
+        n: 1,
+        need: 1,
+        primaries: 0,
+        durable: 0,
+        nodes: 0,
+        spread: false,
+    };
+    let view = Arc::clone(port.view());
+    in_flight(port).insert(QuorumRequest::new(view, &[], quorum, deadline, purpose))
+}
+
+/// Starts to wait for one answer of a local vnode. Returns the address for that answer.
+fn wait_for_one(port: &mut impl Port, deadline: Instant, purpose: Purpose) -> ReplyTo {
+    let id = start_uncounted(port, deadline, purpose);
+    port.replicator().address(id, 0)
+}

@@ -16,8 +16,9 @@ use vnode_ring::{Holder, NodeName, PartitionId, Role};
 
 use crate::Runtime;
 use crate::peer::frame::ServiceNames;
-use crate::peer::outbound::{Happened, Terms};
+use crate::peer::outbound::Happened;
 use crate::registry::command_table::CommandTable;
+use crate::replication::quorum::{Replicator, SendOptions};
 use crate::scheduler::executor::Executor;
 
 /// How often a command may go to a node that is not the right one any more.
@@ -35,13 +36,14 @@ pub(crate) struct Held {
 impl Executor {
     /// Takes a request of a client of this node, or of this node itself, and sends it where it belongs.
     pub fn submit(&mut self, mut request: Box<Request>) {
-        self.take_back(&request.reply_to);
+        self.replicator.on_resubmitted(&request.reply_to);
         if !self.is_numbered(&request) {
             return self.renumber(request);
         }
         match self.holder_of(&request) {
             Some(holder) => {
-                self.note_in_flight(&request.reply_to, holder);
+                self.replicator
+                    .on_routed(&request.reply_to, holder, &self.view);
                 (request.partition, request.role) = (holder.partition, holder.role);
                 self.send_to(&holder, request);
             }
@@ -50,13 +52,6 @@ impl Executor {
                 let failure = Failure::NobodyUp { partition };
                 self.replies.fail(request.reply_to, &failure);
             }
-        }
-    }
-
-    /// Has a flight of this executor know who is asked for one of its replicas by now.
-    fn note_in_flight(&mut self, reply_to: &ReplyTo, asked: Holder) {
-        if let Some((flight, replica)) = self.flights.told_by(reply_to, self.index) {
-            flight.ask_instead(replica, asked, &self.view);
         }
     }
 
@@ -114,22 +109,27 @@ impl Executor {
     }
 
     /// Sends a request to a vnode, which may be one of this node's.
-    pub(crate) fn send_to(&mut self, holder: &Holder, request: Box<Request>) {
-        self.send_on(holder, request, &Terms::default());
+    fn send_to(&mut self, holder: &Holder, request: Box<Request>) {
+        self.send_with(holder, request, &SendOptions::default());
     }
 
-    /// The same, on terms that count if the vnode is another node's.
-    pub(crate) fn send_on(&mut self, holder: &Holder, request: Box<Request>, terms: &Terms) {
+    /// The same, with options that apply if the vnode is on another node.
+    pub(crate) fn send_with(
+        &mut self,
+        holder: &Holder,
+        request: Box<Request>,
+        options: &SendOptions,
+    ) {
         if self.runtime.replica_state.is_quarantined() {
             return self.refuse_quarantined(request);
         }
         if self.view.is_here(holder) {
-            return self.coordinate(request);
+            return Replicator::on_command(self, request);
         }
         let epoch = self.view.map().epoch();
         let sent = self
             .outbound
-            .send(holder.node.into(), request, epoch, terms);
+            .send(holder.node.into(), request, epoch, options);
         match sent {
             Ok(waiting) => self.crowd = self.crowd.max(waiting),
             Err(unsent) => {
@@ -185,7 +185,7 @@ impl Executor {
         if request.role == Role::Primary && !self.view.owns(request.partition) {
             return self.reject(request);
         }
-        self.coordinate(request);
+        Replicator::on_command(self, request);
     }
 
     /// Answers a command that this node is not to run with `stale` if another node sent it over a link of this executor, and sends
@@ -272,7 +272,7 @@ impl Executor {
             return;
         }
         let newest = Arc::clone(&self.views.borrow_and_update());
-        self.returned.compare(&self.view, &newest);
+        self.replicator.on_view_changed(&self.view, &newest);
         self.view = newest;
         self.adopt_command_table();
         self.inbound.adopt(&self.view);
@@ -295,9 +295,9 @@ impl Executor {
     /// Refuses what has waited for another node for too long.
     pub(crate) fn refuse_overdue(&mut self) {
         let now = Instant::now();
-        self.end_late_flights(now);
+        Replicator::expire_requests(self, now);
         self.outbound.mend();
-        self.look_again(now);
+        Replicator::recheck_replicas(self, now);
         let mut late = self.outbound.late(now);
         let (over, held): (Vec<Held>, Vec<Held>) = std::mem::take(&mut self.held)
             .into_iter()
@@ -316,8 +316,7 @@ impl Executor {
 
     /// Whether something waits for another node.
     pub(crate) fn waits_for_others(&self) -> bool {
-        let waiting = [self.held.is_empty(), self.doubts.is_empty()];
-        waiting.contains(&false) || !self.outbound.idle() || !self.flights.is_empty()
+        !self.held.is_empty() || !self.outbound.idle() || !self.replicator.is_idle()
     }
 
     /// Takes over what clients may ask for now, and lets other nodes know the names of what is new.

@@ -8,13 +8,12 @@ use std::collections::BTreeMap;
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::replica::is_done;
 use vnode::request::{Held, Request, Work};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_ring::{Holder, PartitionId, RingSize, Split};
 use vnode_store::{Batch, Changes};
 
-use crate::replication::quorum::request::Purpose;
+use crate::replication::quorum::wait_for_parts;
 use crate::router::route::{self, Route};
 use crate::scheduler::executor::Executor;
 
@@ -107,34 +106,15 @@ impl Executor {
         let copy = request.copy();
         let deadline = request.arrived + request.consistency.within();
         let parts: Vec<_> = rest.into_iter().chain([(range, words)]).collect();
-        let all = Purpose::Parts {
-            to: request.reply_to,
-            left: parts.len(),
-        };
-        let flight = self.begin_alone(deadline, all);
-        for (range, words) in parts {
+        let addresses = wait_for_parts(self, request.reply_to, parts.len(), deadline);
+        for ((range, words), reply_to) in parts.into_iter().zip(addresses) {
             self.submit(Box::new(Request {
                 range,
                 partition: successor(range),
                 words,
-                reply_to: self.place_in(flight, 0),
+                reply_to,
                 ..copy.copy()
             }));
-        }
-    }
-
-    /// One of several vnodes that have a part in a request has answered: when all have done theirs, it is done.
-    pub(crate) fn hear_part(&mut self, name: u64, answer: &[u8]) {
-        let Some(Purpose::Parts { left, .. }) = self.flights.get(name).map(|one| &mut one.purpose)
-        else {
-            return;
-        };
-        *left -= 1;
-        if *left > 0 && is_done(answer).is_some() {
-            return;
-        }
-        if let Some(Purpose::Parts { to, .. }) = self.flights.end(name).map(|one| one.purpose) {
-            self.deliver(to, answer);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Where the replies of vnodes go: to a connection, a peer's link or a flight, of this executor or of another one.
+//! Delivers a reply to a client connection, a peer link or a quorum request, on any executor.
 
 use vnode::replica::is_done;
 use vnode::request::{Entrusted, Entruster, ReplyTo};
@@ -6,21 +6,21 @@ use vnode::request::{Entrusted, Entruster, ReplyTo};
 use crate::client::connection::Connections;
 use crate::peer::inbound::InboundLinks;
 use crate::peer::outbound::OutboundLinks;
-use crate::replication::quorum::request::Flights;
+use crate::replication::quorum::Replicator;
 use crate::scheduler::inbox::{ReplyBatch, Waiter};
 
 /// Puts a reply where it belongs.
-pub(crate) struct Delivery<'a> {
-    pub(crate) index: usize,
-    pub(crate) connections: &'a mut Connections,
-    pub(crate) inbound: &'a mut InboundLinks,
-    pub(crate) outbound: &'a OutboundLinks,
-    pub(crate) flights: &'a mut Flights,
-    pub(crate) reply_batches: &'a mut [ReplyBatch],
+pub(super) struct Delivery<'a> {
+    pub(super) index: usize,
+    pub(super) connections: &'a mut Connections,
+    pub(super) inbound: &'a mut InboundLinks,
+    pub(super) outbound: &'a OutboundLinks,
+    pub(super) replicator: &'a mut Replicator,
+    pub(super) reply_batches: &'a mut [ReplyBatch],
 }
 
 impl Delivery<'_> {
-    pub(crate) fn deliver(&mut self, to: ReplyTo, reply: &[u8]) {
+    pub(super) fn deliver(&mut self, to: ReplyTo, reply: &[u8]) {
         match to {
             // A task that went away does not want its reply.
             ReplyTo::Task(task) => drop(task.send(reply.to_vec())),
@@ -39,7 +39,9 @@ impl Delivery<'_> {
             ReplyTo::Entruster(entruster) => {
                 let Entruster { to, entrusted } = *entruster;
                 if is_done(reply).is_some() {
-                    entrusted.into_iter().for_each(|one| self.give_out(one));
+                    entrusted
+                        .into_iter()
+                        .for_each(|one| self.deliver_delegated(one));
                 }
                 self.deliver(to, reply);
             }
@@ -48,15 +50,15 @@ impl Delivery<'_> {
                 flight,
                 holder,
             } => match usize::from(executor) {
-                here if here == self.index => self.flights.take(flight, holder, reply),
+                here if here == self.index => self.replicator.on_answer(flight, holder, reply),
                 there => self.send(there, Waiter::Flight(flight, holder), reply),
             },
             ReplyTo::Nobody => {}
         }
     }
 
-    /// Gives out the reply to a command that was sent on, unless nobody waits for it any more.
-    fn give_out(&mut self, entrusted: Entrusted) {
+    /// Delivers the delegated reply to a forwarded command, unless that is already answered.
+    fn deliver_delegated(&mut self, entrusted: Entrusted) {
         let Entrusted { end, id, reply } = entrusted;
         match usize::from(end.executor) {
             here if here == self.index => {

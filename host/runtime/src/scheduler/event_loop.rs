@@ -93,7 +93,7 @@ pub(crate) async fn drive(
     let mut connect = Vec::new();
     let mut yields = 0;
     loop {
-        let waits_for_disk = !executor.borrow().parked.is_empty();
+        let waits_for_disk = executor.borrow().waits_for_disk();
         if inbox.was_called() {
             yields = match executor.borrow().has_little_to_do() {
                 true => YIELDS_FOR_FEW,
@@ -129,10 +129,7 @@ pub(crate) async fn drive(
             // Here, since passes may follow each other for long.
             if now.saturating_duration_since(looked) > LOOK_EVERY {
                 looked = now;
-                executor.borrow_mut().refuse_overdue();
-                executor.borrow_mut().connections.check_timeouts();
-                executor.borrow_mut().returned.forget_old();
-                executor.borrow_mut().look_at_store();
+                executor.borrow_mut().tick(now);
             }
             executor.borrow_mut().receive(&inbox, &mut connect);
             for arrival in connect.drain(..) {

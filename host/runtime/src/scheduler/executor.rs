@@ -4,6 +4,14 @@
 //! runs the vnodes that have commands and writes to each connection once. Any executor may run any
 //! vnode, one at a time: a command goes to another thread only while its vnode is busy there.
 
+#[cfg(not(feature = "sim"))]
+#[cfg(test)]
+pub(crate) mod fixture;
+mod quorum_port;
+#[cfg(not(feature = "sim"))]
+#[cfg(test)]
+mod tests;
+
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -29,8 +37,7 @@ use crate::peer::inbound::{Arriving, InboundLinks};
 use crate::peer::net::Detached;
 use crate::peer::outbound::OutboundLinks;
 use crate::registry::command_table::CommandTable;
-use crate::replication::quorum::rejoin_window::Returned;
-use crate::replication::quorum::request::{Doubt, Flights};
+use crate::replication::quorum::Replicator;
 use crate::router::forward::{self, Held};
 use crate::scheduler::blocking_pool::{BlockingPool, PageRequest};
 use crate::scheduler::cell::NO_CELL;
@@ -54,14 +61,14 @@ const LITTLE: usize = 4;
 const IDS: u64 = 1024;
 
 /// A reply that waits for its commit to be durable.
-pub(crate) struct Parked {
-    pub(crate) after: Commit,
+struct Parked {
+    after: Commit,
     /// On disk, whatever `sync` says.
-    pub(crate) on_disk: bool,
+    on_disk: bool,
     /// Not its own commit: if that fails, the reply goes out as it is.
-    pub(crate) is_seen: bool,
-    pub(crate) to: ReplyTo,
-    pub(crate) reply: Vec<u8>,
+    is_seen: bool,
+    to: ReplyTo,
+    reply: Vec<u8>,
 }
 
 /// One executor. Lives on its thread.
@@ -70,17 +77,17 @@ pub struct Executor {
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) info: Arc<dyn NodeInfo>,
     /// Names for commands.
-    pub(crate) ids: Range<u64>,
+    ids: Range<u64>,
     pub(crate) staged: StagedForAll,
-    pub(crate) due: VecDeque<usize>,
-    pub(crate) call: Call,
+    pub(super) due: VecDeque<usize>,
+    pub(super) call: Call,
     /// The vnodes with commands in the call.
-    pub(crate) members: Vec<BatchMember>,
-    pub(crate) reply_batches: Vec<ReplyBatch>,
+    pub(super) members: Vec<BatchMember>,
+    reply_batches: Vec<ReplyBatch>,
     pub(crate) replies: Replies,
-    pub(crate) parked: VecDeque<Parked>,
-    pub(crate) acknowledge: Acknowledge,
-    pub(crate) slow: BlockingPool,
+    parked: VecDeque<Parked>,
+    pub(super) acknowledge: Acknowledge,
+    pub(super) slow: BlockingPool,
     /// What clients may ask for. A copy: it is counted with each command, which threads must not share.
     pub(crate) command_table: Rc<CommandTable>,
     pub(crate) command_table_source: Arc<CommandTable>,
@@ -92,18 +99,14 @@ pub struct Executor {
     pub(crate) inbound: InboundLinks,
     pub(crate) outbound: OutboundLinks,
     pub(crate) held: VecDeque<Held>,
-    pub(crate) returned: Returned,
-    pub(crate) doubts: VecDeque<Doubt>,
-    /// The store refused writes when it was last looked at.
-    pub(crate) read_only: bool,
-    pub(crate) flights: Flights,
+    pub(crate) replicator: Replicator,
     /// Commands that were of late under way at once between this node and another one.
     pub(crate) crowd: usize,
     pub(crate) service_names: Vec<ServiceNames>,
-    pub(crate) meter: Meter,
+    meter: Meter,
     pub(crate) pauses: Pauses,
-    pub(crate) draining: Option<oneshot::Sender<()>>,
-    pub(crate) ended: bool,
+    pub(super) draining: Option<oneshot::Sender<()>>,
+    pub(super) ended: bool,
 }
 
 impl Executor {
@@ -131,10 +134,7 @@ impl Executor {
             inbound: InboundLinks::default(),
             outbound: OutboundLinks::default(),
             held: VecDeque::new(),
-            returned: Returned::at_start(&runtime.view()),
-            doubts: VecDeque::new(),
-            read_only: false,
-            flights: Flights::default(),
+            replicator: Replicator::new(index, &runtime.view()),
             crowd: 0,
             service_names: forward::service_names(&runtime),
             command_table: Rc::new(CommandTable::clone(&command_table_source)),
@@ -206,7 +206,7 @@ impl Executor {
         }
     }
 
-    pub(crate) fn refuse_late(&mut self, request: Box<Request>) {
+    pub(super) fn refuse_late(&mut self, request: Box<Request>) {
         let Some(guest_version) = self
             .command_table
             .guest_version(usize::from(request.service))
@@ -218,7 +218,7 @@ impl Executor {
         refuse_late(guest_version, request, &mut self.replies, &stats);
     }
 
-    pub(crate) fn refuse(&mut self, request: Box<Request>, queued: usize) {
+    pub(super) fn refuse(&mut self, request: Box<Request>, queued: usize) {
         let failure = Failure::Busy {
             partition: request.partition,
             queued,
@@ -243,7 +243,7 @@ impl Executor {
     }
 
     /// Handles what other threads sent.
-    pub(crate) fn receive(&mut self, inbox: &Inbox, connect: &mut Vec<Arrival>) {
+    pub(super) fn receive(&mut self, inbox: &Inbox, connect: &mut Vec<Arrival>) {
         self.adopt_newest();
         for message in inbox.take() {
             match message {
@@ -268,8 +268,8 @@ impl Executor {
                                     self.deliver(request.reply_to, reply);
                                 }
                             }
-                            Waiter::Flight(flight, holder) => {
-                                self.flights.take(flight, holder, reply);
+                            Waiter::Flight(id, replica) => {
+                                self.replicator.on_answer(id, replica, reply);
                             }
                         }
                         start = end;
@@ -290,7 +290,7 @@ impl Executor {
         }
     }
 
-    pub(crate) fn enqueue_page(&mut self, number: usize, page: Box<PageRequest>) {
+    fn enqueue_page(&mut self, number: usize, page: Box<PageRequest>) {
         let runtime = Arc::clone(&self.runtime);
         match runtime.scheduler.cells().lock(number) {
             Some(mut cell) => {
@@ -310,15 +310,15 @@ impl Executor {
     }
 
     /// One pass: each due vnode once, replies out, each connection written once at most.
-    pub(crate) fn pass(&mut self) {
+    pub(super) fn pass(&mut self) {
         let runtime = Arc::clone(&self.runtime);
         let now = Instant::now();
         for _ in 0..ROUNDS {
             self.run_due(&runtime, now);
             self.settle_own();
             self.release();
-            self.land();
-            // What was refused at once, because its node cannot be reached, answers a flight, too.
+            Replicator::process_answers(self);
+            // A request to an unreachable node fails at once, and that failure is an answer too.
             self.settle_own();
             if self.is_through() {
                 break;
@@ -340,23 +340,36 @@ impl Executor {
         self.share(now);
     }
 
+    /// Periodic upkeep: enforces timeouts and checks the store.
+    pub(super) fn tick(&mut self, now: Instant) {
+        self.refuse_overdue();
+        self.connections.check_timeouts();
+        let read_only = self.runtime.peer_health.is_read_only();
+        self.replicator.on_tick(now, read_only);
+    }
+
+    /// Whether a reply waits for its commit to become durable.
+    pub(super) fn waits_for_disk(&self) -> bool {
+        !self.parked.is_empty()
+    }
+
     /// Whether another pass would find nothing to do.
-    pub(crate) fn is_through(&self) -> bool {
-        self.due.is_empty() && self.flights.answers.is_empty()
+    pub(super) fn is_through(&self) -> bool {
+        self.due.is_empty() && !self.replicator.has_answers()
     }
 
     /// Whether few clients have something to say, here and at the nodes that this one works with.
-    pub(crate) fn has_little_to_do(&self) -> bool {
+    pub(super) fn has_little_to_do(&self) -> bool {
         let few = [self.due.len(), self.connections.count_dirty(), self.crowd];
         few.iter().all(|count| *count <= LITTLE)
     }
 
     /// Whether something is not written yet, because it had better go out with more.
-    pub(crate) fn holds(&self) -> bool {
+    pub(super) fn holds(&self) -> bool {
         self.connections.count_dirty() > 0 || self.inbound.has_dirty()
     }
 
-    pub(crate) fn settle_own(&mut self) {
+    pub(super) fn settle_own(&mut self) {
         while !self.replies.is_empty() {
             let mut replies = std::mem::take(&mut self.replies);
             self.settle(&mut replies);
@@ -368,13 +381,13 @@ impl Executor {
     }
 
     /// Sends replies on, or keeps those whose commit is not durable yet.
-    pub(crate) fn settle(&mut self, replies: &mut Replies) {
+    fn settle(&mut self, replies: &mut Replies) {
         let mut delivery = Delivery {
             index: self.index,
             connections: &mut self.connections,
             inbound: &mut self.inbound,
             outbound: &self.outbound,
-            flights: &mut self.flights,
+            replicator: &mut self.replicator,
             reply_batches: &mut self.reply_batches,
         };
         let acknowledge = &self.acknowledge;
@@ -396,20 +409,20 @@ impl Executor {
             _ => delivery.deliver(reply.to, bytes),
         });
         for written in std::mem::take(&mut replies.written) {
-            self.replicate(written);
+            Replicator::on_write_committed(self, written);
         }
         if !replies.looked.is_empty() {
-            self.look_around(std::mem::take(&mut replies.looked));
+            Replicator::on_keys_looked_up(self, std::mem::take(&mut replies.looked));
         }
         for (request, failure) in std::mem::take(&mut replies.unstored) {
             let mut error = Vec::new();
             failure.write(&mut error);
-            self.run_elsewhere(request, &error);
+            Replicator::on_store_refused(self, request, &error);
         }
     }
 
     /// Sends the parked replies whose commit has become durable.
-    pub(crate) fn release(&mut self) {
+    fn release(&mut self) {
         if self.parked.is_empty() {
             return;
         }
@@ -418,7 +431,7 @@ impl Executor {
             connections: &mut self.connections,
             inbound: &mut self.inbound,
             outbound: &self.outbound,
-            flights: &mut self.flights,
+            replicator: &mut self.replicator,
             reply_batches: &mut self.reply_batches,
         };
         // Commits of several vnodes are parked in the order of their commits, but for those that came home late.
@@ -451,13 +464,13 @@ impl Executor {
             connections: &mut self.connections,
             inbound: &mut self.inbound,
             outbound: &self.outbound,
-            flights: &mut self.flights,
+            replicator: &mut self.replicator,
             reply_batches: &mut self.reply_batches,
         };
         delivery.deliver(to, reply);
     }
 
-    pub(crate) fn idle(&self) -> bool {
+    pub(super) fn idle(&self) -> bool {
         self.parked.is_empty()
             && self.due.is_empty()
             && !self.waits_for_others()
@@ -466,7 +479,7 @@ impl Executor {
     }
 
     /// Gives half of the clients and links to another executor when this one has had no time left.
-    pub(crate) fn share(&mut self, now: Instant) {
+    fn share(&mut self, now: Instant) {
         let inboxes = self.runtime.scheduler.inboxes();
         let Some(own) = inboxes.get(self.index) else {
             return;
@@ -488,7 +501,7 @@ impl Executor {
     }
 
     /// Ends the guests of this executor's share of the cells, in a bounded time.
-    pub(crate) fn terminate(&mut self) {
+    pub(super) fn terminate(&mut self) {
         let cells = self.runtime.scheduler.cells();
         let until = Instant::now() + TERMINATE_WITHIN;
         for number in cells.numbers() {
@@ -501,7 +514,7 @@ impl Executor {
 }
 
 /// A connection that is to be served.
-pub(crate) enum Arrival {
+pub(super) enum Arrival {
     Client(Detached),
     /// From another executor.
     Moved(Box<client::Moving>),

@@ -20,7 +20,7 @@ const MEMBERS_MAX: usize = 16;
 
 impl Executor {
     /// Runs each vnode once that is due now.
-    pub(crate) fn run_due(&mut self, runtime: &Arc<Runtime>, now: Instant) {
+    pub(super) fn run_due(&mut self, runtime: &Arc<Runtime>, now: Instant) {
         for _ in 0..self.due.len() {
             let Some(number) = self.due.pop_front() else {
                 break;

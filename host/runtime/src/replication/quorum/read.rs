@@ -1,317 +1,298 @@
-//! Reads that hear other replicas first, and repair what they find.
+//! The path of a quorum read, in order.
 //!
-//! A command that reads looks at what is held here under its keys and shows the others the digests (`Fetch`); whatever they
-//! hold that is not here is merged here, and then the guest runs on its own vnode as if it were alone. So there is one way to
-//! run a command, and one way to bring two replicas together. When all have answered, or the time is over, replicas that
-//! differ are asked again a moment later, and those that still lack something are sent what is held here by then; the client has long
-//! been answered.
+//! 1. The local vnode looks up the digests of the command's keys.
+//! 2. [`Replicator::on_keys_looked_up`] sends them to the other replicas in a [`Work::Fetch`]. Each
+//!    answers with the objects that differ.
+//! 3. Once the read quorum is met, the local vnode merges those objects.
+//! 4. The guest runs the command on the local vnode, as it would without replicas.
+//!
+//! So there is one way to run a command and one way to reconcile replicas. `read_repair` follows
+//! after the client has its reply.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
-use vnode::replica::{Fetched, done, fetch_header, fetched, is_done};
+use vnode::replica::{DONE, Fetched, INCOMPLETE, fetch_header, fetched, is_done};
 use vnode::request::{Held, Looked, Request, Work};
 use vnode::trace::first_word;
-use vnode_ring::{Holder, ObjectRef};
+use vnode_ring::ObjectRef;
 use vnode_store::{Batch, RowKey};
 
-use crate::replication::quorum::request::{
-    Doubt, Purpose, Read, Repair, Repairing, RowsOnce, Said,
-};
-use crate::scheduler::executor::Executor;
+use super::in_flight::RequestId;
+use super::request::{AnswerBytes, Purpose};
+use super::{Port, Replicator, in_flight, incomplete, wait_for_one};
 
-/// Commands that others are asked for in one go: an answer may hold the value of each.
-const READS_AT_ONCE: usize = 32;
-/// After so long, writes have reached all replicas that they can reach soon.
-const SETTLE: Duration = Duration::from_millis(100);
-/// Reads that are looked into again at a time. What the others found, replicas that are compared in turn will find, too.
-const DOUBTS_MAX: usize = 1024;
+/// The most commands that share one fetch. Its answer may hold a value for each.
+const COMMANDS_PER_FETCH: usize = 32;
 
-impl Executor {
-    /// Asks the other replicas what they hold under the keys of these commands, all that go to the same ones at once.
-    pub(crate) fn look_around(&mut self, looked: Vec<Looked>) {
-        let place = |looked: &Looked| {
-            let request = &looked.request;
-            let place = (request.service, request.partition, request.range);
-            (place, request.consistency, request.trace.is_some())
+impl Replicator {
+    /// Fetches the commands' keys from the other replicas. Consecutive commands with the same
+    /// replicas and options share a fetch.
+    pub(crate) fn on_keys_looked_up(port: &mut impl Port, commands: Vec<Looked>) {
+        let group_of = |Looked { request, .. }: &Looked| {
+            let vnode = (request.service, request.partition, request.range);
+            (vnode, request.consistency, request.trace.is_some())
         };
         let mut group: Vec<Looked> = Vec::new();
-        for one in looked {
-            let apart = |first: &Looked| place(first) != place(&one);
-            if group.len() >= READS_AT_ONCE || group.first().is_some_and(apart) {
-                self.ask_others(std::mem::take(&mut group));
+        for command in commands {
+            let differs = |first: &Looked| group_of(first) != group_of(&command);
+            if group.len() >= COMMANDS_PER_FETCH || group.first().is_some_and(differs) {
+                fetch(port, std::mem::take(&mut group));
             }
-            group.push(one);
+            group.push(command);
         }
-        self.ask_others(group);
+        fetch(port, group);
     }
+}
 
-    fn ask_others(&mut self, commands: Vec<Looked>) {
-        let Some(first) = commands.first().map(|looked| &looked.request) else {
-            return;
-        };
-        if !self.is_numbered(first) {
-            // The others' numbers are different by now, and so may be the others.
-            for Looked { request, .. } in commands {
-                self.reroute(request);
-            }
-            return;
+fn fetch(port: &mut impl Port, commands: Vec<Looked>) {
+    let Some(first) = commands.first().map(|looked| &looked.request) else {
+        return;
+    };
+    if !port.fits_ring(first) {
+        // The ring was resized, so the keys may have other replicas now.
+        for Looked { request, .. } in commands {
+            port.retry(request);
         }
-        let held: Vec<Held> = commands
-            .iter()
-            .flat_map(|looked| looked.held.iter().copied())
-            .collect();
-        let asked = Request {
-            work: Work::Fetch,
-            words: self.words_of(&commands),
-            arrived: last_arrived(&commands),
-            ..first.copy()
-        };
-        let version = first.trace.as_ref().and_then(|trace| trace.version.clone());
-        let read = Purpose::Read(Read {
-            held,
-            answers: vec![Said::new(); asked.consistency.n.into()],
-            asked: Box::new(asked.copy()),
-            commands,
-            before: None,
-        });
-        let (me, flight) = self.fly(&asked, read);
-        if let Some(to) = me {
-            // It holds what it holds.
-            self.deliver(
-                to,
-                &fetch_header(version.as_deref(), self.is_incomplete(&asked)),
-            );
-        }
-        self.decide(flight);
+        return;
     }
-
-    /// Each key of the commands, followed by what is held under it.
-    fn words_of(&self, commands: &[Looked]) -> CommandArgs {
-        let mut pairs: SmallVec<[_; 16]> = SmallVec::with_capacity(commands.len());
-        for Looked { request, held } in commands {
-            let spec = self.spec_of(request);
-            let positions = spec.map(|spec| spec.key_positions(request.words.len()));
-            for (position, held) in positions.into_iter().flatten().zip(held) {
-                pairs.push((request.words.get(position), held.to_bytes()));
-            }
-        }
-        CommandArgs::copy(pairs.iter().flat_map(|(key, held)| [*key, held.as_slice()]))
+    let local = commands.iter().flat_map(|one| one.held.iter().copied());
+    let local: Vec<Held> = local.collect();
+    let fetch = Request {
+        work: Work::Fetch,
+        words: fetch_args(port, &commands),
+        arrived: last_arrival(&commands),
+        ..first.copy()
+    };
+    let version = first.trace.as_ref().and_then(|trace| trace.version.clone());
+    let read = Read {
+        local,
+        answers: vec![AnswerBytes::new(); fetch.consistency.n.into()],
+        fetch: Box::new(fetch.copy()),
+        commands,
+        earlier_digests: None,
+    };
+    let (id, local) = Replicator::send_to_replicas(port, &fetch, Purpose::Read(read));
+    if let Some(to) = local {
+        // The local replica cannot differ from itself, so its answer is only a header.
+        let is_incomplete = incomplete::is_incomplete(port, &fetch);
+        port.reply(to, &fetch_header(version.as_deref(), is_incomplete));
     }
+    Replicator::decide(port, id);
+}
 
-    /// Runs the commands of a read on what is held here and what enough others have said.
-    pub(crate) fn run_commands(&mut self, name: u64) {
-        let Some(Purpose::Read(read)) = self.flights.get(name).map(|flight| &mut flight.purpose)
-        else {
-            return;
-        };
-        let commands = std::mem::take(&mut read.commands);
-        let (merges, saw_incomplete) = (merges(read), read.incomplete() > 0);
-        let mut commands = match saw_incomplete {
-            true => self.refuse_unproven(name, commands),
-            false => commands,
-        };
-        for looked in &mut commands {
-            if let Some(trace) = &mut looked.request.trace
-                && let Some(flight) = self.flights.get(name)
-            {
-                trace.steps.extend(flight.steps());
-            }
+/// Each key of the commands, followed by its hash and local digest.
+fn fetch_args(port: &impl Port, commands: &[Looked]) -> CommandArgs {
+    let mut pairs: SmallVec<[_; 16]> = SmallVec::with_capacity(commands.len());
+    for Looked { request, held } in commands {
+        let spec = port.command_spec(request);
+        let positions = spec.map(|spec| spec.key_positions(request.words.len()));
+        for (position, held) in positions.into_iter().flatten().zip(held) {
+            pairs.push((request.words.get(position), held.to_bytes()));
         }
-        self.merge_and_run(merges, commands);
     }
+    CommandArgs::copy(pairs.iter().flat_map(|(key, held)| [*key, held.as_slice()]))
+}
 
-    /// Merges one after the other, and then runs the commands.
-    fn merge_and_run(&mut self, mut merges: Vec<Box<Request>>, commands: Vec<Looked>) {
-        let Some(mut merge) = merges.pop() else {
-            for Looked { mut request, .. } in commands {
-                request.work = Work::Command;
-                self.stage(request);
-            }
-            return;
-        };
-        let deadline = last_arrived(&commands) + merge.consistency.within();
-        let rest = merges;
-        let reply_to = self.wait_for_one(deadline, Purpose::Merge { rest, commands });
-        merge.reply_to = reply_to;
-        self.stage(merge);
+/// The read quorum is met: merges what the replicas sent, then runs the commands.
+pub(super) fn run_commands(port: &mut impl Port, id: RequestId) {
+    let Some(Purpose::Read(read)) = in_flight(port).purpose_mut(id) else {
+        return;
+    };
+    let mut commands = std::mem::take(&mut read.commands);
+    let merges = read.merges();
+    if read.has_incomplete_answer() {
+        commands = incomplete::refuse_unproven(port, id, commands);
     }
-
-    /// Goes on after a merge. If it failed no command runs here: what is held is older than what others have said.
-    pub(crate) fn merged(&mut self, name: u64, answer: &[u8]) {
-        let Some(Purpose::Merge { rest, commands }) =
-            self.flights.end(name).map(|ended| ended.purpose)
-        else {
-            return;
-        };
-        if is_done(answer).is_some() {
-            return self.merge_and_run(rest, commands);
+    for looked in &mut commands {
+        if let Some(trace) = &mut looked.request.trace
+            && let Some(request) = port.replicator().requests.get(id)
+        {
+            trace.steps.extend(request.steps());
         }
-        // Only a store that takes nothing sends commands elsewhere. For any other reason this replica goes on with others on the same
-        // key, and two would run them at the same time.
-        let store_refused = matches!(&*first_word(answer), "ERR" | "OOM");
+    }
+    merge_then_run(port, merges, commands);
+}
+
+/// Starts the next merge, or queues the commands if none is left.
+fn merge_then_run(port: &mut impl Port, mut merges: Vec<Box<Request>>, commands: Vec<Looked>) {
+    let Some(mut merge) = merges.pop() else {
         for Looked { mut request, .. } in commands {
-            // Who traces wants to hear of this very replica.
-            match store_refused && request.trace.is_none() {
-                true => {
-                    request.work = Work::Command;
-                    self.run_elsewhere(request, answer);
-                }
-                false => self.deliver(request.reply_to, answer),
-            }
+            request.work = Work::Command;
+            port.run_locally(request);
         }
-    }
+        return;
+    };
+    let deadline = last_arrival(&commands) + merge.consistency.within();
+    let rest = merges;
+    merge.reply_to = wait_for_one(port, deadline, Purpose::Merge { rest, commands });
+    port.run_locally(merge);
+}
 
-    /// After a read: takes in what came late, and begins to repair the replicas that still differ when they are asked again.
-    pub(crate) fn mend(&mut self, mut read: Read, holders: &[Holder]) {
-        if !(0..holders.len()).any(|nth| read.differs(nth)) {
-            return;
-        }
-        for merge in merges(&read) {
-            self.stage(merge);
-        }
-        let now = (0..holders.len()).map(|nth| read.digests(nth)).collect();
-        let Some(before) = read.before.replace(now) else {
-            if self.doubts.len() < DOUBTS_MAX {
-                let since = Instant::now();
-                self.doubts.push_back(Doubt { since, read });
-            }
-            return;
-        };
-        let both = before.iter().zip(read.before.iter().flatten());
-        let replicas = holders
-            .iter()
-            .zip(both)
-            .filter_map(|(holder, (before, now))| {
-                let pairs = before.as_ref()?.iter().zip(now.as_ref()?);
-                let digests = pairs.map(|(before, now)| (before == now).then_some(*now));
-                // What a fallback lacks goes to the primary that it stands for.
-                holder.is_primary().then(|| Repair {
-                    holder: *holder,
-                    digests: digests.collect(),
-                })
-            });
-        let replicas = replicas.collect();
-        let nothing = |hash| Held { hash, digest: 0 };
-        let held = read.held.iter().map(|held| nothing(held.hash).to_bytes());
-        let words: Vec<Vec<u8>> = held
-            .enumerate()
-            .flat_map(|(nth, held)| [read.asked.words.get(2 * nth).to_vec(), held.to_vec()])
-            .collect();
-        let mut asked = Box::new(Request {
-            words: CommandArgs::copy(words.iter().map(Vec::as_slice)),
-            arrived: Instant::now(),
-            ..read.asked.copy()
-        });
-        let copy = Box::new(Request {
-            words: asked.words.clone(),
-            ..asked.copy()
-        });
-        let repairing = Repairing {
-            asked: copy,
-            held: read.held,
-            replicas,
-        };
-        if !self.is_numbered(&asked) {
-            return;
-        }
-        let deadline = asked.arrived + asked.consistency.within();
-        asked.reply_to = self.wait_for_one(deadline, Purpose::Repair(repairing));
-        self.stage(asked);
+/// Continues after a merge. If it failed, no command runs here, because the local data is stale.
+pub(super) fn on_merged(port: &mut impl Port, id: RequestId, answer: &[u8]) {
+    let Some(Purpose::Merge { rest, commands }) = in_flight(port).take_purpose(id) else {
+        return;
+    };
+    if is_done(answer).is_some() {
+        return merge_then_run(port, rest, commands);
     }
-
-    /// Asks the replicas again that differed a moment ago.
-    pub(crate) fn look_again(&mut self, now: Instant) {
-        let due = |doubt: &mut Doubt| now.saturating_duration_since(doubt.since) >= SETTLE;
-        while let Some(Doubt { mut read, .. }) = self.doubts.pop_front_if(due) {
-            let asked = Box::new(Request {
-                arrived: now,
-                ..read.asked.copy()
-            });
-            if !self.is_numbered(&asked) {
-                continue;
-            }
-            read.answers.iter_mut().for_each(Said::clear);
-            let (me, flight) = self.fly(&asked, Purpose::Read(read));
-            if let Some(to) = me {
-                self.deliver(to, &done(None));
-            }
-            self.decide(flight);
-        }
-    }
-
-    /// Sends what is held here to the replicas that hold something else.
-    pub(crate) fn repair(&mut self, name: u64, answer: &[u8]) {
-        let Some(Purpose::Repair(repairing)) = self.flights.end(name).map(|ended| ended.purpose)
-        else {
-            return;
-        };
-        let Some(all) = fetched(answer, repairing.held.len()) else {
-            return;
-        };
-        for Repair { holder, digests } in &repairing.replicas {
-            let rows = lacking(&repairing, &all, digests);
-            if rows.is_empty() {
-                continue;
-            }
-            if !self.is_numbered(&repairing.asked) {
-                return;
-            }
-            self.runtime.repairs.read_repaired(rows.len());
-            let merge = Box::new(Request {
-                work: Work::Merge,
-                partition: holder.partition,
-                role: holder.role,
-                words: CommandArgs::copy([rows.as_bytes()]),
-                arrived: Instant::now(),
-                ..repairing.asked.copy()
-            });
-            self.send_to(holder, merge);
+    // Fail over only if the store refuses writes. After any other error this replica keeps running
+    // commands on the same key, and a second coordinator would race with it.
+    let store_refused = matches!(&*first_word(answer), "ERR" | "OOM");
+    for Looked { mut request, .. } in commands {
+        // A trace is about this replica, so it does not fail over.
+        if store_refused && request.trace.is_none() {
+            request.work = Work::Command;
+            Replicator::on_store_refused(port, request, answer);
+        } else {
+            port.reply(request.reply_to, answer);
         }
     }
 }
 
-/// When the last of these commands arrived: what is done for all of them has as much time as that one.
-fn last_arrived(commands: &[Looked]) -> Instant {
-    let arrived = commands.iter().map(|looked| looked.request.arrived);
-    arrived.max().unwrap_or_else(Instant::now)
+/// Work that several commands share gets the deadline of the one that arrived last.
+fn last_arrival(commands: &[Looked]) -> Instant {
+    let arrivals = commands.iter().map(|looked| looked.request.arrived);
+    arrivals.max().unwrap_or_else(Instant::now)
 }
 
-/// What each replica holds that is not here, to be merged here. It has its own time: the reader's may be over.
-fn merges(read: &Read) -> Vec<Box<Request>> {
-    let news = (0..read.answers.len()).map(|holder| read.news(holder));
-    news.filter(|rows| !rows.is_empty())
-        .map(|rows| {
-            Box::new(Request {
-                work: Work::Merge,
-                words: CommandArgs::copy([rows.as_bytes()]),
-                arrived: Instant::now(),
-                ..read.asked.copy()
-            })
-        })
-        .collect()
+/// A fetch for some commands of one vnode, and the answers to it.
+pub(super) struct Read {
+    /// Empty once the quorum is decided.
+    pub(super) commands: Vec<Looked>,
+    /// The request that the other replicas got.
+    pub(super) fetch: Box<Request>,
+    /// The hash and local digest of each key. The digest of a missing object is 0.
+    pub(super) local: Vec<Held>,
+    /// By replica; empty until it answers.
+    pub(super) answers: Vec<AnswerBytes>,
+    /// When read repair repeats the fetch: each replica's digests from the first round.
+    pub(super) earlier_digests: Option<Vec<Option<Vec<u64>>>>,
 }
 
-/// The objects held here of which a replica with these digests holds something else.
-fn lacking(repairing: &Repairing, all: &[Fetched<'_>], digests: &[Option<u64>]) -> Batch {
-    let mut rows = RowsOnce::default();
-    let known = repairing.held.iter().zip(digests);
-    for (nth, (said, (held, theirs))) in all.iter().zip(known).enumerate() {
-        let Fetched::Object(object) = said else {
-            continue;
+impl Read {
+    /// A replica's answer for each key, if it sent a valid one.
+    fn parse(&self, replica: usize) -> Option<SmallVec<[Fetched<'_>; 8]>> {
+        fetched(self.answers.get(replica)?, self.local.len())
+    }
+
+    /// One local merge for each replica that sent objects. Each has a full timeout of its own,
+    /// because the read's may have run out.
+    pub(super) fn merges(&self) -> Vec<Box<Request>> {
+        let batches = (0..self.answers.len()).map(|replica| self.objects_from(replica));
+        let batches = batches.filter(|rows| !rows.is_empty());
+        batches.map(|rows| merge_of(&rows, &self.fetch)).collect()
+    }
+
+    /// The objects of a replica that differ from the local ones.
+    fn objects_from(&self, replica: usize) -> Batch {
+        let mut rows = UniqueRows::default();
+        for (nth, answer) in self.parse(replica).into_iter().flatten().enumerate() {
+            if let (Fetched::Object(object), Some(local)) = (answer, self.local.get(nth)) {
+                rows.add(row_key(&self.fetch, nth, local), object);
+            }
+        }
+        rows.batch
+    }
+
+    /// Whether a replica that has answered has no object for at least one key.
+    pub(super) fn lacks_a_key(&self, replica: usize) -> bool {
+        let is_missing = |(answer, local): (&Fetched<'_>, &Held)| match answer {
+            Fetched::Same => local.digest == 0,
+            Fetched::Nothing => true,
+            Fetched::Object(_) => false,
         };
-        let row = RowKey {
-            hash: held.hash,
-            key: repairing.asked.words.get(2 * nth),
-        };
-        let Ok(digest) = ObjectRef::parse(object).map(|object| object.digest()) else {
-            continue;
-        };
-        if theirs.is_some_and(|theirs| theirs != digest) {
-            rows.add(row, object);
+        let is_header = |answer: &AnswerBytes| answer.as_slice() == DONE;
+        match self.parse(replica) {
+            Some(answers) => answers.iter().zip(&self.local).any(is_missing),
+            // Only the local replica answers with a bare header.
+            None if self.answers.get(replica).is_some_and(is_header) => {
+                self.local.iter().any(|local| local.digest == 0)
+            }
+            None => true,
         }
     }
-    rows.batch
+
+    fn has_incomplete_answer(&self) -> bool {
+        self.answers.iter().any(|one| one.starts_with(INCOMPLETE))
+    }
+
+    /// For each key, whether any replica that has answered has an object.
+    pub(super) fn found(&self) -> Vec<bool> {
+        let mut found: Vec<bool> = self.local.iter().map(|local| local.digest != 0).collect();
+        for answers in (0..self.answers.len()).filter_map(|replica| self.parse(replica)) {
+            for (found, answer) in found.iter_mut().zip(answers) {
+                *found |= matches!(answer, Fetched::Object(_));
+            }
+        }
+        found
+    }
+
+    /// Whether a replica differs from the local one, and all its objects are readable.
+    pub(super) fn differs(&self, replica: usize) -> bool {
+        let answers = self.parse(replica);
+        answers.is_some_and(|answers| answers.iter().any(|answer| *answer != Fetched::Same))
+            && self.digests(replica).is_some()
+    }
+
+    /// A replica's digest for each key.
+    pub(super) fn digests(&self, replica: usize) -> Option<Vec<u64>> {
+        let digest = |(answer, local): (&Fetched<'_>, &Held)| match answer {
+            Fetched::Same => Some(local.digest),
+            Fetched::Nothing => Some(0),
+            Fetched::Object(object) => Some(ObjectRef::parse(object).ok()?.digest()),
+        };
+        let answers = self.parse(replica)?;
+        answers.iter().zip(&self.local).map(digest).collect()
+    }
+}
+
+/// The row of the `nth` key of a fetch.
+pub(super) fn row_key<'a>(fetch: &'a Request, nth: usize, held: &Held) -> RowKey<'a> {
+    RowKey {
+        hash: held.hash,
+        key: fetch.words.get(2 * nth),
+    }
+}
+
+/// A request that merges `rows` into the vnode that made `fetch`. Its timeout starts now.
+pub(super) fn merge_of(rows: &Batch, fetch: &Request) -> Box<Request> {
+    Box::new(Request {
+        work: Work::Merge,
+        words: CommandArgs::copy([rows.as_bytes()]),
+        arrived: Instant::now(),
+        ..fetch.copy()
+    })
+}
+
+/// A batch without duplicate rows. Several commands of a fetch may name the same key.
+#[derive(Default)]
+pub(super) struct UniqueRows<'a> {
+    pub(super) batch: Batch,
+    added: BTreeSet<RowKey<'a>>,
+}
+
+impl<'a> UniqueRows<'a> {
+    pub(super) fn add(&mut self, row: RowKey<'a>, object: &[u8]) {
+        if self.added.insert(row) {
+            self.batch.pass_on(row, object);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_batch_has_a_row_twice() {
+        let mut rows = UniqueRows::default();
+        for key in [b"k", b"l", b"k"] {
+            rows.add(RowKey { hash: 1, key }, b"object");
+        }
+        assert_eq!(rows.batch.changes().count(), 2);
+    }
 }

@@ -1,9 +1,10 @@
-//! Members that have come back, for as long as somebody may not know yet what was written while they were away.
+//! The time after a member's return in which a coordinator may have missed writes.
 //!
-//! A plain `SET` does not ask what other replicas hold, since whoever runs the commands of a key has seen all of them. That is not so when a
-//! node has just returned, be it this one: another one ran them meanwhile. Until the hints have come home such writes hear the other
-//! replicas first, as those do that read. Else they would stand beside what they were to replace, and with clocks that differ be taken for
-//! the older one.
+//! A plain `SET` does not read the other replicas, because the coordinator of a key has seen all
+//! its writes. That is not true just after a node returns, this one included: another node
+//! coordinated meanwhile. Until the hints are delivered, such writes therefore read first.
+//! Otherwise they would become siblings of the values that they should replace, and could lose to
+//! them under clock skew.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,41 +12,42 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode_ring::{NodeName, PartitionId, View};
 
-/// Hints go home as soon as their owner is seen, and many of them take seconds.
-const FOR: Duration = Duration::from_secs(15);
+/// Hinted handoff starts as soon as the owner is back, and may take seconds.
+pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
 
-/// When each of them was seen to be up again.
+/// The members that have returned recently, and when.
 #[derive(Debug, Default)]
-pub(crate) struct Returned(BTreeMap<NodeName, Instant>);
+pub(super) struct RejoinWindow(BTreeMap<NodeName, Instant>);
 
-impl Returned {
-    /// A node that starts with partitions in a cluster was away itself.
-    pub(crate) fn at_start(view: &View) -> Returned {
-        let mut returned = Returned::default();
-        let shares = view.nodes().len() > 1;
-        if shares && view.ring().partitions_of(view.me()).next().is_some() {
-            returned.0.insert(view.me().clone(), Instant::now());
+impl RejoinWindow {
+    /// A node that starts as an owner in a cluster has just returned itself.
+    pub(super) fn at_start(view: &View) -> RejoinWindow {
+        let mut window = RejoinWindow::default();
+        let has_peers = view.nodes().len() > 1;
+        if has_peers && view.ring().partitions_of(view.me()).next().is_some() {
+            window.0.insert(view.me().clone(), Instant::now());
         }
-        returned
+        window
     }
 
-    /// Takes down who is up now and was not before.
-    pub(crate) fn compare(&mut self, before: &View, now: &View) {
-        let back = now.nodes().iter().filter(|node| {
-            let was_away = before.nodes().contains(node) && !before.is_up(node);
-            was_away && now.is_up(node)
+    /// Adds the members that are down in `old` and up in `new`.
+    pub(super) fn open_for_rejoined(&mut self, old: &View, new: &View) {
+        let rejoined = new.nodes().iter().filter(|node| {
+            let was_down = old.nodes().contains(node) && !old.is_up(node);
+            was_down && new.is_up(node)
         });
         self.0
-            .extend(back.map(|node| (node.clone(), Instant::now())));
+            .extend(rejoined.map(|node| (node.clone(), Instant::now())));
     }
 
-    /// Forgets those that have been back for long enough.
-    pub(crate) fn forget_old(&mut self) {
-        self.0.retain(|_, at| at.elapsed() < FOR);
+    /// Removes the members that have been back for long enough.
+    pub(super) fn close_expired(&mut self, now: Instant) {
+        self.0
+            .retain(|_, since| now.saturating_duration_since(*since) < REJOIN_WINDOW);
     }
 
-    /// Whether a replica of the range is among them.
-    pub(crate) fn concerns(&self, view: &View, range: PartitionId, n: u16) -> bool {
+    /// Whether one of the members holds a replica of the range.
+    pub(super) fn covers(&self, view: &View, range: PartitionId, n: u16) -> bool {
         !self.0.is_empty()
             && view.holders(range, n).iter().any(|holder| {
                 let node = view.nodes().get(usize::from(holder.node));

@@ -1,0 +1,93 @@
+//! The boundary between quorum replication and the rest of the node.
+
+use std::sync::Arc;
+
+use vnode::failure::Failure;
+use vnode::request::{Entrusted, LinkEnd, ReplyTo, Request};
+use vnode_protocol::descriptor::CommandSpec;
+use vnode_ring::{Holder, PartitionId, View};
+use vnode_store::{Commit, Verdict};
+
+use super::Replicator;
+
+/// What a [`Replicator`] needs from its surroundings. The executor implements it.
+///
+/// Methods that take `&self` are queries. Effects take `&mut self`, happen at once, and may call
+/// the replicator again before they return.
+pub(crate) trait Port {
+    /// The replicator that this port serves.
+    fn replicator(&self) -> &Replicator;
+
+    /// The same, to change it.
+    fn replicator_mut(&mut self) -> &mut Replicator;
+
+    /// The view by which requests are routed.
+    fn view(&self) -> &Arc<View>;
+
+    /// The description of a request's command.
+    fn command_spec(&self, request: &Request) -> Option<&CommandSpec>;
+
+    /// The configured number of replicas of a service; 1 for an unknown service.
+    fn replica_count(&self, service: u16) -> u16;
+
+    /// Whether the local vnode of `partition` may lack rows of `range`.
+    fn has_gap(&self, service: u16, partition: PartitionId, range: PartitionId) -> bool;
+
+    /// Whether the link to the holder's node has failed and is not restored yet.
+    fn is_link_broken(&self, holder: &Holder) -> bool;
+
+    /// The far end of an inbound link, if that link comes from the holder's node.
+    fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd>;
+
+    /// Whether the local store refuses writes.
+    fn is_store_read_only(&self) -> bool;
+
+    /// Whether a local commit may be acknowledged. `on_disk` overrides the `sync` setting.
+    fn durability(&self, commit: Commit, on_disk: bool) -> Verdict;
+
+    /// For a request that predates a resize: its replicas on the current ring, each with the
+    /// partition of the old ring that its rows came from.
+    fn replicas_after_resize(&self, request: &Request) -> Vec<(Holder, PartitionId)>;
+
+    /// Whether a request names partitions of the current ring. May adopt a newer view.
+    fn fits_ring(&mut self, request: &Request) -> bool;
+
+    /// Queues a request for its local vnode.
+    fn run_locally(&mut self, request: Box<Request>);
+
+    /// Sends a request to a vnode. One for a local vnode goes to [`Replicator::on_command`].
+    fn send(&mut self, holder: &Holder, request: Box<Request>, options: &SendOptions);
+
+    /// Sends a request that predates a resize to the vnodes that now have its rows.
+    fn send_after_resize(&mut self, request: Box<Request>);
+
+    /// Routes a command again, by the newest view.
+    fn retry(&mut self, request: Box<Request>);
+
+    /// Delivers a reply.
+    fn reply(&mut self, to: ReplyTo, reply: &[u8]);
+
+    /// Delivers a reply once a local commit is durable, or an error if it never will be.
+    fn reply_when_durable(&mut self, commit: Commit, on_disk: bool, to: ReplyTo, reply: Vec<u8>);
+
+    /// Queues an error behind the replies that local vnodes have already produced.
+    fn queue_failure(&mut self, to: ReplyTo, failure: &Failure);
+
+    /// Fails a command whose deadline passed before it ran.
+    fn time_out(&mut self, request: Box<Request>);
+
+    /// Completes a command of an inbound link without a reply, because its sender has one.
+    fn skip_reply(&mut self, link: u64);
+
+    /// Counts rows that read repair sends to a replica.
+    fn count_repaired(&mut self, rows: usize);
+}
+
+/// How a request is sent to another node. Ignored for a local vnode.
+#[derive(Default)]
+pub(crate) struct SendOptions {
+    /// No client waits for the answer, so the node may delay it to batch it with others.
+    pub(crate) patient: bool,
+    /// Replies that the node passes to its own clients once it has applied the request.
+    pub(crate) delegated: Vec<Entrusted>,
+}

@@ -1,0 +1,109 @@
+//! Fails the requests that cannot meet their quorum, and explains why.
+
+use vnode::failure::Failure;
+use vnode::request::{Looked, ReplyTo, Request};
+use vnode::trace::with_steps;
+use vnode_ring::View;
+use vnode_ring::quorum::{Collector, Outcome};
+
+use super::each::Each;
+use super::in_flight::RequestId;
+use super::request::{AnswerBytes, Purpose, describe_replica};
+use super::trace::Traced;
+use super::{Port, in_flight};
+
+/// The reason to refuse a write before it runs: too few primaries or nodes are up.
+pub(super) fn unreachable_quorum(view: &View, request: &Request) -> Option<Failure> {
+    let wanted = &request.consistency;
+    let holders = view.holders(request.range, wanted.n.into());
+    let outcome = Collector::new(wanted.of_write(), holders).outcome();
+    (outcome == Outcome::Impossible).then(|| {
+        let up = holders.iter().map(|holder| describe_replica(view, holder));
+        let up: Vec<String> = up.collect();
+        Failure::NoReplicas(format!(
+            "wanted {}, and there are only {}; nothing was written",
+            wanted.write_words(),
+            up.join(", ")
+        ))
+    })
+}
+
+/// Sends an error to everyone who waits for a request that has missed its quorum.
+pub(super) fn fail(port: &mut impl Port, id: RequestId) {
+    let ring_size = port.view().ring().size();
+    let Some(request) = in_flight(port).get_mut(id) else {
+        return;
+    };
+    request.decided = true;
+    if let Purpose::Read(read) = &mut request.purpose
+        && !ring_size.contains(read.fetch.range)
+    {
+        // A resize caused the failure, so the commands start again on the new ring.
+        for Looked { request, .. } in std::mem::take(&mut read.commands) {
+            port.retry(request);
+        }
+        return;
+    }
+    let elapsed_ms = request.elapsed().as_millis();
+    let no_answer = || format!("no answer in {elapsed_ms}ms");
+    // Each client comes with whether it wants a trace.
+    let (clients, reason) = match &mut request.purpose {
+        Purpose::Write(written) => {
+            let wanted = written.consistency.write_words();
+            let traced = written.trace.is_some();
+            let mut clients = Vec::new();
+            std::mem::take(&mut written.replies).each(|to, _, _| clients.push((to, traced)));
+            // A replica's error would hide that the write is stored here.
+            request.first_error = None;
+            let shortfall = request.describe_shortfall(&wanted);
+            (
+                clients,
+                format!("{shortfall}; {}", request.describe_copies()),
+            )
+        }
+        Purpose::Read(read) => {
+            let wanted = read.fetch.consistency.read_words();
+            let commands = std::mem::take(&mut read.commands).into_iter();
+            let clients = commands.map(|Looked { request, .. }| {
+                let traced = request.trace.is_some();
+                (request.reply_to, traced)
+            });
+            (clients.collect(), request.describe_shortfall(&wanted))
+        }
+        Purpose::Each(Each { to, traced, .. }) => {
+            let client = (std::mem::replace(to, ReplyTo::Nobody), *traced);
+            (vec![client], request.describe_shortfall("w"))
+        }
+        Purpose::Trace(Traced { to, .. }) | Purpose::Parts { to, .. } => {
+            let to = std::mem::replace(to, ReplyTo::Nobody);
+            (vec![(to, false)], no_answer())
+        }
+        Purpose::Merge { commands, .. } => {
+            let commands = std::mem::take(commands).into_iter();
+            let clients = commands.map(|looked| (looked.request.reply_to, false));
+            (clients.collect(), no_answer())
+        }
+        Purpose::Repair(_) => return,
+    };
+    let steps = request.steps();
+    // If no replica succeeded, the first error says more than a count does.
+    let cause = request.first_error.take();
+    let cause = cause.filter(|_| request.successes() == 0);
+    let error = cause.map_or_else(
+        || encode(&Failure::NoReplicas(reason)),
+        AnswerBytes::into_vec,
+    );
+    for (to, traced) in clients {
+        match traced {
+            true => port.reply(to, &with_steps(&error, &steps)),
+            false => port.reply(to, &error),
+        }
+    }
+}
+
+/// A failure as a RESP error.
+pub(super) fn encode(failure: &Failure) -> Vec<u8> {
+    let mut error = Vec::new();
+    failure.write(&mut error);
+    error
+}

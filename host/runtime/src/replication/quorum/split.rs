@@ -1,0 +1,35 @@
+//! Joins the answers to a merge whose rows a resize has split among several vnodes.
+
+use tokio::time::Instant;
+use vnode::replica::is_done;
+use vnode::request::ReplyTo;
+
+use super::in_flight::RequestId;
+use super::request::Purpose;
+use super::{Port, in_flight, start_uncounted};
+
+/// Starts to wait for `parts` answers on behalf of `to`. Returns one address for each part.
+pub(crate) fn wait_for_parts(
+    port: &mut impl Port,
+    to: ReplyTo,
+    parts: usize,
+    deadline: Instant,
+) -> Vec<ReplyTo> {
+    let id = start_uncounted(port, deadline, Purpose::Parts { to, left: parts });
+    let replicator = port.replicator();
+    (0..parts).map(|_| replicator.address(id, 0)).collect()
+}
+
+/// Passes on the first failure, or else the answer of the last part.
+pub(super) fn on_part_answered(port: &mut impl Port, id: RequestId, answer: &[u8]) {
+    let Some(Purpose::Parts { left, .. }) = in_flight(port).purpose_mut(id) else {
+        return;
+    };
+    *left -= 1;
+    if *left > 0 && is_done(answer).is_some() {
+        return;
+    }
+    if let Some(Purpose::Parts { to, .. }) = in_flight(port).take_purpose(id) {
+        port.reply(to, answer);
+    }
+}

@@ -1,0 +1,330 @@
+//! A port that records effects, for tests of the replicator without sockets, threads or guests.
+
+mod read;
+#[cfg(not(feature = "sim"))]
+mod with_executor;
+mod write;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::request::{Consistency, LinkEnd, ReplyTo, Request};
+use vnode_protocol::descriptor::{Aggregate, CommandKind, CommandSpec, KeyRange, Quorum};
+use vnode_ring::{
+    Addresses, Card, ClusterId, ClusterMap, GuestCard, HashId, Holder, MapEvent, NodeName,
+    PartitionId, RingSize, View,
+};
+use vnode_store::{Commit, Verdict};
+
+use super::shortfall::encode;
+use super::{Port, Replicator, SendOptions};
+use crate::scheduler::cell::tests::request;
+
+const TIMEOUT: Duration = Duration::from_secs(3600);
+const GET: u16 = 0;
+const SET: u16 = 1;
+
+/// A request that was sent to another node.
+struct Sent {
+    holder: Holder,
+    request: Box<Request>,
+    patient: bool,
+    /// The id and bytes of each delegated reply.
+    delegated: Vec<(u64, Vec<u8>)>,
+}
+
+/// One of three nodes that each hold a replica of `range`.
+struct TestPort {
+    replicator: Replicator,
+    view: Arc<View>,
+    range: PartitionId,
+    /// The replicas of `range`.
+    holders: [Holder; 3],
+    /// The position of this node's replica in `holders`.
+    local: usize,
+    commands: [CommandSpec; 2],
+
+    has_gap: bool,
+    read_only: bool,
+    durability: Verdict,
+    broken_links: Vec<Holder>,
+
+    /// Requests for the local vnode.
+    queued: Vec<Box<Request>>,
+    sent: Vec<Sent>,
+    /// Replies to clients and peers.
+    replies: Vec<(ReplyTo, Vec<u8>)>,
+    /// Replies that wait for the disk.
+    parked: Vec<(ReplyTo, Vec<u8>)>,
+    retried: Vec<Box<Request>>,
+    skipped_links: Vec<u64>,
+    repaired_rows: usize,
+}
+
+impl TestPort {
+    /// The node of the first replica, which normally coordinates.
+    fn new() -> TestPort {
+        TestPort::at(0)
+    }
+
+    /// The node of the replica at position `local`. It has been up for a long time.
+    fn at(local: usize) -> TestPort {
+        let map = Arc::new(three_nodes());
+        let up: BTreeSet<NodeName> = map.members().keys().cloned().collect();
+        let view_of = |me: &NodeName| View::new(me.clone(), Arc::clone(&map), &up, None);
+        let any = view_of(up.first().unwrap());
+        let is_spread = |range: &PartitionId| {
+            let nodes = any.holders(*range, 3).iter().map(|holder| holder.node);
+            nodes.collect::<BTreeSet<_>>().len() == 3
+        };
+        let range = map.ring().size().partitions().find(is_spread).unwrap();
+        let holders: [Holder; 3] = any.holders(range, 3).try_into().unwrap();
+        let view = view_of(&any.nodes()[usize::from(holders[local].node)]);
+        let mut replicator = Replicator::new(0, &view);
+        replicator.on_tick(Instant::now() + TIMEOUT, false);
+        TestPort {
+            replicator,
+            view: Arc::new(view),
+            range,
+            holders,
+            local,
+            commands: [
+                spec("GET", CommandKind::Read),
+                spec("SET", CommandKind::Write),
+            ],
+            has_gap: false,
+            read_only: false,
+            durability: Verdict::Now,
+            broken_links: Vec::new(),
+            queued: Vec::new(),
+            sent: Vec::new(),
+            replies: Vec::new(),
+            parked: Vec::new(),
+            retried: Vec::new(),
+            skipped_links: Vec::new(),
+            repaired_rows: 0,
+        }
+    }
+
+    /// A client's command on the key `k`, with n=3, r=2 and w=2.
+    fn command(&self, command: u16) -> Box<Request> {
+        let name = self.commands[usize::from(command)].name.as_bytes();
+        Box::new(Request {
+            command,
+            partition: self.holders[self.local].partition,
+            range: self.range,
+            words: CommandArgs::copy([name, b"k"]),
+            consistency: Consistency {
+                n: 3,
+                r: 2,
+                w: 2,
+                ..Consistency::single(TIMEOUT)
+            },
+            ..*request(1)
+        })
+    }
+
+    /// The view in which the node of one replica is down.
+    fn view_without(&self, replica: usize) -> View {
+        let mut up: BTreeSet<NodeName> = self.view.nodes().iter().cloned().collect();
+        up.remove(&self.view.nodes()[usize::from(self.holders[replica].node)]);
+        let (me, map) = (self.view.me().clone(), Arc::clone(self.view.map()));
+        View::new(me, map, &up, None)
+    }
+
+    /// Removes the oldest request that was sent to a replica.
+    fn take_sent(&mut self, replica: usize) -> Sent {
+        let is_for_it = |sent: &Sent| sent.holder == self.holders[replica];
+        let position = self.sent.iter().position(is_for_it);
+        self.sent.remove(position.expect("a request was sent"))
+    }
+
+    /// A replica answers the oldest request that it was sent.
+    fn answer(&mut self, replica: usize, answer: &[u8]) {
+        let sent = self.take_sent(replica);
+        self.deliver(sent.request.reply_to, answer);
+    }
+
+    fn deliver(&mut self, to: ReplyTo, answer: &[u8]) {
+        self.reply(to, answer);
+        Replicator::process_answers(self);
+    }
+
+    /// Removes the replies that clients and peers have got.
+    fn take_replies(&mut self) -> Vec<String> {
+        let replies = self.replies.drain(..);
+        let text = |(_, reply)| String::from_utf8(reply).unwrap();
+        replies.map(text).collect()
+    }
+
+    /// Removes the only reply, which must be a `NOREPLICAS` error.
+    fn take_shortfall(&mut self) -> String {
+        let [error]: [String; 1] = self.take_replies().try_into().expect("one reply");
+        assert!(error.starts_with("-NOREPLICAS "), "{error}");
+        error
+    }
+}
+
+impl Port for TestPort {
+    fn replicator(&self) -> &Replicator {
+        &self.replicator
+    }
+
+    fn replicator_mut(&mut self) -> &mut Replicator {
+        &mut self.replicator
+    }
+
+    fn view(&self) -> &Arc<View> {
+        &self.view
+    }
+
+    fn command_spec(&self, request: &Request) -> Option<&CommandSpec> {
+        self.commands.get(usize::from(request.command))
+    }
+
+    fn replica_count(&self, _: u16) -> u16 {
+        3
+    }
+
+    fn has_gap(&self, _: u16, _: PartitionId, _: PartitionId) -> bool {
+        self.has_gap
+    }
+
+    fn is_link_broken(&self, holder: &Holder) -> bool {
+        self.broken_links.contains(holder)
+    }
+
+    /// Link `n` comes from the node of replica `n`.
+    fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd> {
+        let sender = self.holders.get(usize::try_from(link).ok()?)?;
+        (sender.node == holder.node).then_some(LinkEnd { executor: 0, link })
+    }
+
+    fn is_store_read_only(&self) -> bool {
+        self.read_only
+    }
+
+    fn durability(&self, _: Commit, _: bool) -> Verdict {
+        self.durability
+    }
+
+    fn replicas_after_resize(&self, _: &Request) -> Vec<(Holder, PartitionId)> {
+        Vec::new()
+    }
+
+    fn fits_ring(&mut self, request: &Request) -> bool {
+        self.view.ring().size().contains(request.range)
+    }
+
+    fn run_locally(&mut self, request: Box<Request>) {
+        self.queued.push(request);
+    }
+
+    fn send(&mut self, holder: &Holder, request: Box<Request>, options: &SendOptions) {
+        if self.view.is_here(holder) {
+            return Replicator::on_command(self, request);
+        }
+        let delegated = options.delegated.iter();
+        self.sent.push(Sent {
+            holder: *holder,
+            request,
+            patient: options.patient,
+            delegated: delegated.map(|one| (one.id, one.reply.to_vec())).collect(),
+        });
+    }
+
+    fn send_after_resize(&mut self, request: Box<Request>) {
+        self.retried.push(request);
+    }
+
+    fn retry(&mut self, request: Box<Request>) {
+        self.retried.push(request);
+    }
+
+    fn reply(&mut self, to: ReplyTo, reply: &[u8]) {
+        match to {
+            ReplyTo::Flight { flight, holder, .. } => {
+                self.replicator.on_answer(flight, holder, reply);
+            }
+            ReplyTo::Nobody => {}
+            to => self.replies.push((to, reply.to_vec())),
+        }
+    }
+
+    fn reply_when_durable(&mut self, _: Commit, _: bool, to: ReplyTo, reply: Vec<u8>) {
+        self.parked.push((to, reply));
+    }
+
+    fn queue_failure(&mut self, to: ReplyTo, failure: &Failure) {
+        self.reply(to, &encode(failure));
+    }
+
+    fn time_out(&mut self, request: Box<Request>) {
+        self.reply(request.reply_to, b"-TIMEOUT\r\n");
+    }
+
+    fn skip_reply(&mut self, link: u64) {
+        self.skipped_links.push(link);
+    }
+
+    fn count_repaired(&mut self, rows: usize) {
+        self.repaired_rows += rows;
+    }
+}
+
+/// A command with one key. A write does not read its key.
+fn spec(name: &str, kind: CommandKind) -> CommandSpec {
+    CommandSpec {
+        name: name.into(),
+        summary: String::new(),
+        syntax: String::new(),
+        arity: 2,
+        kind,
+        keys: Some(KeyRange {
+            first: 1,
+            last: 1,
+            step: 1,
+            prefix: String::new(),
+        }),
+        blind: kind == CommandKind::Write,
+        aggregate: Aggregate::Single,
+        quorum: Quorum::default(),
+    }
+}
+
+/// A settled cluster with 8 partitions.
+fn three_nodes() -> ClusterMap {
+    let name = |number| NodeName::new(&format!("node{number}@test")).unwrap();
+    let guest = GuestCard {
+        version: String::new(),
+        digest: String::new(),
+    };
+    let card = |number| Card {
+        number,
+        addresses: Addresses::default(),
+        guests: [("kv".into(), guest.clone())].into(),
+    };
+    let (size, hash) = (RingSize::new(8).unwrap(), HashId::V1);
+    let mut map = ClusterMap::new(ClusterId([1; 16]), 3, size, hash, name(1), card(1), None);
+    for number in [2, 3] {
+        let join = MapEvent::JoinStaged {
+            node: name(number),
+            card: card(number),
+            size,
+            hash,
+            location: None,
+        };
+        map.apply(&join).unwrap();
+    }
+    let commit = map.plan().unwrap().commit();
+    map.apply(&commit).unwrap();
+    let transfers = map.transfers().iter();
+    let attempts = transfers.map(|(partition, transfer)| (*partition, transfer.attempt));
+    map.apply(&MapEvent::HandedOver(attempts.collect()))
+        .unwrap();
+    map
+}

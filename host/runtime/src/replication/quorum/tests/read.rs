@@ -1,0 +1,250 @@
+//! Reads: the read quorum, read repair and incomplete replicas.
+
+use tokio::time::Instant;
+use vnode::replica::{DONE, Fetched, INCOMPLETE};
+use vnode::request::{Held, Looked, Request, Work};
+use vnode_ring::PartitionId;
+use vnode_ring::object::{Actor, Context, Dot, FIRST_SCHEMA, Hlc, Object, ObjectRef};
+use vnode_store::Changes;
+
+use super::{GET, TestPort};
+use crate::replication::quorum::Replicator;
+use crate::replication::quorum::read_repair::SETTLE_TIME;
+
+/// An encoded object. A larger `version` is a later write.
+fn object(version: u64) -> Vec<u8> {
+    let dot = Dot {
+        actor: Actor(1),
+        seq: version,
+    };
+    let value = (FIRST_SCHEMA, Some(version.to_string().into_bytes()));
+    let (mut object, mut bytes) = (Object::default(), Vec::new());
+    object
+        .put(&Context::default(), dot, Hlc(version), value)
+        .unwrap();
+    object.encode(&mut bytes);
+    bytes
+}
+
+/// A replica's answer to the fetch of one key.
+fn answer(header: &[u8], fetched: Fetched<'_>) -> Vec<u8> {
+    let (length, object) = match fetched {
+        Fetched::Same => (u32::MAX, &[][..]),
+        Fetched::Nothing => (0, &[][..]),
+        Fetched::Object(object) => (u32::try_from(object.len()).unwrap(), object),
+    };
+    [header, &length.to_le_bytes(), object].concat()
+}
+
+fn same() -> Vec<u8> {
+    answer(DONE, Fetched::Same)
+}
+
+fn has(version: u64) -> Vec<u8> {
+    answer(DONE, Fetched::Object(&object(version)))
+}
+
+/// Takes a `GET` up to the point where it waits for the other replicas. The local replica has this
+/// version of the key.
+fn get(port: &mut TestPort, version: Option<u64>) {
+    let command = port.command(GET);
+    Replicator::on_command(port, command);
+    let request = port.queued.pop().expect("it runs locally");
+    assert_eq!(request.work, Work::Look);
+    let digest = |version| ObjectRef::parse(&object(version)).unwrap().digest();
+    let held = Held {
+        hash: request.hash,
+        digest: version.map_or(0, digest),
+    };
+    let held = [held].into();
+    Replicator::on_keys_looked_up(port, vec![Looked { request, held }]);
+    Replicator::process_answers(port);
+}
+
+/// Removes the requests for the local vnode, and returns what they ask for.
+fn take_queued(port: &mut TestPort) -> Vec<Work> {
+    port.queued.drain(..).map(|request| request.work).collect()
+}
+
+fn assert_merges(request: &Request, version: u64) {
+    assert_eq!(request.work, Work::Merge);
+    let rows = Changes::new(request.words.get(0)).map(|row| (row.row.key, row.object));
+    let expected = object(version);
+    assert_eq!(rows.collect::<Vec<_>>(), [(&b"k"[..], Some(&expected[..]))]);
+}
+
+#[test]
+fn a_read_runs_when_r_replicas_agree() {
+    let mut port = TestPort::new();
+    get(&mut port, Some(1));
+    assert!(port.queued.is_empty());
+    let fetch = port.take_sent(1).request;
+    assert_eq!((fetch.work, fetch.words.get(0)), (Work::Fetch, &b"k"[..]));
+
+    port.deliver(fetch.reply_to, &same());
+    assert_eq!(take_queued(&mut port), [Work::Command]);
+    port.answer(2, &same());
+    assert!(port.queued.is_empty() && port.replicator.is_idle());
+}
+
+#[test]
+fn a_read_merges_newer_data_before_it_runs() {
+    let mut port = TestPort::new();
+    get(&mut port, Some(1));
+    port.answer(1, &has(2));
+    let merge = port.queued.pop().unwrap();
+    assert_merges(&merge, 2);
+    assert!(port.queued.is_empty());
+
+    port.deliver(merge.reply_to, DONE);
+    assert_eq!(take_queued(&mut port), [Work::Command]);
+}
+
+#[test]
+fn a_read_whose_merge_fails_neither_runs_nor_fails_over_while_the_store_works() {
+    let mut port = TestPort::new();
+    get(&mut port, Some(1));
+    port.answer(1, &has(2));
+    port.sent.clear();
+    let merge = port.queued.pop().unwrap();
+    port.deliver(merge.reply_to, b"-BUSY mailbox\r\n");
+    assert_eq!(port.take_replies(), ["-BUSY mailbox\r\n"]);
+    assert!(port.queued.is_empty() && port.sent.is_empty());
+}
+
+#[test]
+fn a_read_fails_when_r_is_out_of_reach() {
+    let mut port = TestPort::new();
+    get(&mut port, Some(1));
+    port.answer(1, b"-BUSY\r\n");
+    port.answer(2, b"-BUSY\r\n");
+    assert!(port.take_shortfall().contains("wanted r=2, got 1"));
+    assert!(port.queued.is_empty() && port.replicator.is_idle());
+}
+
+#[test]
+fn a_read_that_predates_a_resize_is_routed_again() {
+    let mut port = TestPort::new();
+    let mut request = port.command(GET);
+    request.range = PartitionId::from_id(100);
+    let held = [Held { hash: 0, digest: 0 }].into();
+    Replicator::on_keys_looked_up(&mut port, vec![Looked { request, held }]);
+    assert_eq!(port.retried.len(), 1);
+    assert!(port.sent.is_empty() && port.replicator.is_idle());
+}
+
+#[test]
+fn newer_data_in_a_late_answer_is_still_merged() {
+    let mut port = TestPort::new();
+    get(&mut port, Some(1));
+    port.answer(1, &same());
+    assert_eq!(take_queued(&mut port), [Work::Command]);
+    port.answer(2, &has(2));
+    assert_merges(&port.queued[0], 2);
+}
+
+/// Reads version 3 while replica 2 has version 1, and lets the repair's second round begin.
+fn second_round() -> TestPort {
+    let mut port = TestPort::new();
+    let started = Instant::now();
+    get(&mut port, Some(3));
+    port.answer(1, &same());
+    port.answer(2, &has(1));
+    port.queued.clear();
+    Replicator::recheck_replicas(&mut port, started);
+    assert!(port.sent.is_empty() && !port.replicator.is_idle());
+
+    Replicator::recheck_replicas(&mut port, Instant::now() + SETTLE_TIME);
+    port.answer(1, &same());
+    port
+}
+
+/// The local vnode gives version 3 to the repair.
+fn read_local_object(port: &mut TestPort) {
+    let fetch = port.queued.pop().unwrap();
+    assert_eq!(fetch.work, Work::Fetch);
+    port.deliver(fetch.reply_to, &has(3));
+}
+
+#[test]
+fn read_repair_updates_a_replica_that_stays_stale() {
+    let mut port = second_round();
+    port.answer(2, &has(1));
+    read_local_object(&mut port);
+    let repair = port.take_sent(2).request;
+    assert_merges(&repair, 3);
+    assert_eq!(repair.partition, port.holders[2].partition);
+    assert_eq!(port.repaired_rows, 1);
+    assert!(port.sent.is_empty() && port.replicator.is_idle());
+}
+
+#[test]
+fn read_repair_skips_a_replica_that_has_caught_up() {
+    let mut port = second_round();
+    port.answer(2, &same());
+    assert!(port.queued.is_empty() && port.sent.is_empty());
+    assert!(port.replicator.is_idle());
+}
+
+#[test]
+fn read_repair_skips_a_key_that_is_still_changing() {
+    let mut port = second_round();
+    port.answer(2, &has(2));
+    read_local_object(&mut port);
+    assert_eq!(port.repaired_rows, 0);
+    assert!(port.sent.is_empty() && port.replicator.is_idle());
+}
+
+#[test]
+fn an_incomplete_replica_forwards_commands_to_the_next_primary() {
+    let mut port = TestPort::new();
+    port.has_gap = true;
+    let command = port.command(GET);
+    Replicator::on_command(&mut port, command);
+    assert_eq!(port.take_sent(1).request.work, Work::Command);
+    assert!(port.queued.is_empty());
+}
+
+#[test]
+fn an_incomplete_answer_does_not_count_while_a_complete_replica_may_answer() {
+    let mut port = TestPort::new();
+    get(&mut port, None);
+    port.answer(1, &answer(INCOMPLETE, Fetched::Same));
+    assert!(port.queued.is_empty());
+    port.answer(2, &has(1));
+    assert_merges(&port.queued[0], 1);
+}
+
+/// The last replica is incomplete and coordinates a read. So is the first, which lacks the key.
+fn two_incomplete_replicas(version: Option<u64>) -> TestPort {
+    let mut port = TestPort::at(2);
+    port.has_gap = true;
+    get(&mut port, version);
+    port.answer(0, &answer(INCOMPLETE, Fetched::Nothing));
+    port
+}
+
+#[test]
+fn incomplete_replicas_do_not_prove_that_a_key_is_absent() {
+    let mut port = two_incomplete_replicas(None);
+    port.answer(1, b"-BUSY\r\n");
+    assert!(
+        port.take_shortfall()
+            .contains("r=2 with a complete replica")
+    );
+    assert!(port.queued.is_empty());
+}
+
+#[test]
+fn incomplete_replicas_serve_a_key_that_they_have() {
+    let mut port = two_incomplete_replicas(Some(1));
+    port.answer(1, b"-BUSY\r\n");
+    assert_eq!(take_queued(&mut port), [Work::Command]);
+}
+
+#[test]
+fn a_key_is_absent_if_all_replicas_lack_it_even_if_all_are_incomplete() {
+    let mut port = two_incomplete_replicas(None);
+    port.answer(1, &answer(INCOMPLETE, Fetched::Nothing));
+    assert_eq!(take_queued(&mut port), [Work::Command]);
+}

@@ -1,0 +1,108 @@
+//! Puts the replicator into rare states, and checks the outcome on a real executor and guest.
+
+use tokio::time::Instant;
+use vnode::args::CommandArgs;
+use vnode::request::{Consistency, HeldReplies, LinkEnd, ReplyTo, Request, Work, Written};
+use vnode_ring::PartitionId;
+use vnode_store::Commit;
+
+use super::TestPort;
+use crate::replication::quorum::read::{self, Read};
+use crate::replication::quorum::request::{AnswerBytes, Purpose};
+use crate::replication::quorum::{Replicator, in_flight, start_uncounted};
+use crate::scheduler::cell::tests::request;
+use crate::scheduler::executor::fixture::{TestNode, WITHIN, not_found};
+
+/// A write whose reply is delegated to replica 1.
+fn delegated_write() -> Written {
+    let asked = request(1);
+    let mut replies = HeldReplies::default();
+    replies.add(ReplyTo::Nobody, b"+OK\r\n");
+    replies.leave(1, |_| Some((LinkEnd::default(), 1)));
+    Written {
+        service: asked.service,
+        partition: asked.partition,
+        range: asked.range,
+        consistency: Consistency::single(WITHIN),
+        rows: Vec::new(),
+        commit: Commit::NONE,
+        arrived: Instant::now(),
+        replies,
+        trace: None,
+    }
+}
+
+#[test]
+fn a_replica_that_is_asked_anew_gives_out_no_replies() {
+    let node = TestNode::in_memory();
+    // Partition 100 is of another ring. Such a copy may be split among several vnodes.
+    for partition in [0, 100] {
+        let is_left = node.look(0, move |executor| {
+            let purpose = Purpose::Write(delegated_write());
+            let id = start_uncounted(executor, Instant::now() + WITHIN, purpose);
+            let partition = PartitionId::from_id(partition);
+            executor.submit(Box::new(Request {
+                work: Work::Merge,
+                partition,
+                range: partition,
+                reply_to: executor.replicator.address(id, 1),
+                ..*request(2)
+            }));
+            let ended = in_flight(executor).take_purpose(id).expect("it waits");
+            matches!(ended, Purpose::Write(written) if written.replies.are_left())
+        });
+        assert!(!is_left, "as partition {partition}");
+    }
+    node.drain();
+}
+
+#[test]
+fn no_command_runs_without_what_other_replicas_hold() {
+    let node = TestNode::in_memory();
+    let (request, answer) = node.incr("k");
+    node.look(0, move |executor| {
+        let command = not_found(request);
+        let held = command.held[0];
+        let read = Read {
+            fetch: Box::new(Request {
+                work: Work::Fetch,
+                words: CommandArgs::copy([b"k".as_slice(), &held.to_bytes()]),
+                arrived: command.request.arrived - 2 * WITHIN,
+                ..command.request.copy()
+            }),
+            commands: vec![command],
+            local: vec![held],
+            // One byte is not a valid object.
+            answers: vec![AnswerBytes::from_slice(b"+\x01\0\0\0?")],
+            earlier_digests: None,
+        };
+        let id = start_uncounted(executor, Instant::now(), Purpose::Read(read));
+        read::run_commands(executor, id);
+        in_flight(executor).remove(id);
+    });
+    let answer = answer.blocking_recv().expect("an answer");
+    assert!(answer.starts_with(b"-ERR "), "{}", answer.escape_ascii());
+    node.drain();
+}
+
+#[test]
+fn a_command_runs_on_the_next_replica_when_what_others_hold_cannot_be_merged_here() {
+    let (mut first, second) = (TestPort::new(), TestNode::in_memory());
+    let mut commands = (0..).map(|n| second.incr(&format!("k{n}")));
+    let command = commands.find(|(request, _)| request.range == first.range);
+    let (mut request, answer) = command.expect("a key");
+    request.work = Work::Look;
+    request.consistency.n = 2;
+    let merge = Purpose::Merge {
+        rest: Vec::new(),
+        commands: vec![not_found(request)],
+    };
+    let id = start_uncounted(&mut first, Instant::now() + WITHIN, merge);
+    read::on_merged(&mut first, id, b"-ERR no space left\r\n");
+    assert!(first.queued.is_empty());
+
+    let forwarded = first.take_sent(1).request;
+    second.look(0, |executor| Replicator::on_command(executor, forwarded));
+    assert_eq!(answer.blocking_recv().expect("an answer"), b":1\r\n");
+    second.drain();
+}

@@ -1,0 +1,110 @@
+//! Connects an executor's [`Replicator`] to its vnodes, clients and peer links.
+
+use std::sync::Arc;
+
+use vnode::failure::Failure;
+use vnode::request::{LinkEnd, ReplyTo, Request};
+use vnode_protocol::descriptor::CommandSpec;
+use vnode_ring::{Holder, PartitionId, View};
+use vnode_store::{Commit, Verdict};
+
+use super::{Executor, Parked};
+use crate::replication::quorum::{Port, Replicator, SendOptions};
+
+impl Port for Executor {
+    fn replicator(&self) -> &Replicator {
+        &self.replicator
+    }
+
+    fn replicator_mut(&mut self) -> &mut Replicator {
+        &mut self.replicator
+    }
+
+    fn view(&self) -> &Arc<View> {
+        &self.view
+    }
+
+    fn command_spec(&self, request: &Request) -> Option<&CommandSpec> {
+        self.spec_of(request)
+    }
+
+    fn replica_count(&self, service: u16) -> u16 {
+        let service = self.runtime.services().get(usize::from(service));
+        service.map_or(1, |service| service.n())
+    }
+
+    fn has_gap(&self, service: u16, partition: PartitionId, range: PartitionId) -> bool {
+        let service = self.runtime.services().get(usize::from(service));
+        service.is_some_and(|service| service.gaps.contains(partition, range))
+    }
+
+    fn is_link_broken(&self, holder: &Holder) -> bool {
+        self.outbound.is_broken(holder.node.into())
+    }
+
+    fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd> {
+        self.inbound.end_at(holder.node.into(), link)
+    }
+
+    fn is_store_read_only(&self) -> bool {
+        self.runtime.peer_health.is_read_only()
+    }
+
+    fn durability(&self, commit: Commit, on_disk: bool) -> Verdict {
+        self.acknowledge.verdict_for(commit, on_disk)
+    }
+
+    fn replicas_after_resize(&self, request: &Request) -> Vec<(Holder, PartitionId)> {
+        self.resize_targets(request)
+    }
+
+    fn fits_ring(&mut self, request: &Request) -> bool {
+        self.is_numbered(request)
+    }
+
+    fn run_locally(&mut self, request: Box<Request>) {
+        self.stage(request);
+    }
+
+    fn send(&mut self, holder: &Holder, request: Box<Request>, options: &SendOptions) {
+        self.send_with(holder, request, options);
+    }
+
+    fn send_after_resize(&mut self, request: Box<Request>) {
+        self.renumber(request);
+    }
+
+    fn retry(&mut self, request: Box<Request>) {
+        self.reroute(request);
+    }
+
+    fn reply(&mut self, to: ReplyTo, reply: &[u8]) {
+        self.deliver(to, reply);
+    }
+
+    fn reply_when_durable(&mut self, commit: Commit, on_disk: bool, to: ReplyTo, reply: Vec<u8>) {
+        self.parked.push_back(Parked {
+            after: commit,
+            on_disk,
+            is_seen: false,
+            to,
+            reply,
+        });
+    }
+
+    fn queue_failure(&mut self, to: ReplyTo, failure: &Failure) {
+        self.replies.fail(to, failure);
+    }
+
+    fn time_out(&mut self, request: Box<Request>) {
+        self.refuse_late(request);
+    }
+
+    fn skip_reply(&mut self, link: u64) {
+        self.inbound.forgo(link);
+    }
+
+    fn count_repaired(&mut self, rows: usize) {
+        self.runtime.repairs.read_repaired(rows);
+    }
+}

@@ -1,0 +1,376 @@
+//! Tests of executors that run on their own threads.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use vnode::args::CommandArgs;
+use vnode::replica::page as page_of;
+use vnode::request::{Consistency, LinkEnd, ReplyTo, Request, Work};
+use vnode::service::Service;
+use vnode_cluster::stream::PeerStream;
+use vnode_ring::{NodeName, ObjectRef};
+use vnode_store::{Changes, DiskSettings, Durability, Engine};
+
+use super::Executor;
+use super::fixture::{TestNode, WITHIN, not_found, socket_pair};
+use crate::peer::frame::{self, Answer};
+use crate::peer::inbound::Arriving;
+use crate::peer::outbound::Happened;
+use crate::replication::quorum::{Replicator, wait_for_parts};
+use crate::router::forward;
+use crate::scheduler::cell::tests::request;
+use crate::scheduler::inbox::Message;
+
+fn clients_of(node: &TestNode, executor: usize) -> Vec<u64> {
+    node.look(executor, |executor| {
+        let mut clients = Vec::new();
+        executor
+            .connections()
+            .sessions(|session| clients.push(session.client.id));
+        clients
+    })
+}
+
+#[test]
+fn a_client_that_moves_between_executors_loses_nothing() {
+    let node = TestNode::in_memory();
+    let other = node.connect();
+    let mut client = node.connect();
+    client
+        .write_all(b"CLIENT SETNAME wanderer\r\n")
+        .expect("sends");
+    read_exactly(&mut client, "+OK\r\n");
+    let mut expected = String::new();
+    for round in 0..50 {
+        let burst: String = (0..20).map(|_| "*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n").collect();
+        // The last request of a burst comes in two parts, with the move in between.
+        let (first, rest) = burst.split_at(burst.len() - 7);
+        client.write_all(first.as_bytes()).expect("sends");
+        let (from, to) = (round % 2, (round + 1) % 2);
+        node.look(from, move |executor| {
+            executor.connections().move_to(to, |_| true)
+        });
+        client.write_all(rest.as_bytes()).expect("sends");
+        expected.clear();
+        (0..20).for_each(|nth| expected += &format!(":{}\r\n", round * 20 + nth + 1));
+        read_exactly(&mut client, &expected);
+        while clients_of(&node, to).len() < 2 {
+            std::thread::yield_now();
+        }
+    }
+    client.write_all(b"CLIENT GETNAME\r\n").expect("sends");
+    read_exactly(&mut client, "$8\r\nwanderer\r\n");
+    drop((client, other));
+    node.drain();
+}
+
+/// Sends so many commands more over a link that is asked to move with one of them half on its way, and returns when it has.
+fn send_and_move(
+    node: &TestNode,
+    link: &mut TcpStream,
+    numbers: std::ops::Range<usize>,
+    from: usize,
+) {
+    let epoch = node.runtime.view().map().epoch();
+    let mut frames = Vec::new();
+    for nth in numbers {
+        let id = frame::id(nth, 0, 1, false);
+        frame::put_command(&mut frames, id, epoch, &node.incr("k").0, &[]);
+    }
+    let (first, rest) = frames.split_at(frames.len() - 7);
+    link.write_all(first).expect("sends");
+    let to = 1 - from;
+    let move_on = move |executor: &mut Executor| executor.inbound.move_to(to, |_| true);
+    node.look(from, move_on);
+    link.write_all(rest).expect("sends");
+    while node.look(to, |executor| executor.inbound.count()) == 0 {
+        // It stays where it is when the commands take too long.
+        node.look(from, move_on);
+    }
+}
+
+#[test]
+fn a_link_that_moves_between_executors_loses_nothing() {
+    let node = TestNode::in_memory();
+    let (mut link, here) = socket_pair();
+    let runtime = &node.runtime;
+    let arriving = Arriving::new("node2@test".into(), PeerStream::plain(here));
+    runtime.scheduler.inboxes()[0].send(Message::Peer(Box::new(arriving)));
+    let mut services = Vec::new();
+    let end = LinkEnd::default();
+    frame::put_services(&mut services, end, &forward::service_names(runtime));
+    link.write_all(&services).expect("sends");
+    for round in 0..50 {
+        send_and_move(&node, &mut link, round * 20..round * 20 + 20, round % 2);
+    }
+    let (mut buffer, mut replies) = (BytesMut::new(), BTreeMap::new());
+    while replies.len() < 1000 {
+        let mut chunk = [0; 4096];
+        let count = link.read(&mut chunk).expect("replies");
+        assert!(count > 0, "the link ended after {} replies", replies.len());
+        buffer.extend_from_slice(&chunk[..count]);
+        for reply in frame::take(&mut buffer).expect("frames").answers() {
+            let Ok(Answer::Reply(id, reply)) = reply else {
+                panic!("{reply:?}");
+            };
+            replies.insert(frame::place(id).0, reply.to_vec());
+        }
+    }
+    for (nth, reply) in replies {
+        assert_eq!(String::from_utf8_lossy(&reply), format!(":{}\r\n", nth + 1));
+    }
+    drop(link);
+    node.drain();
+}
+
+#[test]
+fn a_reply_does_not_wait_for_one_that_takes_long() {
+    let node = TestNode::in_memory();
+    let runtime = &node.runtime;
+    let placement = &runtime.services()[0].placement;
+    let range_of = |key: &str| {
+        let hash = placement.hash_of(key.as_bytes());
+        runtime.ring_size().range_of(hash)
+    };
+    let slow = ["a", "b", "c", "d"].map(|key| (key, range_of(key)));
+    let (slow, range) = slow
+        .into_iter()
+        .find(|(_, range)| *range != range_of("k"))
+        .expect("a key of another partition");
+    runtime.scheduler.set_frozen(range, true);
+    let mut client = node.connect();
+    let burst = format!("INCR k\r\nINCR k\r\nINCR {slow}\r\nINCR k\r\n");
+    client.write_all(burst.as_bytes()).expect("sends");
+    read_exactly(&mut client, ":1\r\n:2\r\n");
+    runtime.scheduler.set_frozen(range, false);
+    read_exactly(&mut client, ":1\r\n:3\r\n");
+    drop(client);
+    node.drain();
+}
+
+#[test]
+fn whoever_waits_for_several_vnodes_is_answered_when_the_time_is_over() {
+    let node = TestNode::in_memory();
+    let (to, mut answer) = oneshot::channel();
+    let nobody_waits = node.look(0, |executor| {
+        let to = ReplyTo::Task(to);
+        wait_for_parts(executor, to, 2, Instant::now());
+        executor.refuse_overdue();
+        executor.replicator.is_idle()
+    });
+    assert!(nobody_waits, "else the node does not drain");
+    let answer = answer.try_recv().expect("an answer");
+    assert!(answer.starts_with(b"-NOREPLICAS "), "{answer:?}");
+    node.drain();
+}
+
+#[test]
+fn what_a_command_has_seen_is_on_disk_before_its_answer() {
+    let node = TestNode::on_disk();
+    let (first, answer) = node.incr("k");
+    node.look(0, |executor| executor.submit(first));
+    answer.blocking_recv().expect("its guest runs");
+    let ((write, written), (read, seen)) = (node.incr("k"), node.incr("k"));
+    let service = &node.runtime.services()[0];
+    let read = Box::new(Request {
+        command: service.command_number("COUNT").expect("a command"),
+        words: CommandArgs::copy([b"COUNT".as_slice(), b"k"]),
+        ..*read
+    });
+    // The disk of a store that is never written makes no progress.
+    let folder = tempfile::tempdir().expect("a folder");
+    let settings = DiskSettings {
+        durability: Durability::Always,
+        ..DiskSettings::default()
+    };
+    let unused = Engine::disk(&folder.path().join("store"), settings).expect("a store");
+    let stuck = unused.acknowledge();
+    let waiting = node.look(0, |executor| {
+        let disk = std::mem::replace(&mut executor.acknowledge, stuck);
+        for request in [write, read] {
+            executor.stage(request);
+            executor.pass();
+        }
+        executor.acknowledge = disk;
+        executor.parked.len()
+    });
+    assert_eq!(waiting, 2);
+    // The disk is there after all.
+    node.look(0, Executor::pass);
+    assert_eq!(written.blocking_recv().expect("an answer"), b":2\r\n");
+    assert_eq!(seen.blocking_recv().expect("an answer"), b":2\r\n");
+    node.drain();
+}
+
+#[test]
+fn commands_that_are_heard_together_have_the_time_of_the_last_one() {
+    let node = TestNode::in_memory();
+    let ((first, _), (last, answer)) = (node.incr("k"), node.incr("k"));
+    let first = Box::new(Request {
+        arrived: last.arrived - 2 * WITHIN,
+        ..*first
+    });
+    node.look(0, move |executor| {
+        Replicator::on_keys_looked_up(executor, [first, last].map(not_found).into());
+        executor.refuse_overdue();
+    });
+    assert_eq!(answer.blocking_recv().expect("an answer"), b":1\r\n");
+    node.drain();
+}
+
+#[test]
+fn writes_of_one_call_have_the_time_of_the_last_one() {
+    let node = TestNode::in_memory();
+    let runtime = &node.runtime;
+    let (request, answer) = node.incr("k");
+    let range = request.range;
+    node.look(0, |executor| executor.submit(request));
+    answer.blocking_recv().expect("its guest runs");
+    // One of three replicas does not answer for now.
+    let behind = runtime.ring_size().after(range, 1);
+    runtime.scheduler.set_frozen(behind, true);
+    let over = Instant::now() + Duration::from_millis(50);
+    let requests = (0..).map(|n| node.incr(&format!("k{n}")));
+    let mut requests =
+        requests
+            .filter(|(request, _)| request.range == range)
+            .map(|(request, answer)| {
+                let consistency = Consistency {
+                    n: 3,
+                    w: 3,
+                    ..request.consistency
+                };
+                let request = Box::new(Request {
+                    consistency,
+                    ..*request
+                });
+                (request, answer)
+            });
+    let (first, _first) = requests.next().expect("a key");
+    let (last, answer) = requests.next().expect("a key");
+    node.look(0, move |executor| {
+        executor.submit(Box::new(Request {
+            arrived: over - WITHIN,
+            ..*first
+        }));
+        executor.submit(last);
+    });
+    while Instant::now() <= over {
+        std::thread::yield_now();
+    }
+    node.look(0, Executor::refuse_overdue);
+    runtime.scheduler.set_frozen(behind, false);
+    assert_eq!(answer.blocking_recv().expect("an answer"), b":1\r\n");
+    node.drain();
+}
+
+#[test]
+fn a_write_is_later_than_all_that_was_merged_before_though_its_clock_is_behind() {
+    let node = TestNode::in_memory();
+    let size = node.runtime.ring_size();
+    let (first, answer) = node.incr("k");
+    let (range, behind) = (first.range, size.after(first.range, 1));
+    let now_ms = node.runtime.clock.now_ms();
+    let consistency = Consistency {
+        n: 2,
+        w: 2,
+        ..first.consistency
+    };
+    node.look(0, move |executor| {
+        executor.submit(Box::new(Request {
+            now_ms: now_ms + 30_000,
+            consistency,
+            ..*first
+        }));
+    });
+    assert_eq!(answer.blocking_recv().expect("an answer"), b":1\r\n");
+    let others = (0..).map(|n| node.incr(&format!("k{n}")));
+    let mut others = others.filter(|(request, _)| request.range == behind);
+    let (second, answer) = others.next().expect("a key");
+    node.look(0, move |executor| {
+        executor.submit(Box::new(Request { now_ms, ..*second }));
+    });
+    assert_eq!(answer.blocking_recv().expect("an answer"), b":1\r\n");
+    let (to, answer) = oneshot::channel();
+    let page = Box::new(Request {
+        work: Work::Page,
+        partition: behind,
+        range,
+        words: CommandArgs::copy([b"".as_slice()]),
+        consistency: Consistency::single(WITHIN),
+        reply_to: ReplyTo::Task(to),
+        ..*request(2)
+    });
+    node.look(0, |executor| executor.stage(page));
+    let answer = answer.blocking_recv().expect("an answer");
+    let (rows, _) = page_of(&answer).expect("a page");
+    let mut stamps: Vec<_> = Changes::new(rows)
+        .map(|change| {
+            let object = ObjectRef::parse(change.object.expect("an object")).expect("one");
+            (change.row.key == b"k", object.hlc())
+        })
+        .collect();
+    stamps.sort();
+    let [(false, later), (true, earlier)] = stamps[..] else {
+        panic!("{stamps:?}");
+    };
+    assert!(later > earlier, "{later:?} {earlier:?}");
+    node.drain();
+}
+
+#[test]
+fn rows_that_waited_for_a_node_in_vain_are_taken_in_by_the_next_one() {
+    let node = TestNode::in_memory();
+    let (request, answer) = node.incr("k");
+    let rows = Box::new(Request {
+        work: Work::Merge,
+        words: CommandArgs::copy([b"".as_slice()]),
+        arrived: request.arrived - 2 * WITHIN,
+        ..*request
+    });
+    node.look(0, move |executor| {
+        let gone = NodeName::new("gone@test").expect("a name");
+        executor.lost(&gone, rows, Happened::Perhaps);
+    });
+    assert_eq!(answer.blocking_recv().expect("an answer"), b"+");
+    node.drain();
+}
+
+#[test]
+fn a_command_whose_time_was_over_before_its_turn_says_nothing_of_the_guest() {
+    let node = TestNode::in_memory();
+    let (request, answer) = node.incr("k");
+    let (number, arrived) = (request.command, request.arrived - 2 * WITHIN);
+    node.look(0, move |executor| {
+        executor.submit(Box::new(Request {
+            arrived,
+            ..*request
+        }));
+    });
+    let answer = answer.blocking_recv().expect("an answer");
+    assert!(answer.starts_with(b"-TIMEOUT "), "{answer:?}");
+    let service = &node.runtime.services()[0];
+    assert_eq!(busy_count(service, number), 1);
+    let judged = service.first().counters().sample();
+    assert_eq!((judged.commands, judged.traps), (0, 0));
+    node.drain();
+}
+
+/// How often a command was refused before it ran, on all executors.
+fn busy_count(service: &Service, command: u16) -> u64 {
+    let versions = service.counters();
+    let stats = versions.iter().flat_map(|counters| counters.of(command));
+    stats.map(|stats| stats.busy.load(Ordering::Relaxed)).sum()
+}
+
+fn read_exactly(client: &mut TcpStream, expected: &str) {
+    let mut reply = vec![0; expected.len()];
+    client.read_exact(&mut reply).expect("replies");
+    assert_eq!(String::from_utf8_lossy(&reply), expected);
+}
