@@ -1,4 +1,9 @@
-//! A host for vnodes whose logic is a WebAssembly component.
+//! The command line of a host for vnodes whose logic is a WebAssembly component.
+//!
+//! The node itself is `vnode-server` and the crates below it; see ARCHITECTURE.md.
 
 pub mod cli;
+mod compat;
 pub mod conformance;
+
+pub use self::compat::*;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use tracing_subscriber::EnvFilter;
-use vnode_config::{Config, LogFormat};
+use vnode_config::{Config, LogFormat, expand_log_targets};
 use vnode_host::cli::{self, Exit, Invocation};
 
 /// Buffers are freed on other threads than they were made on, which the system's allocator is slow at.
@@ -56,7 +56,7 @@ fn start_logging(config: &Config, invocation: &Invocation) -> anyhow::Result<()>
     // A setting that only names modules must not hide the warnings of all others.
     let filter = format!(
         "warn,openraft=error,openraft::replication=off,openraft::core::raft_core=off,{}",
-        config.log
+        expand_log_targets(&config.log)
     );
     let filter = EnvFilter::try_new(filter).context("log: not a filter of log lines")?;
     // Standard output carries the banner; lines of the log go beside it.

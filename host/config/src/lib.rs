@@ -11,6 +11,7 @@ mod environment;
 mod file;
 mod listen;
 mod log_filter;
+mod log_targets;
 pub mod paths;
 mod settings;
 #[cfg(test)]
@@ -28,6 +29,7 @@ use vnode_protocol::descriptor::Quorum;
 
 pub use codec::Kind;
 pub use file::Contents as FileContents;
+pub use log_targets::expand_log_targets;
 pub use settings::{SETTINGS, Setting, find as setting};
 
 /// The effective settings of one node.

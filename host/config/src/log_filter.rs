@@ -28,7 +28,7 @@ impl Codec for LogFilter {
             true => Ok(filter),
             false => Err(format!(
                 "{text:?} is not a filter: give off, error, warn, info, debug or trace, \
-                 or a list such as warn,vnode_host::node=debug"
+                 or a list such as warn,vnode_handoff=debug"
             )),
         }
     }

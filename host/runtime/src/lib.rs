@@ -11,6 +11,7 @@
 pub mod blocking;
 pub mod client;
 pub mod clock;
+mod compat;
 mod limits;
 pub mod peer;
 pub mod registry;

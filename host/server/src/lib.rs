@@ -1,6 +1,8 @@
 //! A running node: assembles the data plane and its managers, and serves HTTP and metrics.
 
 pub mod about;
+#[doc(hidden)]
+pub mod compat;
 pub mod coordinator;
 pub mod health;
 pub mod http;

@@ -20,6 +20,7 @@ mod batch;
 pub mod call;
 mod cleanup;
 pub mod comparison;
+mod compat;
 pub mod failure;
 #[cfg(test)]
 mod golden;

@@ -187,7 +187,7 @@ impl Task {
                 let command = WithOptions {
                     target,
                     words,
-                    options: RequestOptions::default(),
+                    wishes: RequestOptions::default(),
                     traced: false,
                 };
                 self.call(command).await

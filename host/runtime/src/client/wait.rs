@@ -40,7 +40,7 @@ impl Task {
         let (Some(service), Some(spec), Ok(consistency)) = (
             self.runtime.services().get(target.service),
             command_table.spec(*target),
-            command.options.over(usual),
+            command.wishes.over(usual),
         ) else {
             return;
         };

@@ -37,7 +37,7 @@ pub async fn run(
     let command = WithOptions {
         target,
         words,
-        options,
+        wishes: options,
         traced: false,
     };
     execute(runtime, command).await.0.into_bytes()
@@ -53,7 +53,7 @@ pub async fn run_traced(
     let command = WithOptions {
         target,
         words,
-        options,
+        wishes: options,
         traced: true,
     };
     let (reply, steps) = execute(runtime, command).await;
@@ -64,7 +64,7 @@ pub async fn run_traced(
 pub async fn execute(runtime: &Arc<Runtime>, command: WithOptions) -> (Reply, Vec<Step>) {
     let _under_way = runtime.router.begin_call();
     let call = Call {
-        options: command.options,
+        options: command.wishes,
         recorder: command.traced.then(Recorder::default),
     };
     let reply = dispatch(runtime, command.target, command.words, &call).await;

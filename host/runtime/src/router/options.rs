@@ -99,7 +99,7 @@ pub struct WithOptions {
     /// Its words.
     pub words: CommandArgs,
     /// What its client wishes.
-    pub options: RequestOptions,
+    pub wishes: RequestOptions,
     /// Whether its client wants to hear what each vnode did.
     pub traced: bool,
 }
@@ -131,7 +131,7 @@ pub fn parse(runtime: &Runtime, words: &CommandArgs) -> Result<WithOptions, Fail
         Some(Target::Guest(target)) => Ok(WithOptions {
             target,
             words: CommandArgs::copy(words.iter().skip(at)),
-            options,
+            wishes: options,
             traced,
         }),
         _ => Err(Failure::Usage(format!(

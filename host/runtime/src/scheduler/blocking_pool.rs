@@ -154,7 +154,8 @@ impl BlockingPool {
     }
 
     /// Lends a vnode. It goes back to its cell when it is done.
-    pub fn lend(&self, loan: Loan) {
+    pub fn lend(&self, loan: impl Into<Loan>) {
+        let loan = loan.into();
         if cfg!(feature = "sim") {
             // Its one thread has the loan a moment later.
             drop(tokio::task::spawn_local(async {

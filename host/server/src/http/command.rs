@@ -149,7 +149,7 @@ async fn answer(
         WithOptions {
             target,
             words,
-            options: call.options(),
+            wishes: call.options(),
             traced: call.trace,
         },
     );

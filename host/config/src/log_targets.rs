@@ -1,0 +1,70 @@
+//! Translates log filters that name the modules of release 0.1.0, when the host was one crate.
+
+/// Each released module below `vnode_host`, and the targets that its code logs under now.
+const MOVED: [(&str, &[&str]); 12] = [
+    ("config", &["vnode_config"]),
+    (
+        "coordinator",
+        &[
+            "vnode_runtime",
+            "vnode_handoff",
+            "vnode_rollout",
+            "vnode_server::health",
+        ],
+    ),
+    ("data_dir", &["vnode_store::data_dir"]),
+    ("executor", &["vnode_runtime"]),
+    ("http", &["vnode_server::http"]),
+    ("library", &["vnode_wasm::component_store"]),
+    ("metrics", &["vnode_server::metrics"]),
+    ("node", &["vnode_server"]),
+    ("resp", &["vnode_protocol"]),
+    ("store", &["vnode_store"]),
+    // Targets match by prefix, so `vnode` alone would select every crate.
+    ("vnode", &["vnode::"]),
+    ("wasm", &["vnode_wasm", "vnode_replica"]),
+];
+
+/// Adds a directive for the present targets in front of each one that names a released module. A
+/// path into a module selects all of that module.
+pub fn expand_log_targets(filter: &str) -> String {
+    let mut directives = Vec::new();
+    for directive in filter.split(',') {
+        let (target, rest) =
+            directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
+        let mut path = target.split("::");
+        if path.next() == Some("vnode_host") {
+            let module = path.next();
+            let moved = MOVED
+                .iter()
+                .filter(|(old, _)| module.is_none_or(|module| module == *old));
+            directives.extend(
+                moved
+                    .flat_map(|(_, new)| *new)
+                    .map(|new| format!("{new}{rest}")),
+            );
+        }
+        directives.push(directive.to_owned());
+    }
+    directives.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::expand_log_targets as expand;
+
+    #[test]
+    fn released_modules_select_the_crates_that_replaced_them() {
+        assert_eq!(
+            expand("warn,vnode_host::store::flush=debug"),
+            "warn,vnode_store=debug,vnode_host::store::flush=debug"
+        );
+        let all = expand("vnode_host=trace");
+        assert!(
+            all.contains("vnode_handoff=trace") && all.contains("vnode::=trace"),
+            "{all}"
+        );
+        assert!(!all.contains("vnode_cluster"), "{all}");
+        assert_eq!(expand("info,vnode_cluster=off"), "info,vnode_cluster=off");
+    }
+}

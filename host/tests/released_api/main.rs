@@ -1,0 +1,48 @@
+//! Programs that were written against the Rust API of release 0.1.0 still compile and work.
+
+#![allow(deprecated, reason = "the released paths are the subject")]
+
+#[allow(unused_imports, unused_qualifications, reason = "it only names items")]
+mod items;
+
+use vnode_host::config::{Config, GuestSource, StorageKind};
+use vnode_host::node::Node;
+use vnode_host::vnode::words::Words;
+
+#[test]
+fn an_embedded_node_runs_commands_through_its_coordinator() {
+    let folder = tempfile::tempdir().unwrap();
+    let any = "127.0.0.1:0".parse().unwrap();
+    let mut config = Config::default();
+    (config.resp, config.http, config.peer) = (any, any, any);
+    config.vnodes = vec![GuestSource::parse("counter")];
+    config.data = Some(folder.path().to_owned());
+    config.storage = StorageKind::Memory;
+    config.ring_size = 8;
+    let node = Node::start(config).unwrap();
+    let coordinator = &node.shared().coordinator;
+    assert_eq!(coordinator.ring_size().get(), 8);
+    assert_eq!(
+        &**coordinator.front().edition(0).unwrap().version(),
+        "0.1.0"
+    );
+
+    let request = [
+        "VNODE.WITH",
+        "TIMEOUT",
+        "60000",
+        "--",
+        "INCRBY",
+        "hits",
+        "41",
+    ];
+    let command = coordinator
+        .wished(&Words::copy(request.map(str::as_bytes)))
+        .unwrap();
+    let call = coordinator.call(command.target, command.words, command.wishes);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    assert_eq!(runtime.unwrap().block_on(call), b":41\r\n");
+    node.drain().unwrap();
+}

@@ -1,0 +1,26 @@
+//! Items of release 0.1.0 that only forward to their successors. Nothing in the workspace uses them.
+
+#![allow(missing_docs, reason = "old names")]
+
+use std::sync::Arc;
+
+use crate::Vnode;
+use crate::guest_version::GuestVersion;
+use crate::service::Service;
+
+#[deprecated(since = "0.1.1", note = "renamed to guest_version")]
+impl Vnode {
+    pub fn edition(&self) -> &Arc<GuestVersion> {
+        self.guest_version()
+    }
+}
+
+#[deprecated(since = "0.1.1", note = "renamed to guest_version and guest_versions")]
+impl Service {
+    pub fn edition(&self, digest: &str) -> Option<Arc<GuestVersion>> {
+        self.guest_version(digest)
+    }
+    pub fn editions(&self) -> Vec<Arc<GuestVersion>> {
+        self.guest_versions()
+    }
+}
