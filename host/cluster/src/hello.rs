@@ -458,6 +458,7 @@ pub enum GreetError {
 }
 
 const STARTING: &str = "is starting and has not joined a cluster yet";
+const NO_ECHO: &str = "hung up instead of accepting the cluster's feature level";
 const ONE_CLUSTER: &str = "a node must leave its cluster before it joins another";
 
 impl GreetError {
@@ -465,9 +466,9 @@ impl GreetError {
     pub(crate) fn is_routine(&self) -> bool {
         match self {
             // Members dial a node just before it learns of its admission. They warn if it lasts.
-            GreetError::Refused(reason) => {
-                reason.ends_with(STARTING) || reason.ends_with(ONE_CLUSTER)
-            }
+            GreetError::Refused(reason) => [STARTING, ONE_CLUSTER, NO_ECHO]
+                .iter()
+                .any(|routine| reason.ends_with(routine)),
             // `host cluster join` first tries an address as an HTTP address.
             GreetError::Garbled(WireError::FrameTooLong { found, .. }) => head(*found) == *b"GET ",
             // A TCP health check, or a caller that gave up while this node was starting.
@@ -520,7 +521,8 @@ async fn greet_unhurried(
     let mut judged = judge(&frame, me, &stream)?;
     if let Ok(hello) = &mut judged {
         let negotiated = negotiation::require_level(&mut stream, me, hello).await;
-        negotiated.map_err(GreetError::Refused)?;
+        // An old host and a dialler that has timed out both hang up. The former logs the reason.
+        negotiated.map_err(|_| GreetError::Refused(format!("{} {NO_ECHO}", hello.node)))?;
     }
     frame.clear();
     let answer = match &judged {

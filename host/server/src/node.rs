@@ -106,9 +106,7 @@ pub enum NodeError {
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// The node that this one was to join does not let it.
-    #[error(
-        "cannot join through {address}: {source}\n  next: check the address, and that a member listens there; or leave --join out"
-    )]
+    #[error("cannot join through {address}: {source}{}", join_hint(source))]
     Join {
         /// The address.
         address: String,
@@ -132,6 +130,16 @@ pub enum NodeError {
         /// Why not.
         source: std::io::Error,
     },
+}
+
+/// Other refusals name their own remedy.
+fn join_hint(error: &JoinError) -> &'static str {
+    match error {
+        JoinError::Dial(_) | JoinError::Itself { .. } => {
+            "\n  next: check the address, and that a member listens there; or leave --join out"
+        }
+        _ => "",
+    }
 }
 
 fn system(what: &'static str) -> impl FnOnce(std::io::Error) -> NodeError {

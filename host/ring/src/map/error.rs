@@ -38,7 +38,7 @@ pub enum MapError {
     TooManyMembers,
     /// A ring cannot take in rows of another.
     #[error(
-        "the cluster's ring has {wanted} partitions and hash {wanted_hash}, {node} has {found} and {hash}; start it with --join and a new data directory, or, if the hash is the same, resize its own first: `host cluster resize {wanted}`, asked of that node"
+        "the cluster's ring has {wanted} partitions and hash {wanted_hash}, {node} has {found} and {hash}; start it with --join and a new data directory, which leaves its keys behind; to keep them (same hash only), start it alone and double or halve its ring until `host cluster resize {wanted}` is done"
     )]
     OtherRing {
         /// The node.

@@ -89,7 +89,7 @@ impl Search {
     /// The ring of the cluster to join, or `None` if this node is to found one.
     pub(super) async fn ring(&mut self) -> Result<Option<(RingSize, HashId)>, NodeError> {
         let outcome = self.decide().await?;
-        self.report("it is loading its guests and opening its store");
+        self.progress("it is loading its guests and opening its store");
         Ok(match self.outcome.insert(outcome) {
             Outcome::Join(target) => Some(target.ring),
             Outcome::Found => None,
@@ -111,7 +111,7 @@ impl Search {
         if let Some(view) = node.cluster.first_view() {
             Vnodes::publish(&*node.coordinator, view);
         }
-        self.report("it is catching up with the cluster's log");
+        self.progress("it is catching up with the cluster's log");
         self.listener.shutdown().await;
         Ok(())
     }
@@ -130,6 +130,12 @@ impl Search {
             }
             sleep(ROUND_PAUSE).await;
         }
+    }
+
+    /// Reports a step of an ordinary join. Its time does not count towards a warning.
+    fn progress(&mut self, step: &str) {
+        self.warn_at = Instant::now() + WARN_AFTER;
+        self.report(step);
     }
 
     fn report(&mut self, why: &str) {
