@@ -5,10 +5,11 @@ mod proposing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::sync::{RwLock, mpsc, watch};
@@ -18,8 +19,6 @@ use vnode_ring::{
     PartitionId, View,
 };
 
-pub(crate) use self::proposing::PROPOSE_WITHIN;
-pub use self::proposing::ProposeError;
 use self::proposing::{JOIN_BYTES_MAX, too_long};
 use crate::ask::{Answer, Ask};
 use crate::events::Feed;
@@ -33,6 +32,9 @@ use crate::stream::PeerStream;
 use crate::task::essential;
 use crate::tls::Tls;
 use crate::wire;
+
+pub(crate) use self::proposing::PROPOSE_WITHIN;
+pub use self::proposing::ProposeError;
 
 /// Why a node cannot take part in a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -303,7 +305,7 @@ impl Cluster {
 
     /// What this node is to a cluster that it begins.
     pub(crate) fn alone(&self) -> Standing {
-        let mut rng = self.rng.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rng = self.rng.lock();
         Standing::alone(&mut rng)
     }
 
@@ -314,7 +316,7 @@ impl Cluster {
 
     pub(crate) fn consensus(&self) -> Arc<Consensus> {
         let consensus = self.consensus.lock();
-        Arc::clone(&consensus.unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&consensus)
     }
 
     /// Starts the consensus again from its disk if it has ended by itself. The map of this node would stand still otherwise, while
@@ -345,17 +347,14 @@ impl Cluster {
         let standing = self.standing().now().clone();
         let address = &self.card.addresses.peer;
         let new = Consensus::start(&standing, &self.directory, address, &self.peers).await?;
-        *self
-            .consensus
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+        *self.consensus.lock() = Arc::new(new);
         self.follow();
         Ok(())
     }
 
     /// What this node is to its cluster, to read or to change. Never held for long.
     pub(crate) fn standing(&self) -> MutexGuard<'_, StandingFile> {
-        self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.standing.lock()
     }
 
     /// Removes the logs of the memberships before this one.
@@ -395,7 +394,7 @@ impl Cluster {
     /// For how long the claimant has said nothing. It never says anything to itself.
     pub(crate) fn silence(&self) -> Duration {
         let heard = self.heard.lock();
-        heard.unwrap_or_else(PoisonError::into_inner).elapsed()
+        heard.elapsed()
     }
 
     /// Asks another node something, and waits for the answer until `deadline`.
@@ -448,7 +447,7 @@ impl Cluster {
             }
             Ok(Ask::Raft { request, .. }) => {
                 if self.claimant().as_ref() == Some(from) {
-                    *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+                    *self.heard.lock() = Instant::now();
                 }
                 Answer::Raft(consensus.answer(&request).await)
             }

@@ -3,9 +3,10 @@
 //! The last events are kept, so that whoever looks a little late sees how things came about.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -50,7 +51,7 @@ impl Feed {
     #[allow(clippy::disallowed_methods, reason = "the time is only shown")]
     pub fn add(&self, kind: &'static str, node: Option<&str>, epoch: u64, text: String) {
         tracing::info!(kind, epoch, "{text}");
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept.lock();
         let id = *self.last.borrow() + 1;
         if kept.len() >= KEPT_MAX {
             kept.pop_front();
@@ -68,7 +69,7 @@ impl Feed {
 
     /// Those that are kept and newer than the one of that number.
     pub fn since(&self, id: u64) -> Vec<Arc<Event>> {
-        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = self.kept.lock();
         kept.iter().filter(|event| event.id > id).cloned().collect()
     }
 

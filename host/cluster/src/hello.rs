@@ -8,9 +8,10 @@
 mod negotiation;
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use vnode_ring::{ClusterId, NodeName};
@@ -89,7 +90,7 @@ impl Me {
     /// The node's cluster.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
-        *self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.cluster.lock()
     }
 
     /// The node's certificates, if it has some.
@@ -100,14 +101,12 @@ impl Me {
 
     /// Says that the node has joined a cluster, or left it. Connections that are open stay.
     pub fn set_cluster(&self, cluster: Option<ClusterId>) {
-        *self.cluster.lock().unwrap_or_else(PoisonError::into_inner) = cluster;
+        *self.cluster.lock() = cluster;
     }
 
     /// The other cluster that has last taken this node for a member. Whoever acts on it takes it out.
     pub(crate) fn missed_by(&self) -> MutexGuard<'_, Option<ClusterId>> {
-        self.missed_by
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.missed_by.lock()
     }
 
     /// What to say to `to`; none asks who answers.

@@ -9,9 +9,10 @@ mod round_trip;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet, yield_now};
@@ -189,13 +190,11 @@ impl Drop for Forget<'_> {
 
 impl Shared {
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     fn round_trip(&self) -> MutexGuard<'_, RoundTrip> {
-        self.round_trip
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.round_trip.lock()
     }
 
     fn expect_reply(&self) -> Result<(u64, oneshot::Receiver<Reply>), CallError> {
@@ -394,7 +393,7 @@ struct Outbox {
 
 impl Outbox {
     fn frames(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.frames.lock().unwrap_or_else(PoisonError::into_inner)
+        self.frames.lock()
     }
 
     fn put(&self, message: &Message<'_>) -> Result<(), Full> {

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -160,12 +161,7 @@ impl Peers {
             return;
         }
         let peer = Arc::new(Peer::new(node.clone(), address));
-        let rng = SmallRng::seed_from_u64(
-            self.rng
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .random(),
-        );
+        let rng = SmallRng::seed_from_u64(self.rng.lock().random());
         let keeping = keeper::keep(
             Arc::clone(&self.me),
             Arc::clone(&peer),
@@ -283,7 +279,7 @@ impl Peers {
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<NodeName, Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     fn peer(&self, node: &NodeName) -> Option<Arc<Peer>> {

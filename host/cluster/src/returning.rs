@@ -1,6 +1,6 @@
 //! What a member that was away finds out by asking the others, since the consensus would not tell it.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use rand::seq::SliceRandom;
 use vnode_ring::ClusterMap;
@@ -38,7 +38,7 @@ impl Cluster {
         // An attempt to reach one that is cut off takes long, and who answers first may know as little as this node.
         let (broken, mut reached): (Vec<_>, Vec<_>) =
             others.partition(|(node, _)| self.peers.is_broken(node));
-        reached.shuffle(&mut *self.rng.lock().unwrap_or_else(PoisonError::into_inner));
+        reached.shuffle(&mut *self.rng.lock());
         let members = reached.into_iter().chain(broken);
         let mut addresses = self.awaits();
         addresses.extend(members.map(|(node, member)| self.relocations.address_of(node, member)));

@@ -21,8 +21,9 @@ pub mod transitions;
 pub mod trim;
 pub mod unserved;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use vnode_runtime::Runtime;
 
@@ -54,9 +55,7 @@ impl HandoffManager {
 
     /// Locks the table of transfers.
     pub fn transfers(&self) -> MutexGuard<'_, Transfers> {
-        self.transfers
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.transfers.lock()
     }
 
     /// Waits until another partition has been copied to its next owner.

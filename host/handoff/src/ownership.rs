@@ -7,9 +7,10 @@
 //! the flip is kept for a while and then removed (*cleanup*), see `hints`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::MutexGuard;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
@@ -103,7 +104,7 @@ impl HandoffManager {
     }
 
     fn carried(&self) -> MutexGuard<'_, Carried> {
-        self.carried.lock().unwrap_or_else(PoisonError::into_inner)
+        self.carried.lock()
     }
 
     /// Whether all that the vnodes of a partition held a moment ago is on that node, and it is known to be able to serve them.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
 
+use parking_lot::RwLock;
 use vnode_ring::PartitionId;
 
 use crate::ReplicaId;
@@ -19,7 +19,7 @@ impl Gaps {
     /// Whether this node owns `partition` and may lack rows of `range` there.
     pub fn contains(&self, partition: PartitionId, range: PartitionId) -> bool {
         !self.is_empty() && {
-            let all = self.all.read().unwrap_or_else(PoisonError::into_inner);
+            let all = self.all.read();
             all.contains(&ReplicaId { partition, range })
         }
     }
@@ -31,15 +31,12 @@ impl Gaps {
 
     /// The incomplete replicas.
     pub fn all(&self) -> BTreeSet<ReplicaId> {
-        self.all
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.all.read().clone()
     }
 
     /// Replaces the set after the record has changed.
     pub fn replace(&self, gaps: BTreeSet<ReplicaId>) {
-        let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.write();
         self.any.store(!gaps.is_empty(), Ordering::Release);
         *all = gaps;
     }

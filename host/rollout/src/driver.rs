@@ -5,7 +5,7 @@
 //! the claimant goes on where the one before was, and watches the stage anew.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -233,8 +233,8 @@ impl RolloutManager {
         }
     }
 
-    fn gates(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, Gate>> {
-        self.gates.lock().unwrap_or_else(PoisonError::into_inner)
+    fn gates(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Gate>> {
+        self.gates.lock()
     }
 
     fn think(&self, (service, rollout): (&str, u64), state: &str, text: String) {

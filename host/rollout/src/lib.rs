@@ -11,8 +11,9 @@ pub mod swap;
 pub mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use vnode_runtime::Runtime;
 use vnode_wasm::component_store::ComponentStore;
 

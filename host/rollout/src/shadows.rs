@@ -6,9 +6,10 @@
 //! once. What is seen stays in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use vnode::Vnode;
 use vnode::comparison::{Comparison, Standing};
@@ -81,7 +82,7 @@ impl Known {
 
 impl Shadows {
     fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     /// Changes whenever an operator asks for something.

@@ -4,8 +4,9 @@ pub mod gossip;
 pub(crate) mod readiness;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use vnode_handoff::HandoffManager;
 use vnode_ring::{ClusterMap, MemberStatus, View};
 use vnode_runtime::Runtime;
@@ -149,10 +150,7 @@ impl HealthReport {
     /// Fills in since when they are known, and forgets those that are gone.
     fn date(&self, problems: &mut [Problem]) {
         let now = self.runtime.clock.now_ms();
-        let mut known = self
-            .first_seen
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.first_seen.lock();
         let before = std::mem::take(&mut *known);
         for problem in problems {
             let named = (problem.code, problem.about.clone());

@@ -21,11 +21,12 @@ mod threads;
 mod turns;
 
 use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
@@ -159,7 +160,7 @@ pub struct Shared {
     /// What the node knows of its cluster, and can ask of it.
     pub cluster: Arc<Cluster>,
     /// The plan that this node has shown last.
-    pub shown_plan: Mutex<Option<PlanId>>,
+    pub shown_plan: std::sync::Mutex<Option<PlanId>>,
     /// The last minutes, second by second.
     pub stats: Arc<Stats>,
     /// The store.
@@ -512,7 +513,7 @@ impl Parts {
             ),
             coordinator,
             cluster: Arc::clone(membership.cluster()),
-            shown_plan: Mutex::default(),
+            shown_plan: std::sync::Mutex::default(),
             stats: Arc::clone(&about.stats),
             engine: self.engine,
             addresses: self.addresses,

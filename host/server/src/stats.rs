@@ -3,9 +3,10 @@
 //! Each second the counters of commands are read, and what they have grown by since the second before is one sample.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::MissedTickBehavior;
 use vnode::service::{DURATION_BUCKETS_US, Service};
 use vnode_runtime::clock::now_ms;
@@ -78,8 +79,8 @@ pub struct Stats(Mutex<VecDeque<Sample>>);
 impl Stats {
     /// The samples that ended after that time, milliseconds since 1970; oldest first.
     pub fn since(&self, time_ms: u64) -> Vec<Sample> {
-        let samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        samples
+        self.0
+            .lock()
             .iter()
             .filter(|sample| sample.at_ms > time_ms)
             .cloned()
@@ -88,7 +89,7 @@ impl Stats {
 
     /// Commands of the last second, over all services.
     pub fn last_commands(&self) -> u64 {
-        let samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = self.0.lock();
         let last = samples.back().map(|sample| sample.services.iter());
         last.into_iter()
             .flatten()
@@ -97,7 +98,7 @@ impl Stats {
     }
 
     fn add(&self, sample: Sample) {
-        let mut samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = self.0.lock();
         if samples.len() >= KEPT {
             samples.pop_front();
         }

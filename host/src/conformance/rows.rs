@@ -1,8 +1,9 @@
 //! Rows that outlive the vnodes on them, with names for writes that leave nothing to chance.
 
 use std::ops::{Bound, ControlFlow};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use vnode_store::{Ahead, Batch, Commit, Dot, Page, RowKey, Scan, Stats, Store, StoreError, Visit};
 
 /// Hash and key of a row, and its encoded object.
@@ -36,7 +37,7 @@ impl Rows {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Every row, tombstones included.
@@ -60,7 +61,7 @@ impl Rows {
 
 impl Store for Rows {
     fn get(&mut self, row: RowKey<'_>) -> Result<Option<&[u8]>, StoreError> {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         let Some(object) = inner.store.get(row)? else {
             return Ok(None);
         };

@@ -13,8 +13,9 @@
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use vnode_cluster::{Cluster, FeatureLevel, features};
 
@@ -251,7 +252,7 @@ pub fn track_feature_level(
     features::track(Arc::clone(cluster), move |level| {
         let data_dir = data_dir.upgrade();
         let data_dir = data_dir.ok_or_else(|| io::Error::other("the node has stopped"))?;
-        let mut data_dir = data_dir.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut data_dir = data_dir.lock();
         data_dir.require(level).map_err(io::Error::other)
     })
 }

@@ -12,8 +12,10 @@
 
 use std::ops::{Bound, ControlFlow};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::cache::RowCache;
 use super::catalog::{Catalog, Lease, Place};
@@ -43,15 +45,15 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn slots(&self) -> Vec<(Place, Arc<Slot>)> {
-        let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-        slots
+        self.slots
+            .lock()
             .iter()
             .map(|(place, slot)| (*place, Arc::clone(slot)))
             .collect()
     }
 
     pub(super) fn catalog(&self) -> MutexGuard<'_, Catalog> {
-        self.catalog.lock().unwrap_or_else(PoisonError::into_inner)
+        self.catalog.lock()
     }
 
     /// Writers are slowed down when as much is unflushed again as a flush takes at once.
@@ -124,7 +126,7 @@ impl Slot {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Overlay> {
-        self.overlay.lock().unwrap_or_else(PoisonError::into_inner)
+        self.overlay.lock()
     }
 
     /// Claims the slot for one store; false when another has it.

@@ -5,10 +5,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::catalog::{Catalog, Place};
@@ -415,11 +416,7 @@ impl Disk {
     }
 
     fn slot(&self, place: Place) -> Result<Arc<Slot>, StoreError> {
-        let mut slots = self
-            .shared
-            .slots
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.shared.slots.lock();
         if let Some(slot) = slots.get(&place) {
             return Ok(Arc::clone(slot));
         }
@@ -437,11 +434,7 @@ impl Disk {
         let Some(place) = catalog.find(service, partition) else {
             return Ok(());
         };
-        let slots = self
-            .shared
-            .slots
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let slots = self.shared.slots.lock();
         if slots.get(&place).is_some_and(|slot| slot.is_taken()) {
             return Err(StoreError::AlreadyOpen {
                 service: service.to_owned(),
@@ -454,11 +447,7 @@ impl Disk {
 
     fn close(&self) -> Result<(), StoreError> {
         self.shared.closing.store(true, Ordering::Relaxed);
-        let threads = self
-            .threads
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let threads = self.threads.lock().take();
         let Some(threads) = threads else {
             return Ok(());
         };

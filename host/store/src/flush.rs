@@ -4,9 +4,11 @@
 //! deletes the segments that held them. Whatever fails is tried again with the same rows, so that no segment
 //! goes before its rows are safe.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::catalog::Place;
 use super::disk::{Shared, Slot};
@@ -86,16 +88,14 @@ impl Flush {
                     waited,
                 });
             }
-            state = self
-                .done
-                .wait_timeout(state, ROOM_LOOK.min(patience - waited))
-                .map_or_else(|poisoned| poisoned.into_inner().0, |(state, _)| state);
+            self.done
+                .wait_for(&mut state, ROOM_LOOK.min(patience - waited));
         }
         Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, FlushState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -138,21 +138,11 @@ fn describe(error: StoreError) -> String {
 fn wait(flush: &Flush, retry: bool) -> bool {
     let mut state = flush.lock();
     while !state.wanted && !state.stop {
-        state = if retry {
-            let (state, timeout) = flush
-                .wake
-                .wait_timeout(state, RETRY)
-                .unwrap_or_else(PoisonError::into_inner);
-            if timeout.timed_out() {
-                return state.stop;
-            }
-            state
-        } else {
-            flush
-                .wake
-                .wait(state)
-                .unwrap_or_else(PoisonError::into_inner)
-        };
+        if !retry {
+            flush.wake.wait(&mut state);
+        } else if flush.wake.wait_for(&mut state, RETRY).timed_out() {
+            return state.stop;
+        }
     }
     state.wanted = false;
     state.stop
@@ -232,10 +222,7 @@ pub(super) fn merge(shared: &Shared) {
             state.unmerged = failure;
         }
         let rests = |state: &mut FlushState| !state.stop && state.runs == runs;
-        let (state, _) = flush
-            .done
-            .wait_timeout_while(state, idle, rests)
-            .unwrap_or_else(PoisonError::into_inner);
+        flush.done.wait_while_for(&mut state, rests, idle);
         if state.stop {
             return;
         }

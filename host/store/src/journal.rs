@@ -17,9 +17,9 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::catalog::Place;
@@ -174,7 +174,7 @@ impl Journal {
             self.check(&state)?;
             state.sync_to = state.sync_to.max(commit);
             self.wake.notify_one();
-            state = self.wait(state);
+            self.wait(&mut state);
         }
         Ok(())
     }
@@ -187,16 +187,14 @@ impl Journal {
         self.wake.notify_one();
         while state.sealed == before {
             self.check(&state)?;
-            state = self.wait(state);
+            self.wait(&mut state);
         }
         Ok(state.sealed)
     }
 
     /// Waits until the sync thread has done something, or has had time to fail.
-    fn wait<'a>(&self, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
-        self.done
-            .wait_timeout(state, Duration::from_millis(100))
-            .map_or_else(|poisoned| poisoned.into_inner().0, |(state, _)| state)
+    fn wait(&self, state: &mut MutexGuard<'_, State>) {
+        self.done.wait_for(state, Duration::from_millis(100));
     }
 
     /// Takes no more commits; the sync thread ends when the last ones are on disk.
@@ -252,7 +250,7 @@ impl Journal {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Fails when commits are refused.
@@ -288,10 +286,7 @@ impl Journal {
                     waited,
                 });
             }
-            state = self
-                .done
-                .wait_timeout(state, patience - waited)
-                .map_or_else(|poisoned| poisoned.into_inner().0, |(state, _)| state);
+            self.done.wait_for(&mut state, patience - waited);
             self.check(&state)?;
         }
         Ok(state)

@@ -5,7 +5,6 @@
 //! the journal flushed and then compacts all tables. Both steps are atomic, and neither keeps any
 //! state that a crash could lose.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -161,7 +160,7 @@ impl Reclaimer {
     fn measure(&mut self, shared: &Shared) -> Result<Usage, StoreError> {
         shared.tables.refresh(&mut self.sample)?;
         let superseded = self.sample.bytes_where(|place, row| {
-            let slots = shared.slots.lock().unwrap_or_else(PoisonError::into_inner);
+            let slots = shared.slots.lock();
             let slot = slots.get(&place).cloned();
             drop(slots);
             slot.is_some_and(|slot| slot.lock().active.get(row).is_some())

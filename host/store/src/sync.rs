@@ -6,14 +6,13 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::engine::Durability;
 use super::error::{StoreError, io_error};
 use super::journal::{
-    Head, Journal, NOWHERE, SEGMENT_BYTES, SEGMENT_HEAD, State, WRITE_EARLY_BYTES, segment_head,
+    Head, Journal, NOWHERE, SEGMENT_BYTES, SEGMENT_HEAD, WRITE_EARLY_BYTES, segment_head,
     segment_path,
 };
 use super::sealed::{checksum, sync_directory};
@@ -141,8 +140,13 @@ impl Writer {
                 None => self.unmarked.then_some(QUIET),
             };
             state.asleep = self.deadline.is_none();
-            let timed_out;
-            (state, timed_out) = sleep(journal, state, timeout);
+            let timed_out = match timeout {
+                Some(timeout) => journal.wake.wait_for(&mut state, timeout).timed_out(),
+                None => {
+                    journal.wake.wait(&mut state);
+                    false
+                }
+            };
             let idle = state.buffer.is_empty() && self.deadline.is_none() && !state.closed;
             if timed_out && idle && self.unmarked {
                 state.asleep = false;
@@ -305,28 +309,5 @@ fn interval(durability: Durability) -> Duration {
         Durability::Always => Duration::ZERO,
         Durability::Interval(interval) => interval,
         Durability::Never => WRITE_INTERVAL,
-    }
-}
-
-fn sleep<'a>(
-    journal: &Journal,
-    state: MutexGuard<'a, State>,
-    timeout: Option<Duration>,
-) -> (MutexGuard<'a, State>, bool) {
-    match timeout {
-        None => {
-            let state = journal.wake.wait(state);
-            (
-                state.unwrap_or_else(std::sync::PoisonError::into_inner),
-                false,
-            )
-        }
-        Some(timeout) => match journal.wake.wait_timeout(state, timeout) {
-            Ok((state, result)) => (state, result.timed_out()),
-            Err(poisoned) => {
-                let (state, result) = poisoned.into_inner();
-                (state, result.timed_out())
-            }
-        },
     }
 }

@@ -12,19 +12,21 @@ use std::io;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use fjall::compaction::Leveled;
 use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use self::cancel::Cancellation;
-pub(super) use self::sample::Sample;
 use super::catalog::Place;
 use super::engine::DiskSettings;
 use super::rows::Rows;
 use super::{RowKey, StoreError, manifest};
+
+pub(super) use self::sample::Sample;
 
 const PREFIX: usize = 12;
 /// Tables that wait to be merged; past it flushing waits for the merging.
@@ -134,7 +136,7 @@ impl Tables {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Option<Open>> {
-        self.open.read().unwrap_or_else(PoisonError::into_inner)
+        self.open.read()
     }
 
     /// Calls fjall.
@@ -343,7 +345,7 @@ impl Tables {
             return Ok(());
         }
         tracing::info!(path = %self.path.display(), "opening the tables again");
-        let mut open = self.open.write().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.write();
         // fjall holds a lock on the directory, so the old ones have to go first.
         *open = None;
         *open = Some(Open::new(&self.path, &self.settings, &self.cancellation)?);

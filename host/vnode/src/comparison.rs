@@ -3,9 +3,10 @@
 //! Shared by the vnodes that have the shadow and by whoever reports. Everything in it is bounded: examples are few and cut.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use vnode_ring::PartitionId;
 use vnode_ring::rollout::shadow::{Compared, Difference, Side, Tally};
@@ -156,7 +157,7 @@ impl Comparison {
     }
 
     fn lock(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock()
     }
 }
 

@@ -6,10 +6,11 @@
 pub mod traffic;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use vnode_config::Replication;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_replica::Gaps;
@@ -104,7 +105,7 @@ impl Service {
     /// Forgets all versions but the first and these. Vnodes keep what they run.
     pub fn retain(&self, digests: &BTreeSet<String>) {
         let known = self.known.write();
-        let mut known = known.unwrap_or_else(PoisonError::into_inner);
+        let mut known = known;
         known.guest_versions.retain(|guest_version| {
             digests.contains(guest_version.guest.digest())
                 || Arc::ptr_eq(guest_version, &self.first)
@@ -117,7 +118,7 @@ impl Service {
             return guest_version;
         }
         let known = self.known.write();
-        let mut known = known.unwrap_or_else(PoisonError::into_inner);
+        let mut known = known;
         known.guest_version(guest, self.replication, self.within, self.executors)
     }
 
@@ -158,7 +159,7 @@ impl Service {
     }
 
     fn known(&self) -> RwLockReadGuard<'_, Known> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner)
+        self.known.read()
     }
 }
 

@@ -1,6 +1,5 @@
 //! Bringing an event into the log of all nodes, from whichever node.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use openraft::error::{ClientWriteError, RaftError};
@@ -71,7 +70,7 @@ impl Cluster {
 
     /// A change to propose, as often as it takes.
     pub(crate) fn proposal(&self, event: MapEvent) -> Proposal {
-        let mut rng = self.rng.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rng = self.rng.lock();
         Proposal {
             id: rng.random(),
             event,

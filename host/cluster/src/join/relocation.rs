@@ -5,8 +5,9 @@
 //! through probes, and use those until the map has caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use vnode_ring::{ClusterMap, Member, NodeName};
 
 use super::probe::{Introduction, Prober, Role, Survey};
@@ -38,7 +39,7 @@ impl Relocations {
     }
 
     fn moves(&self) -> MutexGuard<'_, BTreeMap<NodeName, Move>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

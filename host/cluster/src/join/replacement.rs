@@ -8,8 +8,9 @@
 //! so its log holds all committed entries, and it can make itself the only voter without loss.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use vnode_ring::{
     Card, HashId, MapError, MapEvent, Member, MemberStatus, NodeName, RingSize, View,
@@ -36,7 +37,7 @@ pub(crate) struct LostVoter(Mutex<Option<u64>>);
 
 impl LostVoter {
     fn slot(&self) -> MutexGuard<'_, Option<u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,8 +4,7 @@
 //! they come back they are a majority again. So each request names its *era*, the epoch to which the last recovery has led (0 before
 //! any), and is heard in no other one.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// The era of a node.
@@ -33,15 +32,12 @@ impl Fence {
     /// Another node is in that era.
     pub(crate) fn hear_of(&self, other: Era) {
         if other.epoch > self.own.epoch {
-            *self.later.lock().unwrap_or_else(PoisonError::into_inner) = Some(other);
+            *self.later.lock() = Some(other);
         }
     }
 
     /// A later era, if a node has told of one since this was last asked.
     pub(crate) fn take_later(&self) -> Option<Era> {
-        self.later
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.later.lock().take()
     }
 }

@@ -7,18 +7,21 @@
 //! Files are written on the task that calls. They are tiny, openraft needs the result before it goes on, and under
 //! simulation there are no other threads.
 
-use super::encoding::{EncodingError, decode, encode};
-use super::frames::{FrameError, Frames};
-use super::{Entry, LogId, StorageError, TypeConfig, Vote};
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{AnyError, ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use openraft::storage::{LogFlushed, RaftLogStorage};
+use openraft::{AnyError, ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader};
+use parking_lot::{Mutex, MutexGuard};
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+use super::encoding::{EncodingError, decode, encode};
+use super::frames::{FrameError, Frames};
+use super::{Entry, LogId, StorageError, TypeConfig, Vote};
 
 /// The file's name in the directory of the consensus.
 pub const LOG_FILE: &str = "log";
@@ -184,7 +187,7 @@ impl Log {
 
     /// No code panics while it holds the lock; if one did, what is on disk is still whole.
     fn lock(&self) -> MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 }
 

@@ -1,15 +1,17 @@
 //! The snapshots of the replicated state on disk. The newest three are kept, each a file of one frame.
 
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use parking_lot::{Mutex, MutexGuard};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
 use super::encoding::{EncodingError, decode, encode};
 use super::frames::{FrameError, Frames, io_error, read_whole};
 use super::state::State;
 use super::{LogId, SnapshotMeta};
-use serde::{Deserialize, Serialize};
-use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use thiserror::Error;
 
 /// How many snapshots stay on disk.
 pub(crate) const SNAPSHOTS_KEPT: usize = 3;
@@ -141,7 +143,7 @@ impl Snapshots {
 
     /// No code panics while it holds the lock; if one did, the newest is still a snapshot.
     fn lock(&self) -> MutexGuard<'_, Option<Snapshot>> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.newest.lock()
     }
 }
 

@@ -18,9 +18,10 @@ mod survey;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use vnode::service::Service;
@@ -314,7 +315,7 @@ impl ReplicaState {
 
     /// Makes the record durable. Blocks.
     pub(crate) fn save(&self) -> Result<(), StoreError> {
-        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = self.file.lock();
         let unsaved = {
             let state = self.lock();
             (state.record != state.saved).then(|| state.record.clone())
@@ -348,7 +349,7 @@ impl ReplicaState {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

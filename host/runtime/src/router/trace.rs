@@ -1,7 +1,6 @@
 //! Records which vnodes took part in a traced command.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use vnode::failure::Failure;
 use vnode::trace::{Step, first_word, untraced};
@@ -16,13 +15,13 @@ pub(crate) struct Recorder(Mutex<Vec<Step>>);
 
 impl Recorder {
     fn add(&self, step: Step) {
-        let mut steps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut steps = self.0.lock();
         steps.push(step);
     }
 
     /// The steps, in the order of their answers.
     pub(crate) fn into_steps(self) -> Vec<Step> {
-        self.0.into_inner().unwrap_or_else(PoisonError::into_inner)
+        self.0.into_inner()
     }
 }
 

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use vnode::failure::Failure;
@@ -84,7 +85,7 @@ struct Shared {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Queues> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queues.lock()
     }
 }
 
@@ -182,8 +183,7 @@ fn work(shared: &Shared) {
             return;
         }
         let Some((service, loan)) = queues.next(shared.most) else {
-            let waited = shared.more.wait(queues);
-            queues = waited.unwrap_or_else(PoisonError::into_inner);
+            shared.more.wait(&mut queues);
             continue;
         };
         drop(queues);

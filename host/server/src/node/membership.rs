@@ -1,9 +1,10 @@
 //! The node's place in its cluster, as it starts: which ring, which map, and the door for other nodes.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::sync::mpsc;
@@ -256,7 +257,7 @@ pub(super) fn ring_keeper(data_dir: &Arc<Mutex<DataDir>>) -> KeepRing {
     Box::new(move |size| match data_dir.upgrade() {
         Some(data_dir) => {
             let data_dir = data_dir.lock();
-            keep_ring(&mut data_dir.unwrap_or_else(PoisonError::into_inner), size)
+            keep_ring(&mut data_dir, size)
         }
         // The node has ended, and another process may have the directory.
         None => Ok(()),

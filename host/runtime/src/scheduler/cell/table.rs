@@ -1,9 +1,10 @@
 //! All cells of a node, by number: those for the ring that there is, and for those before and after it.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use vnode::{Figures, Vnode};
 use vnode_ring::index::GENERATIONS;
 use vnode_ring::{NodeName, PartitionId, RingSize};
@@ -252,7 +253,7 @@ impl VnodeTable {
     /// The cell, for a moment: nobody runs a guest while he holds it.
     pub fn lock(&self, number: usize) -> Option<MutexGuard<'_, VnodeCell>> {
         let cell = self.cell(number)?;
-        Some(cell.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(cell.lock())
     }
 }
 
