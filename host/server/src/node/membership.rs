@@ -256,7 +256,7 @@ pub(super) fn ring_keeper(data_dir: &Arc<Mutex<DataDir>>) -> KeepRing {
     let data_dir = Arc::downgrade(data_dir);
     Box::new(move |size| match data_dir.upgrade() {
         Some(data_dir) => {
-            let data_dir = data_dir.lock();
+            let mut data_dir = data_dir.lock();
             keep_ring(&mut data_dir, size)
         }
         // The node has ended, and another process may have the directory.
