@@ -46,15 +46,17 @@ fn the_readme_works_when_pasted() {
     shell.run("target/release/host --vnode kv --vnode ping --vnode counter > node.log 2>&1 &");
     shell.run("target/release/host cluster wait --for ready --timeout 3m");
 
-    // The target folder and lock file of the other test guests, whose dependencies are compiled.
+    // With the target folder, profile and lock file of tests/guests, the dependencies are compiled
+    // already.
     let target = root().join("target/test-guests");
     shell.run(&format!("export CARGO_TARGET_DIR='{}'", arg(&target)));
+    shell.run("export CARGO_PROFILE_RELEASE_STRIP=true CARGO_PROFILE_RELEASE_OPT_LEVEL=1");
     let built = format!("'{}'/wasm32-wasip2", arg(&target));
     for mut step in steps_of("README.md") {
         step.command = step.command.replace("target/wasm32-wasip2", &built);
         shell.check(&step);
         if step.command.starts_with("host new ") {
-            let lock = repository().join("Cargo.lock");
+            let lock = repository().join("tests/guests/Cargo.lock");
             fs::copy(lock, folder.path().join("hits/Cargo.lock")).expect("a lock file");
         }
     }
