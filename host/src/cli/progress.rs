@@ -14,7 +14,7 @@ const SPINNER: &str = "{spinner} {wide_msg} {elapsed}";
 /// For a number of things, such as partitions.
 const COUNT: &str = "{spinner} {bar:22} {pos}/{len}  {wide_msg} {elapsed}";
 /// For a known duration; the message says how much of it has passed.
-const TIME: &str = "{bar:16} {wide_msg}";
+const TIME: &str = "{bar:12} {wide_msg}";
 const TICK: Duration = Duration::from_millis(100);
 
 /// One line that shows progress. It is erased when this is dropped.
@@ -27,14 +27,15 @@ impl Bar {
         if !session.is_live() || session.wants_json() || !std::io::stderr().is_terminal() {
             return Self(ProgressBar::hidden());
         }
-        let bar = Self::on(ProgressDrawTarget::stderr());
+        let bar = Self::on(ProgressDrawTarget::stderr(), message);
         bar.spin(message);
         bar.0.enable_steady_tick(TICK);
         bar
     }
 
-    fn on(target: ProgressDrawTarget) -> Self {
-        Self(ProgressBar::with_draw_target(None, target).with_finish(ProgressFinish::AndClear))
+    fn on(target: ProgressDrawTarget, message: &str) -> Self {
+        let bar = ProgressBar::with_draw_target(None, target).with_message(message.to_owned());
+        Self(bar.with_finish(ProgressFinish::AndClear))
     }
 
     /// Whether the user sees it.
@@ -138,7 +139,7 @@ mod tests {
     #[test]
     fn a_terminal_gets_a_bar_that_goes() {
         let screen = Screen::default();
-        let bar = Bar::on(ProgressDrawTarget::term_like(Box::new(screen.clone())));
+        let bar = Bar::on(ProgressDrawTarget::term_like(Box::new(screen.clone())), "");
         let shows = |part: &str| assert!(screen.text().contains(part), "{}", screen.text());
         assert_eq!(screen.text(), "");
         bar.count(0, 42, "why");
@@ -146,7 +147,7 @@ mod tests {
         bar.count(21, 42, "why");
         shows(&format!("{}{} 21/42", "█".repeat(11), "░".repeat(11)));
         bar.time(Duration::from_secs(1), Duration::from_secs(4), "1s of 4s");
-        shows(&format!("{}{} 1s of 4s", "█".repeat(4), "░".repeat(12)));
+        shows(&format!("{}{} 1s of 4s", "█".repeat(3), "░".repeat(9)));
         bar.spin("b is exiting");
         shows("b is exiting");
         assert!(!screen.text().contains(['█', '░']));
