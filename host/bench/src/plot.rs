@@ -15,9 +15,9 @@ use scale::Axis;
 /// Layout, in pixels.
 const WIDTH: u32 = 960;
 const HEADER_HEIGHT: u32 = 62;
-const PANEL_HEIGHT: u32 = 322;
+const PANEL_HEIGHT: u32 = 330;
 const PANEL_TITLE_HEIGHT: i32 = 30;
-const X_LABELS_HEIGHT: i32 = 50;
+const X_LABELS_HEIGHT: i32 = 44;
 const Y_LABELS_WIDTH: i32 = 84;
 const LEGEND_WIDTH: u32 = 150;
 /// Characters that fit beside a mark, and in the legend.
@@ -91,6 +91,7 @@ fn draw_panel(area: &Area<'_>, panel: &Panel) -> Drawn {
     let (plot, legend) = area.split_horizontally(WIDTH - LEGEND_WIDTH);
     let mut chart = ChartBuilder::on(&plot)
         .margin_top(PANEL_TITLE_HEIGHT)
+        .margin_bottom(14)
         .margin_left(10)
         .x_label_area_size(X_LABELS_HEIGHT)
         .y_label_area_size(Y_LABELS_WIDTH - 10)
