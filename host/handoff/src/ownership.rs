@@ -4,7 +4,7 @@
 //! rows). After that the partition is frozen for a moment by `vnode_cluster`'s hand-over, the rest follows in the same way, and the
 //! *flip* is committed. Rows are merged where they arrive, so nothing is lost or counted twice however often they are sent. A copy
 //! that was interrupted goes on at its last page; what either node has lost since is found by the trees. What is left here after
-//! the flip is kept for a while and then removed (*cleanup*), see `hints`.
+//! the flip is kept for a while and then removed (*cleanup*), see `hinted`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

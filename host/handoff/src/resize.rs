@@ -7,7 +7,7 @@
 //! was away, or starts again, does the same with more to copy. Rows of partitions that other nodes own go the same way, and from
 //! there home like all hints.
 //!
-//! Copying is merging, so nothing is lost or counted twice however often it is done. [`copying`] does that, [`seating`] has the cells of
+//! Copying is merging, so nothing is lost or counted twice however often it is done. [`copying`] does that, [`placement`] has the cells of
 //! both rings, and this file is the course of it all.
 
 mod copying;

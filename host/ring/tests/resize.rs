@@ -121,7 +121,7 @@ fn refusal(error: MapError) -> ResizeError {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// RI10: whatever the cluster, the ring is the old one until the flip and the new one after it; the flip moves no key from one
+    /// Whatever the cluster, the ring is the old one until the flip and the new one after it; the flip moves no key from one
     /// node to another, and the end is as good a ring as one that was claimed at that size.
     #[test]
     fn a_resize_keeps_every_key_on_its_nodes(

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! node.toml   who the node is: name, random id, cluster, ring, services; sealed with a checksum
-//! store/      rows (see store/mod.rs); unused when rows are kept in memory
+//! store/      rows (see disk.rs); unused when rows are kept in memory
 //! cluster/    the consensus: its log, and snapshots of the cluster map
 //! guests/     component bytes, each file named by its sha-256
 //! cache/      compiled guests; may be deleted at any time, and may be there before the node

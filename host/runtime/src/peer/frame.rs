@@ -19,7 +19,7 @@
 //! time (see [`id`]).
 //!
 //! An answer is a RESP3 value, or what `vnode::replica` says of objects; if the request was traced, the version of the vnode's guest
-//! may come first (`coordinator::trace::sign`).
+//! may come first (`vnode::trace::sign`).
 //!
 //! A command's words stay where they were read: a [`CommandArgs`] is ranges of the buffer. That is why this is laid out by hand and
 //! not encoded like the other messages between nodes.

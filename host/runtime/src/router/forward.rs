@@ -2,7 +2,7 @@
 //!
 //! Each command carries the epoch at which its node was chosen. A node that is behind waits until it knows that epoch; a node
 //! that is ahead, and does not own the partition any more, answers `stale`, and the command is sent again once its sender
-//! knows as much (RI1: one owner for each partition at each epoch).
+//! knows as much (invariant 12: one owner for each partition at each epoch).
 
 use std::rc::Rc;
 use std::sync::Arc;
