@@ -6,33 +6,54 @@ use std::process::ExitCode;
 use anyhow::Context;
 use tracing_subscriber::EnvFilter;
 use vnode_config::{Config, LogFormat, expand_log_targets};
-use vnode_host::cli::{self, Exit, Invocation};
+use vnode_host::cli::{self, Exit, Invocation, JsonError};
 
 /// Buffers are freed on other threads than they were made on, which the system's allocator is slow at.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 pub(crate) fn main() -> ExitCode {
-    let invocation = match cli::parse(std::env::args_os()) {
+    let words: Vec<_> = std::env::args_os().collect();
+    let mut output = Output {
+        out: io::stdout(),
+        used: false,
+        reader_left: false,
+    };
+    // From here on, an error that cannot be printed is ignored: the exit code still reports it.
+    let invocation = match cli::parse(words.iter().cloned()) {
         Ok(invocation) => invocation,
         Err(error) => {
-            // Help and version are an "error" with exit code 0. A closed pipe is nobody's problem here.
+            // Help and version are an "error" for standard output, with exit code 0.
+            if error.use_stderr() && cli::asks_for_json(&words) {
+                let _ = writeln!(output, "{}", JsonError::from(&error));
+            }
             let _ = error.print();
             return u8::try_from(error.exit_code()).map_or(ExitCode::FAILURE, ExitCode::from);
         }
-    };
-    let mut output = Output {
-        out: io::stdout(),
-        reader_left: false,
     };
     match run(&invocation, &mut output) {
         Ok(exit) => exit.into(),
         Err(_) if output.reader_left => ExitCode::SUCCESS,
         Err(error) => {
-            let _ = writeln!(io::stderr(), "{}", cli::render(&error));
+            let _ = report(&error, invocation.wants_json(), &mut output);
             cli::exit_of(&error).into()
         }
     }
+}
+
+/// Prints an error as text to standard error, and under `--format json` also to standard output.
+///
+/// If the command has printed a result already, standard output must stay one JSON document, so the
+/// JSON error goes to standard error in place of the text.
+fn report(error: &anyhow::Error, json: bool, output: &mut Output) -> io::Result<()> {
+    if json && output.used {
+        return writeln!(io::stderr(), "{}", JsonError::from(error));
+    }
+    let printed = match json {
+        true => writeln!(output, "{}", JsonError::from(error)),
+        false => Ok(()),
+    };
+    writeln!(io::stderr(), "{}", cli::render(error)).and(printed)
 }
 
 fn run(invocation: &Invocation, output: &mut Output) -> anyhow::Result<Exit> {
@@ -82,11 +103,14 @@ fn start_logging(config: &Config, invocation: &Invocation) -> anyhow::Result<()>
 /// ends a connection leaves the same one.
 struct Output {
     out: Stdout,
+    /// Whether anything has been written.
+    used: bool,
     reader_left: bool,
 }
 
 impl Write for Output {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.used |= !bytes.is_empty();
         let written = self.out.write(bytes);
         self.note(&written);
         written

@@ -1,6 +1,7 @@
 //! A running node: assembles the data plane and its managers, and serves HTTP and metrics.
 
 pub mod about;
+mod capacity;
 #[doc(hidden)]
 pub mod compat;
 pub mod coordinator;
@@ -8,7 +9,10 @@ pub mod health;
 pub mod http;
 pub mod metrics;
 pub mod node;
+mod open_files;
+mod peer_address;
 mod rpc;
+mod shared;
 pub mod stats;
 mod supervisor;
 pub mod vnodes;

@@ -4,13 +4,11 @@
 //! directory) is asked in an order that leaves nothing written when the answer is no.
 
 mod banner;
-pub(crate) mod capacity;
 mod frontends;
 mod guests;
 mod joining;
 mod listener;
 mod membership;
-mod open_files;
 #[cfg(feature = "sim")]
 pub mod simulated;
 mod socket;
@@ -31,17 +29,15 @@ use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 use vnode::service::Service;
+use vnode_cluster::ClusterError;
 use vnode_cluster::join::JoinError;
 use vnode_cluster::tls::{Tls, TlsError};
-use vnode_cluster::{Cluster, ClusterError};
 use vnode_config::{Config, StorageKind};
-use vnode_handoff::HandoffManager;
 use vnode_handoff::resize::KeepRing;
-use vnode_ring::{HashId, IndexError, NodeName, PlanId, RingError};
-use vnode_rollout::RolloutManager;
+use vnode_ring::{HashId, IndexError, NodeName, RingError};
 use vnode_runtime::clock::now_ms;
 use vnode_runtime::scheduler::inbox::Message;
-use vnode_runtime::{Limits, Runtime, Stamps};
+use vnode_runtime::{Limits, Stamps};
 use vnode_store::data_dir::{DataDir, DataDirError};
 use vnode_store::{Acknowledge, Engine, StoreError};
 use vnode_wasm::Placement;
@@ -52,13 +48,13 @@ use self::membership::Membership;
 use self::startup::Startup;
 use self::storage::open_store;
 use crate::about::About;
+use crate::capacity::Shortage;
 use crate::coordinator::Coordinator;
-use crate::health::HealthReport;
 use crate::metrics::Metrics;
-use crate::stats::Stats;
+use crate::open_files;
 
+pub use crate::shared::{Addresses, Shared};
 pub use guests::{BUILT_IN, GuestError, component, inspect};
-pub(crate) use open_files::http_connections_max;
 
 /// Time for the last HTTP answers of a node that ends.
 const HTTP_END_WITHIN: Duration = Duration::from_secs(1);
@@ -147,62 +143,11 @@ fn system(what: &'static str) -> impl FnOnce(std::io::Error) -> NodeError {
     move |source| NodeError::System { what, source }
 }
 
-/// What every part of a running node may look at.
-pub struct Shared {
-    /// Name of the node.
-    pub name: NodeName,
-    /// Random name of this start of the node, hexadecimal.
-    pub run_id: String,
-    /// Its settings.
-    pub config: Config,
-    /// Services, routing and executors.
-    pub coordinator: Arc<Coordinator>,
-    /// What the node knows of its cluster, and can ask of it.
-    pub cluster: Arc<Cluster>,
-    /// The plan that this node has shown last.
-    pub shown_plan: std::sync::Mutex<Option<PlanId>>,
-    /// The last minutes, second by second.
-    pub stats: Arc<Stats>,
-    /// The store.
-    pub engine: Arc<Engine>,
-    /// Prometheus.
-    pub metrics: Metrics,
-    /// Addresses that clients use.
-    pub addresses: Addresses,
-    /// When it started.
-    pub started: Instant,
-    /// Where a front door asks for the end of the node.
-    pub drain: tokio::sync::Notify,
-}
-
-impl Shared {
-    /// The data plane.
-    pub fn runtime(&self) -> &Arc<Runtime> {
-        &self.coordinator.runtime
+impl From<Shortage> for NodeError {
+    fn from(shortage: Shortage) -> Self {
+        let why = format!("{shortage}\n  next: {}", shortage.hint());
+        system("start the vnodes")(std::io::Error::other(why))
     }
-
-    pub(crate) fn handoff(&self) -> &Arc<HandoffManager> {
-        &self.coordinator.handoff
-    }
-
-    pub(crate) fn rollouts(&self) -> &Arc<RolloutManager> {
-        &self.coordinator.rollouts
-    }
-
-    pub(crate) fn health(&self) -> &Arc<HealthReport> {
-        &self.coordinator.health
-    }
-}
-
-/// Where a node listens.
-#[derive(Clone, Copy, Debug)]
-pub struct Addresses {
-    /// Redis clients.
-    pub resp: SocketAddr,
-    /// HTTP.
-    pub http: SocketAddr,
-    /// Other nodes.
-    pub peer: SocketAddr,
 }
 
 /// A running node.

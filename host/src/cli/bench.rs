@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use reports::Folder;
-use serde::Deserialize;
 use serde_json::Value;
+use vnode_api::cluster::{Cluster, Member, MemberStatus};
 use vnode_bench::figures::{grouped, latency, rate};
 use vnode_bench::report::{ClusterView, Report};
 use vnode_bench::{Fault, Progress, Settings, Window, Workload};
@@ -110,29 +110,6 @@ fn faults(args: &BenchRun) -> anyhow::Result<Vec<Fault>> {
     Ok(args.during.clone())
 }
 
-/// The answer of `/v1/cluster`, as far as it is of use here.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct View {
-    epoch: u64,
-    ring_size: u32,
-    members: Vec<Member>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Member {
-    status: String,
-    up: bool,
-    addresses: Addresses,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Addresses {
-    resp: String,
-}
-
 /// The nodes to load: those that were named, else all that the endpoint knows to be up. With named ones the endpoint need not answer.
 fn targets(
     session: &Session<'_>,
@@ -148,8 +125,9 @@ fn targets(
         return Ok((known.ok().map(|(view, _)| view), nodes));
     }
     let (view, members) = known?;
-    let serves =
-        |member: &&Member| member.up && matches!(member.status.as_str(), "valid" | "leaving");
+    let serves = |member: &&Member| {
+        member.is_up() && matches!(member.status, MemberStatus::Valid | MemberStatus::Leaving)
+    };
     let nodes: Vec<SocketAddr> = members
         .iter()
         .filter(serves)
@@ -164,21 +142,22 @@ fn targets(
 }
 
 fn ask(client: &Client) -> Result<(ClusterView, Vec<Member>), ClientError> {
-    let body = client.get("/v1/cluster", &[])?;
-    let View {
+    let body = client.get("/v1/cluster")?;
+    let Cluster {
         epoch,
         ring_size,
         members,
-    } = client.view(body.clone())?;
-    let services = client.get("/v1/services", &[])?;
-    let status = client.get("/v1/status", &[])?;
+        ..
+    } = client.view(&body)?;
+    let services = client.get("/v1/services")?;
+    let status = client.get("/v1/status")?;
     let part = |value: &Value, name: &str| value.get(name).cloned().unwrap_or_default();
     let view = ClusterView {
         endpoint: client.endpoint().to_owned(),
         epoch,
-        ring_size,
-        members: client.view(part(&body, "members"))?,
-        services: client.view(part(&services, "services"))?,
+        ring_size: ring_size.into(),
+        members: client.view(&part(&body, "members"))?,
+        services: client.view(&part(&services, "services"))?,
         storage: part(&status, "storage"),
     };
     Ok((view, members))

@@ -3,13 +3,13 @@
 use std::ffi::OsString;
 use std::io::IsTerminal;
 
-use serde_json::{Value, json};
+use vnode_api::command::{Arguments, CommandReply, CommandRequest, TraceStep};
+use vnode_api::service::{Service, Services};
 
 use super::args::Call;
 use super::output::Session;
 use super::reply;
 use super::report::{Exit, Failure};
-use super::services::{Body, Service};
 use super::table::Table;
 
 /// Finds the service, runs the command, prints the reply.
@@ -20,27 +20,27 @@ pub(super) fn call(session: &mut Session<'_>, args: &Call) -> anyhow::Result<Exi
         .map(|word| word.to_string_lossy().into_owned())
         .unwrap_or_default();
     let client = session.client()?;
-    let body: Body = client.view(client.get("/v1/services", &[])?)?;
+    let body: Services = client.fetch("/v1/services")?;
     let (service, command) = find(&body.services, &name)?;
     let path = format!("/v1/services/{service}/commands/{command}");
-    let words: Vec<Value> = words.map(|word| reply::encode(&bytes(word))).collect();
-    let mut call = json!({ "args": words });
-    if let (true, Value::Object(call)) = (args.trace, &mut call) {
-        call.insert("trace".into(), true.into());
-    }
-    let body = client.post(&path, &call)?;
-    let value = body.get("value").unwrap_or(&Value::Null);
+    let request = CommandRequest {
+        args: Arguments(words.map(|word| reply::encode(&bytes(word))).collect()),
+        trace: args.trace,
+        ..CommandRequest::default()
+    };
+    let body = client.post(&path, &request)?;
+    let CommandReply { value, replicas } = client.view(&body)?;
     if session.wants_json() {
         session.print_json(&body)?;
     } else if std::io::stdout().is_terminal() {
-        session.print(&reply::pretty(value))?;
+        session.print(&reply::pretty(&value))?;
     } else {
-        session.out.write_all(&reply::raw(value))?;
+        session.out.write_all(&reply::raw(&value))?;
     }
     if args.trace && !session.wants_json() {
-        session.print(&trace(&body))?;
+        session.print(&trace(replicas.as_deref().unwrap_or_default()))?;
     }
-    Ok(if reply::is_error(value) {
+    Ok(if reply::is_error(&value) {
         Exit::Failed
     } else {
         Exit::Ok
@@ -48,7 +48,7 @@ pub(super) fn call(session: &mut Session<'_>, args: &Call) -> anyhow::Result<Exi
 }
 
 /// A line for each vnode that had a part.
-fn trace(body: &Value) -> String {
+fn trace(steps: &[TraceStep]) -> String {
     let mut table = Table::new(&[
         "NODE",
         "PARTITION",
@@ -57,22 +57,15 @@ fn trace(body: &Value) -> String {
         "MICROSECONDS",
         "VERSION",
     ]);
-    let replicas = body.get("replicas").and_then(Value::as_array);
-    for replica in replicas.into_iter().flatten() {
-        let cell = |name| match replica.get(name) {
-            Some(Value::String(text)) => text.clone(),
-            Some(Value::Null) | None => "-".into(),
-            Some(other) => other.to_string(),
-        };
-        let names = [
-            "node",
-            "partition",
-            "kind",
-            "outcome",
-            "microseconds",
-            "version",
-        ];
-        table.row(names.map(cell));
+    for step in steps {
+        table.row([
+            step.node.clone(),
+            step.partition.to_string(),
+            step.kind.to_string(),
+            step.outcome.clone(),
+            step.microseconds.to_string(),
+            step.version.clone().unwrap_or_else(|| "-".into()),
+        ]);
     }
     table.to_string()
 }
@@ -124,11 +117,13 @@ fn find<'a>(services: &'a [Service], name: &str) -> Result<(&'a str, &'a str), F
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn commands_are_found_by_either_name_in_any_case() {
-        let body: Body = serde_json::from_value(json!({"services": [
+        let body: Services = serde_json::from_value(json!({"services": [
             {"name": "kv", "commands": [{"name": "GET"}, {"name": "A.B"}]},
             {"name": "ping", "commands": [{"name": "PING"}, {"name": "GET"}]},
         ]}))

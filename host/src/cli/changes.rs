@@ -1,9 +1,6 @@
 //! Changes of the cluster: how they are staged, forgotten, and put in words.
 
-use std::fmt;
-
-use serde::Deserialize;
-use serde_json::{Value, json};
+use vnode_api::changes::{Change, ChangeAction, ChangeOutcome, ChangeRequest, Cleared};
 
 use super::args;
 use super::output::Session;
@@ -12,72 +9,63 @@ use super::report::Exit;
 /// How a location that is none is written.
 const NOWHERE: &str = "none";
 
-/// A change that waits for its commit; the same keys in every answer that has one.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Change {
-    action: String,
-    node: String,
-    by: Option<String>,
-    location: Option<String>,
-    weight: Option<u16>,
-    ring_size: Option<u16>,
-    epoch: Option<u64>,
-    /// Its join was taken back.
-    withdrawn: bool,
-    /// It ends, whether or not the cluster knows.
-    gives_up: bool,
-    /// It has joined as the member that it was before, which needs no plan.
-    returned: bool,
-}
-
-impl fmt::Display for Change {
-    /// `+` comes, `-` goes, `~` changes.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { action, node, .. } = self;
-        let mark = match action.as_str() {
-            "join" => '+',
-            "leave" | "force-remove" => '-',
-            _ => '~',
-        };
-        if let Some(partitions) = self.ring_size {
-            return write!(f, "{mark} {action} the ring to {partitions} partitions");
-        }
-        write!(f, "{mark} {action} {node}")?;
-        if let Some(by) = &self.by {
-            write!(f, " by {by}")?;
-        }
-        match (action.as_str(), &self.location, self.weight) {
-            ("location", place, _) => write!(f, " {}", place.as_deref().unwrap_or(NOWHERE)),
-            (_, _, Some(weight)) => write!(f, " {weight}"),
-            _ => Ok(()),
-        }
+/// A change in one line, marked `+` if a member comes, `-` if one goes, and `~` otherwise.
+pub(super) fn describe(change: &Change) -> String {
+    let Change { action, node, .. } = change;
+    let mark = match action {
+        ChangeAction::Join => '+',
+        ChangeAction::Leave | ChangeAction::ForceRemove => '-',
+        _ => '~',
+    };
+    if let Some(partitions) = change.ring_size {
+        return format!("{mark} {action} the ring to {partitions} partitions");
     }
+    let parameter = match (&change.by, &change.location, change.weight) {
+        (Some(by), _, _) => format!(" by {by}"),
+        (_, Some(place), _) => format!(" {}", place.as_deref().unwrap_or(NOWHERE)),
+        (_, _, Some(weight)) => format!(" {weight}"),
+        _ => String::new(),
+    };
+    format!("{mark} {action} {node}{parameter}")
 }
 
-/// What a command asks of `POST /v1/changes`, if it is one that changes something.
-pub(super) fn wish(command: &args::Cluster) -> Option<Value> {
+/// The body of `POST /v1/changes` for a command, if the command stages a change.
+pub(super) fn request(command: &args::Cluster) -> Option<ChangeRequest> {
     use args::Cluster;
+    let of = |action, node: Option<&String>| ChangeRequest {
+        action,
+        node: node.cloned(),
+        ..ChangeRequest::default()
+    };
+    let replace = |action, pair: &args::Pair| ChangeRequest {
+        by: Some(pair.new.clone()),
+        ..of(action, Some(&pair.old))
+    };
     Some(match command {
-        Cluster::Join { address } => json!({ "action": "join", "address": address }),
-        Cluster::Leave { node: None } => json!({ "action": "leave" }),
-        Cluster::Leave { node: Some(node) } => json!({ "action": "leave", "node": node }),
-        Cluster::Replace(args::Pair { old, new }) => {
-            json!({ "action": "replace", "node": old, "by": new })
-        }
-        Cluster::ForceReplace(args::Pair { old, new }) => {
-            json!({ "action": "force-replace", "node": old, "by": new })
-        }
-        Cluster::ForceRemove { node } => json!({ "action": "force-remove", "node": node }),
-        Cluster::Down { node } => json!({ "action": "down", "node": node }),
+        Cluster::Join { address } => ChangeRequest {
+            address: Some(address.clone()),
+            ..of(ChangeAction::Join, None)
+        },
+        Cluster::Leave { node } => of(ChangeAction::Leave, node.as_ref()),
+        Cluster::Replace(pair) => replace(ChangeAction::Replace, pair),
+        Cluster::ForceReplace(pair) => replace(ChangeAction::ForceReplace, pair),
+        Cluster::ForceRemove { node } => of(ChangeAction::ForceRemove, Some(node)),
+        Cluster::Down { node } => of(ChangeAction::Down, Some(node)),
         Cluster::Location { node, place } => {
             let place = Some(place).filter(|place| !place.is_empty() && *place != NOWHERE);
-            json!({ "action": "location", "node": node, "location": place })
+            ChangeRequest {
+                location: Some(place.cloned()),
+                ..of(ChangeAction::Location, Some(node))
+            }
         }
-        Cluster::Weight { node, weight } => {
-            json!({ "action": "weight", "node": node, "weight": weight })
-        }
-        Cluster::Resize { partitions } => json!({ "action": "resize", "ring_size": partitions }),
+        Cluster::Weight { node, weight } => ChangeRequest {
+            weight: Some(*weight),
+            ..of(ChangeAction::Weight, Some(node))
+        },
+        Cluster::Resize { partitions } => ChangeRequest {
+            ring_size: Some(*partitions),
+            ..of(ChangeAction::Resize, None)
+        },
         Cluster::Status
         | Cluster::Plan
         | Cluster::Commit(_)
@@ -87,26 +75,28 @@ pub(super) fn wish(command: &args::Cluster) -> Option<Value> {
 }
 
 /// Sends one change.
-pub(super) fn stage(session: &mut Session<'_>, wish: &Value) -> anyhow::Result<Exit> {
+pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.post("/v1/changes", wish)?;
+    let body = client.post("/v1/changes", request)?;
     if session.wants_json() {
         session.print_json(&body)?;
         return Ok(Exit::Ok);
     }
-    let change: Change = client.view(body)?;
-    let text = match change.action.as_str() {
-        "down" => format!(
+    let outcome: ChangeOutcome = client.view(&body)?;
+    let change = &outcome.change;
+    let withdrawn = outcome.withdrawn == Some(true);
+    let text = match change.action {
+        ChangeAction::Down => format!(
             "{} is down{}: it keeps its partitions, and only its own transfers wait for it\n",
             change.node,
-            change
+            outcome
                 .epoch
                 .map(|epoch| format!(", ring v{epoch}"))
                 .unwrap_or_default()
         ),
-        _ if change.gives_up => {
+        _ if outcome.gives_up == Some(true) => {
             let node = &change.node;
-            let listed = match change.withdrawn {
+            let listed = match withdrawn {
                 true => String::new(),
                 false => format!(
                     "No member of that cluster answered: if it is listed there, `host cluster leave {node}` takes it off\n"
@@ -116,27 +106,23 @@ pub(super) fn stage(session: &mut Session<'_>, wish: &Value) -> anyhow::Result<E
                 "{node} gives up joining and ends; after a restart it is a cluster of its own with the data that it still has\n{listed}"
             )
         }
-        _ if change.withdrawn => format!("{} is no longer joining and stops\n", change.node),
-        "join" if change.returned => format!(
+        _ if withdrawn => format!("{} is no longer joining and stops\n", change.node),
+        ChangeAction::Join if outcome.returned == Some(true) => format!(
             "{} is a member again and refills its partitions\nWait for it with:  host cluster wait\n",
             change.node
         ),
-        "join" => format!(
-            "staged: {change}\nWhat it holds is on its way into that cluster, and can be read again once it is there (`host cluster wait`)\n\
-             Review it with:  host cluster plan\n"
+        ChangeAction::Join => format!(
+            "staged: {}\nWhat it holds is on its way into that cluster, and can be read again once it is there (`host cluster wait`)\n\
+             Review it with:  host cluster plan\n",
+            describe(change)
         ),
-        _ => format!("staged: {change}\nReview it with:  host cluster plan\n"),
+        _ => format!(
+            "staged: {}\nReview it with:  host cluster plan\n",
+            describe(change)
+        ),
     };
     session.print(&text)?;
     Ok(Exit::Ok)
-}
-
-/// What `DELETE /v1/changes` says.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Cleared {
-    /// Those that were to join.
-    withdrawn: Vec<String>,
 }
 
 /// Forgets what is staged.
@@ -147,7 +133,7 @@ pub(super) fn clear(session: &mut Session<'_>) -> anyhow::Result<Exit> {
         session.print_json(&body)?;
         return Ok(Exit::Ok);
     }
-    let cleared: Cleared = client.view(body)?;
+    let cleared: Cleared = client.view(&body)?;
     for node in cleared.withdrawn {
         session.print(&format!("{node} is no longer joining and stops\n"))?;
     }
@@ -157,6 +143,8 @@ pub(super) fn clear(session: &mut Session<'_>) -> anyhow::Result<Exit> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::super::testing::FakeNode;
     use super::super::{exit_of, render};
     use super::*;
@@ -242,7 +230,7 @@ mod tests {
             place: String::new(),
         };
         let expected = json!({"action": "location", "node": "b", "location": null});
-        assert_eq!(wish(&command), Some(expected));
+        assert_eq!(json!(request(&command)), expected);
     }
 
     #[test]

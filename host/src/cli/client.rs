@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use vnode_api::problem::Problem;
 
 /// Most bytes of one answer, above the largest reply of a coverage command in JSON.
 const ANSWER_BYTES_MAX: u64 = 1 << 30;
@@ -91,16 +92,6 @@ impl ClientError {
     }
 }
 
-/// The body of an error, `application/problem+json`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Problem {
-    code: Option<String>,
-    title: Option<String>,
-    detail: Option<String>,
-    hint: Option<String>,
-}
-
 impl Client {
     /// A client of the node at `endpoint`.
     pub(super) fn new(endpoint: &str, timeout: Duration) -> Result<Self, ClientError> {
@@ -143,18 +134,29 @@ impl Client {
         &self.endpoint
     }
 
-    /// The body of a GET.
-    pub(super) fn get(&self, path: &str, query: &[(&str, String)]) -> Result<Value, ClientError> {
+    /// The response to a GET, as one of the API's types.
+    pub(super) fn fetch<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
+        self.view(&self.get(path)?)
+    }
+
+    /// The response to a GET. It stays JSON, so that `--format json` can print all of it.
+    pub(super) fn get(&self, path: &str) -> Result<Value, ClientError> {
+        self.get_with(path, &())
+    }
+
+    /// The response to a GET with a query.
+    pub(super) fn get_with(
+        &self,
+        path: &str,
+        query: &impl Serialize,
+    ) -> Result<Value, ClientError> {
         let url = format!("{}{path}", self.endpoint);
-        let mut request = self.agent.get(&url);
-        for (name, value) in query {
-            request = request.query(name, value);
-        }
+        let request = self.agent.get(&url).query_pairs(query_pairs(query));
         self.answer(&url, request.call())
     }
 
-    /// The body of a POST.
-    pub(super) fn post(&self, path: &str, body: &Value) -> Result<Value, ClientError> {
+    /// The response to a POST.
+    pub(super) fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, ClientError> {
         let url = format!("{}{path}", self.endpoint);
         self.answer(&url, self.agent.post(&url).send_json(body))
     }
@@ -163,14 +165,11 @@ impl Client {
     pub(super) fn post_bytes(
         &self,
         path: &str,
-        query: &[(&str, String)],
+        query: &impl Serialize,
         bytes: &[u8],
     ) -> Result<Value, ClientError> {
         let url = format!("{}{path}", self.endpoint);
-        let mut request = self.agent.post(&url);
-        for (name, value) in query {
-            request = request.query(name, value);
-        }
+        let request = self.agent.post(&url).query_pairs(query_pairs(query));
         match request.send(bytes) {
             // A node that has answered "too large" does not read on, and its answer may be lost with the connection.
             Err(ureq::Error::Io(source)) if is_cut_off(&source) => Err(ClientError::CutOff {
@@ -195,9 +194,9 @@ impl Client {
         Ok((status.is_success(), text))
     }
 
-    /// A body as the type that a command prints.
-    pub(super) fn view<T: DeserializeOwned>(&self, body: Value) -> Result<T, ClientError> {
-        serde_json::from_value(body).map_err(|source| ClientError::Foreign {
+    /// A response as one of the API's types.
+    pub(super) fn view<T: DeserializeOwned>(&self, body: &Value) -> Result<T, ClientError> {
+        T::deserialize(body).map_err(|source| ClientError::Foreign {
             url: self.endpoint.clone(),
             source: source.into(),
         })
@@ -212,7 +211,9 @@ impl Client {
         if !status.is_success() {
             let body: Value = serde_json::from_str(&body).unwrap_or_default();
             let problem = Problem::deserialize(&body).unwrap_or_default();
-            let detail = problem.detail.or(problem.title);
+            let detail = [problem.detail, problem.title]
+                .into_iter()
+                .find(|text| !text.is_empty());
             let detail = detail.unwrap_or_else(|| format!("the node answers {status} to {url}"));
             return Err(ClientError::Refused {
                 status: status.as_u16(),
@@ -273,6 +274,18 @@ impl Client {
             },
         }
     }
+}
+
+/// The fields of a query type as names and values.
+fn query_pairs(query: &impl Serialize) -> Vec<(String, String)> {
+    let Ok(Value::Object(fields)) = serde_json::to_value(query) else {
+        return Vec::new();
+    };
+    let pairs = fields.into_iter().map(|(name, value)| match value {
+        Value::String(text) => (name, text),
+        other => (name, other.to_string()),
+    });
+    pairs.collect()
 }
 
 /// Whether the other side ended a connection on which it had begun to read.

@@ -2,49 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use vnode_api::cluster::{Cluster, Member, MemberStatus};
 
-use super::changes::{self, Change};
 use super::output::Session;
 use super::report::Exit;
 use super::table::{banner, count, percent};
-use super::{args, plan, wait};
+use super::{args, changes, plan, wait};
 
 /// Columns of the tutorials' table.
 const WIDTH: usize = 79;
 /// The weight of a member that says nothing of it.
 const WEIGHT: u16 = 100;
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct View {
-    as_seen_by: Option<String>,
-    epoch: u64,
-    ready: Option<bool>,
-    claimant: Option<String>,
-    feature_level: Option<u16>,
-    feature_level_supported: u16,
-    members: Vec<Member>,
-    staged: Vec<Change>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Member {
-    name: String,
-    status: String,
-    up: Option<bool>,
-    ring_share: f64,
-    pending_share: Option<f64>,
-    location: Option<String>,
-    weight: Option<u16>,
-    host_version: Option<String>,
-}
-
 /// Any command about the cluster.
 pub(super) fn run(session: &mut Session<'_>, command: &args::Cluster) -> anyhow::Result<Exit> {
-    if let Some(wish) = changes::wish(command) {
-        return changes::stage(session, &wish);
+    if let Some(request) = changes::request(command) {
+        return changes::stage(session, &request);
     }
     match command {
         args::Cluster::Plan => plan::show(session),
@@ -58,17 +31,17 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Cluster) -> anyhow:
 /// Members with their share of the ring.
 fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.get("/v1/cluster", &[])?;
+    let body = client.get("/v1/cluster")?;
     if session.wants_json() {
         session.print_json(&body)?;
         return Ok(Exit::Ok);
     }
-    let view: View = client.view(body)?;
+    let view: Cluster = client.view(&body)?;
     session.print(&text(&view))?;
     Ok(Exit::Ok)
 }
 
-fn text(view: &View) -> String {
+fn text(view: &Cluster) -> String {
     let mut text = heading(view);
     text.push_str(&banner("Membership", WIDTH));
     text.push_str("Status     Ring    Pending    Node\n");
@@ -97,18 +70,18 @@ fn text(view: &View) -> String {
     };
     text.push_str(&format!(
         "Valid:{} / Leaving:{} / Exiting:{} / Joining:{} / Down:{}\n",
-        of("valid"),
-        of("leaving"),
-        of("exiting"),
-        of("joining"),
-        of("down")
+        of(MemberStatus::Valid),
+        of(MemberStatus::Leaving),
+        of(MemberStatus::Exiting),
+        of(MemberStatus::Joining),
+        of(MemberStatus::Down)
     ));
     text.push_str(&versions(view));
     if !view.staged.is_empty() {
         let changes = count(view.staged.len(), "staged change");
         text.push_str(&format!("{changes}, not committed:\n"));
         for change in &view.staged {
-            text.push_str(&format!("  {change}\n"));
+            text.push_str(&format!("  {}\n", changes::describe(change)));
         }
         text.push_str("Review them with:  host cluster plan\n");
     }
@@ -116,7 +89,7 @@ fn text(view: &View) -> String {
 }
 
 /// The members' host versions and the feature level; nothing if the node is too old to report them.
-fn versions(view: &View) -> String {
+fn versions(view: &Cluster) -> String {
     let Some(level) = view.feature_level else {
         return String::new();
     };
@@ -134,7 +107,7 @@ fn versions(view: &View) -> String {
         text.push_str(&format!("Host version {version}: {names}\n"));
     }
     text.push_str(&format!("Feature level {level}"));
-    let next = view.feature_level_supported;
+    let next = view.feature_level_supported.unwrap_or(level);
     if level < next {
         text.push_str(&format!(
             "; rises to {next} once every member is upgraded and up"
@@ -144,7 +117,7 @@ fn versions(view: &View) -> String {
 }
 
 /// Whose view it is; nothing for a node that does not say.
-fn heading(view: &View) -> String {
+fn heading(view: &Cluster) -> String {
     let Some(node) = &view.as_seen_by else {
         return String::new();
     };
@@ -157,12 +130,12 @@ fn heading(view: &View) -> String {
 }
 
 /// What is out of the ordinary about a member.
-fn notes(view: &View, member: &Member) -> String {
+fn notes(view: &Cluster, member: &Member) -> String {
     let mut notes = String::new();
     if view.claimant.as_ref() == Some(&member.name) {
         notes.push_str(" (C)");
     }
-    if member.up == Some(false) && member.status != "down" {
+    if member.up == Some(false) && member.status != MemberStatus::Down {
         notes.push_str(" unreachable");
     }
     if let Some(location) = &member.location {
@@ -199,9 +172,9 @@ mod tests {
             member("node2@127.0.0.1", 0.3125, Some(0.3125)),
             member("node3@127.0.0.1", 0.3125, None),
         ];
-        let view = View {
+        let view = Cluster {
             members,
-            ..View::default()
+            ..Cluster::default()
         };
         assert_eq!(
             text(&view),
@@ -224,10 +197,10 @@ Valid:3 / Leaving:0 / Exiting:0 / Joining:0 / Down:0
             up: Some(false),
             ..member("b", 1.0, Some(0.5))
         };
-        let view = View {
+        let view = Cluster {
             claimant: Some("b".into()),
             members: vec![away],
-            ..View::default()
+            ..Cluster::default()
         };
         let text = text(&view);
         assert!(

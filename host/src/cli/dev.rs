@@ -15,6 +15,7 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{SignalKind, signal};
+use vnode_api::service::Services;
 use vnode_wasm::digest_of;
 
 use self::fleet::{Fleet, Started};
@@ -24,7 +25,7 @@ use super::client::Client;
 use super::guest::{self, Inspection};
 use super::output::{ANSWER, Session};
 use super::report::{Exit, Failure, render};
-use super::{build, rollout, services, wait};
+use super::{build, rollout, wait};
 
 /// Time of the nodes to become one cluster, and of a version to run on all of them.
 const WITHIN: Duration = Duration::from_secs(60);
@@ -277,12 +278,12 @@ impl Swapping {
         };
         let bytes = rollout::component(file)?;
         let digest = digest_of(&bytes);
-        let served: services::Body = self.client.view(self.client.get("/v1/services", &[])?)?;
+        let served: Services = self.client.fetch("/v1/services")?;
         if served.services.iter().any(|one| one.digest == digest) {
             return Ok(None);
         }
         let body = rollout::send(&self.client, &self.service, &bytes, &terms, false)?;
-        let begun = self.client.view(body)?;
+        let begun = self.client.view(&body)?;
         // How far it is does not matter in the time that it takes.
         let mut nobody = io::sink();
         let mut session = Session::new(&self.global, &mut nobody);

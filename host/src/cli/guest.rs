@@ -14,7 +14,7 @@ use vnode_wasm::{Guest, interface};
 use super::output::Session;
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
-use super::services::{CommandView, commands};
+use super::services::commands;
 use super::table::size;
 use crate::conformance::{self, Finding, Outcome};
 
@@ -238,11 +238,9 @@ fn interfaces(names: &[String]) -> String {
     }
 }
 
-/// The commands in the form that the API has them, so that there is one table.
-fn views(descriptor: &Descriptor) -> Vec<CommandView> {
-    let json = serde_json::to_value(&descriptor.commands).ok();
-    json.and_then(|json| serde_json::from_value(json).ok())
-        .unwrap_or_default()
+/// The commands as the API describes them, so that one function prints the table.
+fn views(descriptor: &Descriptor) -> Vec<vnode_api::service::Command> {
+    descriptor.commands.iter().map(Into::into).collect()
 }
 
 #[cfg(test)]

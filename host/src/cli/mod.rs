@@ -14,6 +14,7 @@ mod client;
 mod cluster;
 mod dev;
 pub mod guest;
+mod json_error;
 mod new;
 mod output;
 mod plan;
@@ -45,11 +46,11 @@ use std::ffi::OsString;
 use std::io::Write;
 
 use clap::{CommandFactory, FromArgMatches};
+use vnode_api::rollout::RolloutAction;
 use vnode_config::Config;
 
-use self::client::ClientError;
-
 pub use args::{Cli, Color, Command, Format, Global};
+pub use json_error::{JsonError, asks_for_json};
 pub use output::Session;
 pub use report::{Exit, Failure, exit_of, render};
 
@@ -108,21 +109,18 @@ impl Invocation {
         output::colours(self.cli.global.color)
     }
 
+    /// Whether `--format json` was given.
+    pub fn wants_json(&self) -> bool {
+        self.cli.global.format == Format::Json
+    }
+
     /// Runs any command but the one that starts a node.
     ///
     /// # Errors
-    /// Whatever went wrong, once; [`render`] makes it lines and [`exit_of`] the exit code.
+    /// Whatever went wrong, once; [`render`] and [`JsonError`] format it, and [`exit_of`] gives
+    /// the exit code.
     pub fn execute(&self, out: &mut dyn Write) -> anyhow::Result<Exit> {
-        let mut session = Session::new(&self.cli.global, out);
-        let ended = self.run(&mut session);
-        if let Err(error) = &ended
-            && session.wants_json()
-            && let Some(ClientError::Refused { body, .. }) = error.downcast_ref()
-            && !body.is_null()
-        {
-            session.print_json(body)?;
-        }
-        ended
+        self.run(&mut Session::new(&self.cli.global, out))
     }
 
     fn run(&self, session: &mut Session<'_>) -> anyhow::Result<Exit> {
@@ -175,9 +173,9 @@ fn guest_command(session: &mut Session<'_>, command: &args::Guest) -> anyhow::Re
         args::Guest::Plan { file, terms } => rollout::plan(session, file, terms),
         args::Guest::Upgrade(upgrade) => rollout::upgrade(session, upgrade),
         args::Guest::Shadow(wish) => shadow::shadow(session, wish),
-        args::Guest::Pause(of) => act(session, "pause", of),
-        args::Guest::Advance(of) => act(session, "advance", of),
-        args::Guest::Finalize(of) => act(session, "finalize", of),
-        args::Guest::Rollback(of) => act(session, "rollback", of),
+        args::Guest::Pause(of) => act(session, RolloutAction::Pause, of),
+        args::Guest::Advance(of) => act(session, RolloutAction::Advance, of),
+        args::Guest::Finalize(of) => act(session, RolloutAction::Finalize, of),
+        args::Guest::Rollback(of) => act(session, RolloutAction::Rollback, of),
     }
 }

@@ -2,93 +2,29 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde_json::json;
+use vnode_api::plan::{Committed, Plan, PlanTotal, PlannedMember, PlannedResize, PlannedTransfer};
 
 use super::args::{Commit, Goal};
-use super::changes::Change;
 use super::output::Session;
 use super::report::Exit;
-use super::safety::Safety;
 use super::table::{Table, percent, size};
-use super::wait;
+use super::{changes, safety, wait};
 
 /// The plan that the node has shown last.
 const SHOWN: &str = "shown";
 /// Pairs of nodes in one line.
 const PAIRS: usize = 6;
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Plan {
-    id: String,
-    epoch: u64,
-    changes: Vec<Change>,
-    members: Vec<Member>,
-    transfers: Vec<Pair>,
-    warnings: Vec<String>,
-    total: Total,
-    resize: Option<Copies>,
-    safety: Safety,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Member {
-    name: String,
-    status: Option<String>,
-    ring_share: f64,
-    next_share: f64,
-    partitions: usize,
-    next_partitions: usize,
-}
-
-/// Partitions that go from one node to another.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Pair {
-    from: String,
-    to: String,
-    partitions: usize,
-    unknown_partitions: usize,
-    bytes: u64,
-    lossy: bool,
-}
-
-/// What each node copies of its own rows, because the ring is resized.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Copies {
-    objects: u64,
-    bytes: u64,
-    estimated_seconds: f64,
-}
-
-/// What all that is copied weighs, as far as the owners have said.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Total {
-    unknown_partitions: usize,
-    objects: u64,
-    bytes: u64,
-    estimated_seconds: f64,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Committed {
-    id: String,
-    epoch: u64,
-}
 
 /// Before and after, what moves, and how safe it is.
 pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.get("/v1/plan", &[])?;
+    let body = client.get("/v1/plan")?;
     if session.wants_json() {
         session.print_json(&body)?;
         return Ok(Exit::Ok);
     }
-    let plan: Plan = client.view(body)?;
+    let plan: Plan = client.view(&body)?;
     let text = text(session, &plan);
     session.print(&text)?;
     Ok(Exit::Ok)
@@ -102,7 +38,7 @@ pub(super) fn commit(session: &mut Session<'_>, args: &Commit) -> anyhow::Result
     if session.wants_json() {
         session.print_json(&body)?;
     } else {
-        let done: Committed = client.view(body)?;
+        let done: Committed = client.view(&body)?;
         session.print(&format!(
             "committed plan {} at ring v{}\n",
             done.id, done.epoch
@@ -125,17 +61,17 @@ fn text(session: &Session<'_>, plan: &Plan) -> String {
         plan.epoch
     );
     for change in &plan.changes {
-        text.push_str(&format!("  {change}\n"));
+        text.push_str(&format!("  {}\n", changes::describe(change)));
     }
     text.push_str(&format!("\n{}\n", members(&plan.members)));
     // A resize moves nothing from node to node.
     if plan.resize.is_none() || !plan.transfers.is_empty() {
         text.push_str(&transfers(session, &plan.transfers));
     }
-    text.push_str(&plan.total.text());
-    text.push_str(&plan.resize.as_ref().map(Copies::text).unwrap_or_default());
+    text.push_str(&total_text(&plan.total));
+    text.push_str(&plan.resize.as_ref().map(resize_text).unwrap_or_default());
     let all = plan.members.iter().map(|member| member.next_partitions);
-    text.push_str(&plan.safety.text(session, all.sum()));
+    text.push_str(&safety::text(&plan.safety, session, all.sum()));
     for warning in &plan.warnings {
         text.push_str(&format!("{} {warning}\n", session.bad("note:")));
     }
@@ -146,7 +82,7 @@ fn text(session: &Session<'_>, plan: &Plan) -> String {
     text
 }
 
-fn members(members: &[Member]) -> Table {
+fn members(members: &[PlannedMember]) -> Table {
     let most = members.iter().map(|member| member.partitions).max();
     let width = most.unwrap_or_default().to_string().len();
     let mut table = Table::new(&["NODE", ">NOW", ">AFTER", "PARTITIONS", "STATUS"]).indented(2);
@@ -159,70 +95,67 @@ fn members(members: &[Member]) -> Table {
                 "{:>width$} -> {}",
                 member.partitions, member.next_partitions
             ),
-            member.status.clone().unwrap_or_else(|| "gone".into()),
+            member
+                .status
+                .clone()
+                .map_or_else(|| "gone".into(), String::from),
         ]);
     }
     table
 }
 
-impl Pair {
-    /// `a -> b 21 (1.2 MiB)`; without the size when nothing is held, or nobody says.
-    fn text(&self) -> String {
-        let text = format!("{} -> {} {}", self.from, self.to, self.partitions);
-        match self.bytes {
-            0 => text,
-            bytes if self.unknown_partitions > 0 => format!("{text} (over {})", size(bytes)),
-            bytes => format!("{text} ({})", size(bytes)),
-        }
+/// `a -> b 21 (1.2 MiB)`; without the size when nothing is held, or nobody says.
+fn pair_text(pair: &PlannedTransfer) -> String {
+    let text = format!("{} -> {} {}", pair.from, pair.to, pair.partitions);
+    match pair.bytes {
+        0 => text,
+        bytes if pair.unknown_partitions > 0 => format!("{text} (over {})", size(bytes)),
+        bytes => format!("{text} ({})", size(bytes)),
     }
 }
 
-impl Copies {
-    fn text(&self) -> String {
-        format!(
-            "  Copies:    {} in {} objects that stay on their nodes, about {:.0}s; commands are still served\n",
-            size(self.bytes),
-            self.objects,
-            self.estimated_seconds.max(1.0)
-        )
-    }
+fn resize_text(resize: &PlannedResize) -> String {
+    format!(
+        "  Copies:    {} in {} objects that stay on their nodes, about {:.0}s; commands are still served\n",
+        size(resize.bytes),
+        resize.objects,
+        resize.estimated_seconds.max(1.0)
+    )
 }
 
-impl Total {
-    fn text(&self) -> String {
-        let mut text = match self.bytes {
-            0 => String::new(),
-            bytes => {
-                // To whole seconds, up: nobody plans in less.
-                let seconds = Duration::from_secs_f64(self.estimated_seconds.clamp(0.0, 1e9));
-                let seconds = seconds.as_millis().div_ceil(1000).max(1);
-                let time = Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::MAX));
-                format!(
-                    "  Data:      {} in {} objects, about {}\n",
-                    size(bytes),
-                    self.objects,
-                    humantime::format_duration(time)
-                )
-            }
-        };
-        if self.unknown_partitions > 0 {
-            text.push_str(&format!(
-                "  Unknown:   what {} of them hold, as their owners do not answer\n",
-                self.unknown_partitions
-            ));
+fn total_text(total: &PlanTotal) -> String {
+    let mut text = match total.bytes {
+        0 => String::new(),
+        bytes => {
+            // To whole seconds, up: nobody plans in less.
+            let seconds = Duration::from_secs_f64(total.estimated_seconds.clamp(0.0, 1e9));
+            let seconds = seconds.as_millis().div_ceil(1000).max(1);
+            let time = Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::MAX));
+            format!(
+                "  Data:      {} in {} objects, about {}\n",
+                size(bytes),
+                total.objects,
+                humantime::format_duration(time)
+            )
         }
-        text
+    };
+    if total.unknown_partitions > 0 {
+        text.push_str(&format!(
+            "  Unknown:   what {} of them hold, as their owners do not answer\n",
+            total.unknown_partitions
+        ));
     }
+    text
 }
 
 /// What is copied from node to node, then what is given up.
-fn transfers(session: &Session<'_>, pairs: &[Pair]) -> String {
-    let (lossy, copied): (Vec<&Pair>, Vec<&Pair>) = pairs.iter().partition(|pair| pair.lossy);
+fn transfers(session: &Session<'_>, pairs: &[PlannedTransfer]) -> String {
+    let (lossy, copied): (Vec<_>, Vec<_>) = pairs.iter().partition(|pair| pair.lossy);
     let total: usize = copied.iter().map(|pair| pair.partitions).sum();
     let lines: Vec<String> = copied
         .chunks(PAIRS)
         .map(|line| {
-            let line: Vec<String> = line.iter().map(|pair| pair.text()).collect();
+            let line: Vec<String> = line.iter().map(|pair| pair_text(pair)).collect();
             line.join(", ")
         })
         .collect();

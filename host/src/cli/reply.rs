@@ -4,13 +4,16 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
+use vnode_api::command::{Argument, Binary};
 
-/// Bytes for JSON: text when they are UTF-8, else `{"base64": …}`.
-pub(super) fn encode(bytes: &[u8]) -> Value {
+/// Bytes as an argument: text if they are UTF-8, and Base64 otherwise.
+pub(super) fn encode(bytes: &[u8]) -> Argument {
     match std::str::from_utf8(bytes) {
-        Ok(text) => json!(text),
-        Err(_) => json!({ "base64": STANDARD.encode(bytes) }),
+        Ok(text) => Argument::Text(text.to_owned()),
+        Err(_) => Argument::Binary(Binary {
+            base64: STANDARD.encode(bytes),
+        }),
     }
 }
 
@@ -148,6 +151,8 @@ fn write_raw(out: &mut Vec<u8>, value: &Value) {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -209,8 +214,8 @@ mod tests {
 
     #[test]
     fn bytes_survive_json() {
-        assert_eq!(encode(b"plain"), json!("plain"));
-        assert_eq!(encode(b"\xff\x00"), json!({"base64": "/wA="}));
+        assert_eq!(json!(encode(b"plain")), json!("plain"));
+        assert_eq!(json!(encode(b"\xff\x00")), json!({"base64": "/wA="}));
         assert!(
             is_error(&json!({"error": {"code": "ERR", "message": ""}}))
                 && !is_error(&json!({"error": "ERR"}))

@@ -106,11 +106,16 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// The lines for an error: what went wrong with all its causes, then where, then what to do.
-///
-/// Any error of the chain may end its message with lines `  in: …` and `  next: …`; they are moved behind the causes.
-/// Of several, the innermost `in` and the outermost `next` stay.
-pub fn render(error: &anyhow::Error) -> String {
+/// An error taken apart: what went wrong with all its causes, where, and what to do next.
+pub(super) struct Explanation {
+    pub(super) what: String,
+    pub(super) place: Option<String>,
+    pub(super) next: Option<String>,
+}
+
+/// Any error of the chain may end its message with the lines `  in: …` and `  next: …`. Of several,
+/// the innermost `in` and the outermost `next` are kept.
+pub(super) fn explain(error: &anyhow::Error) -> Explanation {
     let (mut what, mut place, mut next): (Vec<String>, _, _) = (Vec::new(), None, None);
     for cause in error.chain() {
         let text = cause.to_string();
@@ -131,14 +136,26 @@ pub fn render(error: &anyhow::Error) -> String {
             what.push(own);
         }
     }
-    let mut lines = format!("error: {}", what.join(": "));
-    if let Some(place) = place {
-        lines.push_str(&format!("\n  in: {place}"));
+    Explanation {
+        what: what.join(": "),
+        place,
+        next: next.or_else(|| default_next(error)),
     }
-    if let Some(next) = next.or_else(|| default_next(error)) {
-        lines.push_str(&format!("\n  next: {next}"));
-    }
-    lines
+}
+
+/// An error as text: what went wrong with all its causes, then where, then what to do next.
+pub fn render(error: &anyhow::Error) -> String {
+    let Explanation { what, place, next } = explain(error);
+    let exit = exit_of(error);
+    format!(
+        "error: {}",
+        Failure {
+            exit,
+            what,
+            place,
+            next
+        }
+    )
 }
 
 fn default_next(error: &anyhow::Error) -> Option<String> {

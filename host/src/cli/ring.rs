@@ -2,65 +2,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
 use serde_json::{Value, json};
+use vnode_api::ring::{PendingMove, Preflist, PreflistQuery, Ring};
 
-use super::args::Preflist;
 use super::output::Session;
 use super::report::{Exit, Failure};
 use super::table::{Table, banner, percent};
-use super::vnode;
+use super::{args, vnode};
 
 /// Width of the tutorials' banners.
 const WIDTH: usize = 79;
 /// Partitions in one line of letters: sixteen groups of four.
 const LINE: usize = 64;
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Ring {
-    pub(super) size: usize,
-    pub(super) epoch: u64,
-    pub(super) owners: Vec<String>,
-    pub(super) pending: Vec<Pending>,
-    pub(super) letters: BTreeMap<String, String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Pending {
-    pub(super) partition: usize,
-    pub(super) from: String,
-    pub(super) to: String,
-    pub(super) phase: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Replicas {
-    service: String,
-    hash: String,
-    partition: u32,
-    replicas: Vec<Replica>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Replica {
-    partition: u32,
-    node: String,
-    kind: String,
-    up: Option<bool>,
-}
-
 /// Owner of each partition.
 pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.get("/v1/ring", &[])?;
+    let body = client.get("/v1/ring")?;
     if session.wants_json() {
         session.print_json(&body)?;
     } else {
-        let ring: Ring = client.view(body)?;
+        let ring: Ring = client.view(&body)?;
         session.print(&text(&ring))?;
     }
     Ok(Exit::Ok)
@@ -81,7 +43,7 @@ pub(super) fn text(ring: &Ring) -> String {
         let count = ring.owners.iter().filter(|other| *other == owner).count();
         // Partitions are at most 4096, so the share is exact enough as a double.
         #[allow(clippy::cast_precision_loss, reason = "counts of partitions are small")]
-        let share = percent(count as f64 / ring.size.max(1) as f64);
+        let share = percent(count as f64 / f64::from(ring.size.max(1)));
         text.push_str(&format!(
             "Node {letter:<width$}: {count} ({share}%) {owner}\n"
         ));
@@ -141,33 +103,31 @@ fn letters(ring: &Ring) -> BTreeMap<String, String> {
 }
 
 /// The replicas of one key.
-pub(super) fn preflist(session: &mut Session<'_>, args: &Preflist) -> anyhow::Result<Exit> {
+pub(super) fn preflist(session: &mut Session<'_>, args: &args::Preflist) -> anyhow::Result<Exit> {
     let Some(key) = args.key.to_str() else {
         // A query string is text; the contract has no form for other bytes there.
         return Err(Failure::usage("the key is not UTF-8")
             .next("use VNODE.PREFLIST in a Redis client for binary keys")
             .into());
     };
-    let mut query = vec![("key", key.to_owned())];
-    query.extend(
-        args.service
-            .iter()
-            .map(|service| ("service", service.clone())),
-    );
-    query.extend(args.n.iter().map(|n| ("n", n.to_string())));
+    let query = PreflistQuery {
+        key: key.to_owned(),
+        service: args.service.clone(),
+        n: args.n.map(|n| u16::try_from(n).unwrap_or(u16::MAX)),
+    };
     let client = session.client()?;
-    let body = client.get("/v1/ring/preflist", &query)?;
+    let body = client.get_with("/v1/ring/preflist", &query)?;
     if session.wants_json() {
         session.print_json(&body)?;
         return Ok(Exit::Ok);
     }
-    let found: Replicas = client.view(body)?;
+    let found: Preflist = client.view(&body)?;
     let text = preflist_text(session, key, &found);
     session.print(&text)?;
     Ok(Exit::Ok)
 }
 
-fn preflist_text(session: &Session<'_>, key: &str, found: &Replicas) -> String {
+fn preflist_text(session: &Session<'_>, key: &str, found: &Preflist) -> String {
     let short: String = found.hash.chars().take(12).collect();
     let cut = if short.len() < found.hash.len() {
         "…"
@@ -185,16 +145,12 @@ fn preflist_text(session: &Session<'_>, key: &str, found: &Replicas) -> String {
     );
     let mut table = Table::new(&[">", ">", "", "", ""]).indented(2);
     for (at, replica) in found.replicas.iter().enumerate() {
-        let up = match replica.up {
-            Some(true) => "up",
-            Some(false) => "DOWN",
-            None => "",
-        };
+        let up = if replica.up { "up" } else { "DOWN" };
         table.row([
             (at + 1).to_string(),
             replica.partition.to_string(),
             replica.node.clone(),
-            replica.kind.clone(),
+            replica.kind.to_string(),
             up.into(),
         ]);
     }
@@ -208,8 +164,7 @@ fn preflist_text(session: &Session<'_>, key: &str, found: &Replicas) -> String {
 /// One partition: who owns it, which hashes it holds, and its vnodes at the asked node.
 pub(super) fn partition(session: &mut Session<'_>, id: u32) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.get("/v1/ring", &[])?;
-    let ring: Ring = client.view(body)?;
+    let ring: Ring = client.fetch("/v1/ring")?;
     let at = id as usize;
     let Some(owner) = ring.owners.get(at) else {
         let last = ring.owners.len().saturating_sub(1);
@@ -218,30 +173,24 @@ pub(super) fn partition(session: &mut Session<'_>, id: u32) -> anyhow::Result<Ex
         ))
         .into());
     };
-    let vnodes: vnode::Body = client.view(client.get("/v1/vnodes", &[])?)?;
+    let vnodes: vnode::Body = client.fetch("/v1/vnodes")?;
     let own: Vec<Value> = vnodes
         .vnodes
         .into_iter()
         .filter(|vnode| vnode["partition"] == json!(id))
         .collect();
-    let pending: Vec<&Pending> = ring
+    let pending: Vec<&PendingMove> = ring
         .pending
         .iter()
-        .filter(|pending| pending.partition == at)
+        .filter(|pending| usize::from(pending.partition) == at)
         .collect();
     let size = ring.owners.len();
     let before = (at + size - 1) % size.max(1);
     let (from, to) = (index(before, size), index(at, size));
     if session.wants_json() {
-        let moves: Vec<Value> = pending
-            .iter()
-            .map(
-                |p| json!({"partition": p.partition, "from": p.from, "to": p.to, "phase": p.phase}),
-            )
-            .collect();
         let body = json!({
             "partition": id, "owner": owner, "hash_from": from, "hash_to": to, "epoch": ring.epoch,
-            "pending": moves, "vnodes": own,
+            "pending": pending, "vnodes": own,
         });
         session.print_json(&body)?;
         return Ok(Exit::Ok);
@@ -278,7 +227,7 @@ mod tests {
             .map(|c| format!("rc_example{c}@127.0.0.1"))
             .collect();
         Ring {
-            size: owners.len(),
+            size: owners.len().try_into().unwrap(),
             epoch: 9,
             owners,
             ..Ring::default()
@@ -317,7 +266,7 @@ abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abbc|abba|abba|abba|abba|abba|
     fn the_nodes_own_letters_win_and_heirs_get_one() {
         let mut ring = ring("12121212");
         ring.letters = BTreeMap::from([("rc_example2@127.0.0.1".into(), "a".into())]);
-        ring.pending = vec![Pending {
+        ring.pending = vec![PendingMove {
             partition: 3,
             from: "rc_example2@127.0.0.1".into(),
             to: "new".into(),

@@ -3,8 +3,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde::Deserialize;
 use serde_json::{Value, json};
+use vnode_api::rollout::{
+    GateState, Release, Rollout, RolloutAction, RolloutPlan, RolloutQuery, RolloutState,
+};
+use vnode_api::service::{Service, Services};
 use vnode_config::GuestSource;
 use vnode_server::node::{self, GuestError};
 
@@ -14,7 +17,6 @@ use super::guest::Inspection;
 use super::output::Session;
 use super::progress::{Bar, spin_while};
 use super::report::{Exit, Failure};
-use super::services;
 
 /// Time of the node to check and compile a component.
 pub(super) const TAKE_IN: Duration = Duration::from_secs(120);
@@ -22,103 +24,8 @@ pub(super) const TAKE_IN: Duration = Duration::from_secs(120);
 pub(super) const UPLOADING: &str = "uploading and compiling the component";
 /// How often the node is asked how far it is.
 const EVERY: Duration = Duration::from_millis(100);
-/// What a gate says to whose version too few commands came.
-const IDLE: &str = "too little traffic";
 /// How long `--wait` waits at most when nobody says.
 const LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// The answer of `…/rollouts/current`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Rollout {
-    id: u64,
-    service: String,
-    from: Released,
-    to: Released,
-    state: String,
-    stage: String,
-    moved: usize,
-    partitions: usize,
-    waits_for: Vec<String>,
-    unreachable: Vec<String>,
-    paused: Option<String>,
-    why: Option<String>,
-    gate: Option<Gate>,
-    soak_milliseconds: u64,
-}
-
-/// A version.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Released {
-    schema_writes: u32,
-    pub(super) version: String,
-    digest: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Gate {
-    state: String,
-    text: String,
-    watched_milliseconds: u64,
-    new: Counted,
-    old: Counted,
-    compared: Compared,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Compared {
-    compared: u64,
-    differ: u64,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Counted {
-    commands: u64,
-    errors: u64,
-    traps: u64,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Plan {
-    service: String,
-    from: Released,
-    to: Released,
-    changes: Changes,
-    way_back: bool,
-    migrates: bool,
-    canaries: Vec<u16>,
-    stages: Vec<Stage>,
-    soak_milliseconds: u64,
-    warnings: Vec<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Changes {
-    added: Vec<String>,
-    removed: Vec<String>,
-    changed: Vec<Changed>,
-    needs_force: Vec<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Changed {
-    command: String,
-    what: Vec<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Stage {
-    stage: String,
-    partitions: usize,
-}
 
 /// `host guest plan`.
 pub(super) fn plan(session: &mut Session<'_>, file: &Path, terms: &Terms) -> anyhow::Result<Exit> {
@@ -128,7 +35,7 @@ pub(super) fn plan(session: &mut Session<'_>, file: &Path, terms: &Terms) -> any
         session.print_json(&body)?;
         return Ok(Exit::Ok);
     }
-    let plan: Plan = client.view(body)?;
+    let plan: RolloutPlan = client.view(&body)?;
     let text = plan_text(session, &plan);
     session.print(&text)?;
     Ok(Exit::Ok)
@@ -140,7 +47,7 @@ pub(super) fn upgrade(session: &mut Session<'_>, upgrade: &Upgrade) -> anyhow::R
     let body = spin_while(session, UPLOADING, || {
         send_file(&client, &upgrade.file, &upgrade.terms, false)
     })?;
-    let rollout: Rollout = client.view(body.clone())?;
+    let rollout: Rollout = client.view(&body)?;
     if !upgrade.wait {
         return print(session, &rollout, &body);
     }
@@ -150,7 +57,7 @@ pub(super) fn upgrade(session: &mut Session<'_>, upgrade: &Upgrade) -> anyhow::R
 /// `host guest pause`, `advance`, `finalize` and `rollback`.
 pub(super) fn act(
     session: &mut Session<'_>,
-    action: &str,
+    action: RolloutAction,
     service: Option<&str>,
 ) -> anyhow::Result<Exit> {
     let client = session.client()?;
@@ -160,14 +67,17 @@ pub(super) fn act(
     };
     let path = format!("/v1/services/{service}/rollouts/current/{action}");
     let body = client.post(&path, &json!({}))?;
-    let rollout: Rollout = client.view(body.clone())?;
+    let rollout: Rollout = client.view(&body)?;
     print(session, &rollout, &body)
 }
 
 /// The service with a rollout that is not over, or the only one that has had one.
 fn moving(client: &Client) -> anyhow::Result<String> {
-    let body: services::Body = client.view(client.get("/v1/services", &[])?)?;
-    let open = body.services.iter().filter(|service| service.is_moving());
+    let body: Services = client.fetch("/v1/services")?;
+    let open = body
+        .services
+        .iter()
+        .filter(|service| has_open_rollout(service));
     let open: Vec<&str> = open.map(|service| service.name.as_str()).collect();
     match (open.as_slice(), body.services.as_slice()) {
         ([one], _) => Ok((*one).to_owned()),
@@ -184,6 +94,23 @@ fn moving(client: &Client) -> anyhow::Result<String> {
             )
         }
     }
+}
+
+fn has_open_rollout(service: &Service) -> bool {
+    let rollout = service
+        .versions
+        .as_ref()
+        .and_then(|all| all.rollout.as_ref());
+    rollout.is_some_and(|one| {
+        !matches!(
+            one.state,
+            RolloutState::Finalized | RolloutState::RolledBack
+        )
+    })
+}
+
+pub(super) fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Sends the component in a file, to be planned or rolled out.
@@ -209,32 +136,21 @@ pub(super) fn send(
     terms: &Terms,
     plan: bool,
 ) -> Result<Value, ClientError> {
-    let mut query = Vec::new();
-    if let Some(percent) = terms.canary {
-        query.push(("canary", percent.to_string()));
-    }
-    if let Some(soak) = terms.soak {
-        query.push(("soak_ms", soak.as_millis().to_string()));
-    }
-    for (name, wanted) in [
-        ("all_at_once", terms.all_at_once),
-        ("force", terms.force),
-        ("plan", plan),
-    ] {
-        if wanted {
-            query.push((name, "true".to_owned()));
-        }
-    }
-    if let Some(commands) = &terms.expect_divergence {
-        query.push(("expect_divergence", commands.clone()));
-    }
+    let query = RolloutQuery {
+        canary: terms.canary,
+        all_at_once: terms.all_at_once,
+        soak_ms: terms.soak.map(milliseconds),
+        force: terms.force,
+        expect_divergence: terms.expect_divergence.clone(),
+        plan,
+    };
     let path = format!("/v1/services/{service}/rollouts");
     client.post_bytes(&path, &query, bytes)
 }
 
 /// The only service of the node, else the one that the component says it is.
 pub(super) fn service_of(client: &Client, file: &Path) -> anyhow::Result<String> {
-    let body: services::Body = client.view(client.get("/v1/services", &[])?)?;
+    let body: Services = client.fetch("/v1/services")?;
     match body.services.as_slice() {
         [only] => Ok(only.name.clone()),
         _ => Ok(Inspection::of(file)?.name),
@@ -280,7 +196,7 @@ pub(super) fn follow(
                 .into());
         }
         let line = progress(&rollout);
-        bar.count(rollout.moved, rollout.partitions, &rollout.stage);
+        bar.count(rollout.moved, rollout.partitions.into(), &rollout.stage);
         if line != shown && !session.wants_json() {
             bar.println(session, &line)?;
             shown.clone_from(&line);
@@ -289,8 +205,8 @@ pub(super) fn follow(
             unjudged.push(rollout.stage.clone());
         }
         let settled = rollout.waits_for.is_empty();
-        match rollout.state.as_str() {
-            "done" | "finalized" if settled => {
+        match rollout.state {
+            RolloutState::Done | RolloutState::Finalized if settled => {
                 drop(bar);
                 if !unjudged.is_empty() && !session.wants_json() {
                     let stages = unjudged.join(", ");
@@ -298,7 +214,7 @@ pub(super) fn follow(
                 }
                 return finish(session, &rollout, &body);
             }
-            "rolled-back" => {
+            RolloutState::RolledBack => {
                 drop(bar);
                 finish(session, &rollout, &body)?;
                 let why = rollout.why.unwrap_or_default();
@@ -324,14 +240,15 @@ fn ran_out(limit: Duration, last: &str) -> anyhow::Error {
 }
 
 fn look(client: &Client, path: &str) -> Result<(Value, Rollout), ClientError> {
-    let body = client.get(path, &[])?;
-    Ok((body.clone(), client.view(body)?))
+    let body = client.get(path)?;
+    let rollout = client.view(&body)?;
+    Ok((body, rollout))
 }
 
 fn finish(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow::Result<Exit> {
     if session.wants_json() {
         session.print_json(body)?;
-    } else if rollout.state == "done" {
+    } else if rollout.state == RolloutState::Done {
         let line =
             "`host guest finalize` discards the old version, `host guest rollback` returns to it\n";
         session.print(line)?;
@@ -341,7 +258,10 @@ fn finish(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow:
 
 /// Whether the present stage is about to end unjudged.
 fn is_idle(rollout: &Rollout) -> bool {
-    rollout.gate.as_ref().is_some_and(|gate| gate.state == IDLE)
+    rollout
+        .gate
+        .as_ref()
+        .is_some_and(|gate| gate.state == GateState::TooLittleTraffic)
 }
 
 /// One line on how far it is, the same as long as nothing happens.
@@ -366,7 +286,7 @@ fn progress(rollout: &Rollout) -> String {
         notes.push(format!("paused: {why}"));
     }
     if is_idle(rollout) {
-        notes.push(IDLE.to_owned());
+        notes.push(GateState::TooLittleTraffic.to_string());
     }
     if let Some(why) = &rollout.why {
         notes.push(why.clone());
@@ -401,8 +321,8 @@ pub(super) fn rollout_text(rollout: &Rollout) -> String {
     text
 }
 
-fn plan_text(session: &Session<'_>, plan: &Plan) -> String {
-    let short = |released: &Released| released.digest.chars().take(12).collect::<String>();
+fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
+    let short = |released: &Release| released.digest.chars().take(12).collect::<String>();
     let title = format!(
         "{} {} -> {}",
         plan.service, plan.from.version, plan.to.version

@@ -1,6 +1,6 @@
 //! How safe a plan is: which replicas share a node or a location, whether that can be helped, and how.
 
-use serde::Deserialize;
+use vnode_api::plan::{Safety, Spread};
 
 use super::output::Session;
 use super::table::count;
@@ -8,54 +8,40 @@ use super::table::count;
 /// As many partitions are named one by one.
 const NAMED: usize = 12;
 
-/// How the replicas are spread once everything has moved.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Safety {
-    n: usize,
-    nodes: Spread,
-    locations: Spread,
-    cures: Vec<String>,
+/// The lines about replicas, for a ring of so many partitions.
+pub(super) fn text(safety: &Safety, session: &Session<'_>, all: usize) -> String {
+    let good = all.saturating_sub(safety.nodes.bad.len());
+    let mut text = format!(
+        "  Replicas:  n={} on distinct nodes for {good} of {all} partitions\n",
+        safety.n
+    );
+    text.push_str(&bad(
+        session,
+        &safety.nodes,
+        "on one node",
+        all,
+        &safety.cures,
+    ));
+    if locations_matter(safety) {
+        let spread = &safety.locations;
+        let good = all.saturating_sub(spread.bad.len());
+        text.push_str(&format!(
+            "             in {} distinct locations for {good} of {all} partitions\n",
+            spread.wanted
+        ));
+        let told = !safety.nodes.bad.is_empty();
+        let cures = if told { &[][..] } else { &safety.cures };
+        text.push_str(&bad(session, spread, "in one location", all, cures));
+    }
+    text
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Spread {
-    wanted: usize,
-    bad: Vec<u32>,
-    unavoidable: usize,
-}
-
-impl Safety {
-    /// The lines about replicas, for a ring of so many partitions.
-    pub(super) fn text(&self, session: &Session<'_>, all: usize) -> String {
-        let good = all.saturating_sub(self.nodes.bad.len());
-        let mut text = format!(
-            "  Replicas:  n={} on distinct nodes for {good} of {all} partitions\n",
-            self.n
-        );
-        text.push_str(&bad(session, &self.nodes, "on one node", all, &self.cures));
-        if self.locations_matter() {
-            let spread = &self.locations;
-            let good = all.saturating_sub(spread.bad.len());
-            text.push_str(&format!(
-                "             in {} distinct locations for {good} of {all} partitions\n",
-                spread.wanted
-            ));
-            let told = !self.nodes.bad.is_empty();
-            let cures = if told { &[][..] } else { &self.cures };
-            text.push_str(&bad(session, spread, "in one location", all, cures));
-        }
-        text
-    }
-
-    /// A node without a location counts as one, so that what is said of nodes is mostly all that there is to say.
-    fn locations_matter(&self) -> bool {
-        let Spread { wanted, bad, .. } = &self.locations;
-        let fewer = (2..self.nodes.wanted).contains(wanted);
-        let worse = bad.iter().any(|p| !self.nodes.bad.contains(p));
-        worse || (fewer && self.nodes.bad.is_empty())
-    }
+/// A node without a location counts as one, so that what is said of nodes is mostly all that there is to say.
+fn locations_matter(safety: &Safety) -> bool {
+    let Spread { wanted, bad, .. } = &safety.locations;
+    let fewer = (2..safety.nodes.wanted).contains(wanted);
+    let worse = bad.iter().any(|p| !safety.nodes.bad.contains(p));
+    worse || (fewer && safety.nodes.bad.is_empty())
 }
 
 /// A line about the partitions that are not spread well, if there are any.
@@ -88,14 +74,14 @@ fn bad(
 }
 
 /// `partition 3`, `partitions 62, 63`, `all 64 partitions`, and only how many when naming them would be long.
-fn partitions(bad: &[u32], all: usize) -> String {
+fn partitions(bad: &[u16], all: usize) -> String {
     if bad.len() == all && all > 1 {
         return format!("all {all} partitions");
     }
     if bad.len() > NAMED {
         return count(bad.len(), "partition");
     }
-    let names: Vec<String> = bad.iter().map(u32::to_string).collect();
+    let names: Vec<String> = bad.iter().map(u16::to_string).collect();
     let plural = if bad.len() == 1 { "" } else { "s" };
     format!("partition{plural} {}", names.join(", "))
 }
@@ -109,11 +95,12 @@ mod tests {
     use super::*;
 
     /// The lines for 64 partitions where at least one list has to be bad.
-    fn text(nodes: (usize, Vec<u32>), locations: (usize, Vec<u32>)) -> String {
+    fn text(nodes: (usize, Vec<u16>), locations: (usize, Vec<u16>)) -> String {
         let spread = |(wanted, bad)| Spread {
             wanted,
             bad,
             unavoidable: 1,
+            ..Spread::default()
         };
         let safety = Safety {
             n: 3,
@@ -122,7 +109,7 @@ mod tests {
             cures: vec!["1 more node".into(), "n=2".into()],
         };
         let cli = Cli::parse_from(["host", "--color", "never"]);
-        safety.text(&Session::new(&cli.global, &mut Vec::new()), 64)
+        super::text(&safety, &Session::new(&cli.global, &mut Vec::new()), 64)
     }
 
     #[test]
@@ -169,7 +156,7 @@ mod tests {
         )
         .unwrap();
         let cli = Cli::parse_from(["host", "--color", "never"]);
-        let text = safety.text(&Session::new(&cli.global, &mut Vec::new()), 64);
+        let text = super::text(&safety, &Session::new(&cli.global, &mut Vec::new()), 64);
         assert!(
             text.ends_with("\n  ! partition 1 keeps two or more replicas on one node\n"),
             "{text}"

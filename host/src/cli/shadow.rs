@@ -3,101 +3,22 @@
 use std::path::Path;
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde_json::Value;
+use vnode_api::service::Services;
+use vnode_api::shadow::{
+    ComparedCommand, Difference, PeakMemory, ShadowQuery, ShadowReport, ShadowState, Tally, Timings,
+};
 
 use super::args;
 use super::client::Client;
 use super::output::Session;
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
-use super::rollout::{Released, TAKE_IN, UPLOADING, component, service_of};
-use super::services;
+use super::rollout::{TAKE_IN, UPLOADING, component, milliseconds, service_of};
 use super::table::{Table, size};
 
 /// How often the node is asked what was seen.
 const EVERY: Duration = Duration::from_millis(200);
-
-/// The answer of `/v1/services/{service}/shadow`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Report {
-    service: String,
-    state: String,
-    why: Option<String>,
-    running: Released,
-    shadow: Released,
-    partitions: Vec<u16>,
-    ran_milliseconds: u64,
-    total: Tally,
-    commands: Vec<Command>,
-    not_compared: Vec<Reason>,
-    examples: Vec<Example>,
-    memory_bytes: Memory,
-    vnodes: Vec<VnodeView>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Tally {
-    compared: u64,
-    differ: u64,
-    replies_differ: u64,
-    effects_differ: u64,
-    errors: u64,
-    traps: u64,
-    overruns: u64,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Command {
-    command: String,
-    #[serde(flatten)]
-    tally: Tally,
-    microseconds: Sides<Times>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Sides<T> {
-    running: T,
-    shadow: T,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Times {
-    p50: Option<f64>,
-    p99: Option<f64>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Reason {
-    command: String,
-    why: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Example {
-    command: String,
-    key: String,
-    what: String,
-    running: String,
-    shadow: String,
-}
-
-type Memory = Sides<u64>;
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct VnodeView {
-    partition: u16,
-    state: String,
-    why: Option<String>,
-}
 
 /// Begins a shadow and waits for its end; without a file shows what runs, or ran last.
 pub(super) fn shadow(session: &mut Session<'_>, wish: &args::Shadow) -> anyhow::Result<Exit> {
@@ -111,9 +32,9 @@ pub(super) fn shadow(session: &mut Session<'_>, wish: &args::Shadow) -> anyhow::
     let body = match &wish.file {
         Some(file) => tried(session, &client, &path, file, wish)?,
         None if wish.stop => client.delete(&path)?,
-        None => client.get(&path, &[])?,
+        None => client.get(&path)?,
     };
-    let report: Report = client.view(body.clone())?;
+    let report: ShadowReport = client.view(&body)?;
     if session.wants_json() {
         session.print_json(&body)?;
     } else {
@@ -131,38 +52,36 @@ fn tried(
     file: &Path,
     wish: &args::Shadow,
 ) -> anyhow::Result<Value> {
-    let mut query = Vec::new();
-    if let Some(partitions) = &wish.partitions {
+    let partitions = wish.partitions.as_ref().map(|partitions| {
         let words: Vec<String> = partitions.iter().map(u16::to_string).collect();
-        query.push(("partitions", words.join(",")));
-    }
-    if let Some(share) = wish.share {
-        query.push(("share", share.to_string()));
-    }
-    if let Some(within) = wish.within {
-        query.push(("for_ms", within.as_millis().to_string()));
-    }
+        words.join(",")
+    });
+    let query = ShadowQuery {
+        partitions,
+        share: wish.share,
+        for_ms: wish.within.map(milliseconds),
+    };
     let bytes = component(file)?;
     let mut body = spin_while(session, UPLOADING, || {
         client.post_bytes(path, &query, &bytes)
     })?;
     if !session.wants_json() {
-        let begun: Report = client.view(body.clone())?;
+        let begun: ShadowReport = client.view(&body)?;
         session.print(&format!("{}\n", head(&begun)))?;
     }
-    while body.get("state").and_then(Value::as_str) == Some("running") {
+    while client.view::<ShadowReport>(&body)?.state == ShadowState::Running {
         std::thread::sleep(EVERY);
-        body = client.get(path, &[])?;
+        body = client.get(path)?;
     }
     Ok(body)
 }
 
 /// The only service of the node, else the only one of which a version was tried.
 fn tried_service(client: &Client) -> anyhow::Result<String> {
-    let body: services::Body = client.view(client.get("/v1/services", &[])?)?;
+    let body: Services = client.fetch("/v1/services")?;
     let mut names: Vec<String> = body.services.into_iter().map(|one| one.name).collect();
     if names.len() > 1 {
-        names.retain(|name| client.get(&path_of(name), &[]).is_ok());
+        names.retain(|name| client.get(&path_of(name)).is_ok());
     }
     match names.as_slice() {
         [only] => Ok(only.clone()),
@@ -183,7 +102,7 @@ fn path_of(service: &str) -> String {
 }
 
 /// Scripts go by the exit code, so a version that does something else, or was not seen to do anything, is a failure.
-fn verdict(report: &Report, is_over: bool) -> anyhow::Result<Exit> {
+fn verdict(report: &ShadowReport, is_over: bool) -> anyhow::Result<Exit> {
     let Tally {
         compared,
         differ,
@@ -203,7 +122,7 @@ fn verdict(report: &Report, is_over: bool) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-fn head(report: &Report) -> String {
+fn head(report: &ShadowReport) -> String {
     let listed: Vec<String> = report.partitions.iter().map(u16::to_string).collect();
     let partitions = match listed.len() {
         0..=8 => format!("partitions {}", listed.join(", ")),
@@ -214,18 +133,18 @@ fn head(report: &Report) -> String {
     format!("{service} {running}, shadow {shadow}   {partitions}")
 }
 
-fn text(session: &Session<'_>, report: &Report) -> String {
+fn text(session: &Session<'_>, report: &ShadowReport) -> String {
     let ran = Duration::from_secs(report.ran_milliseconds / 1000);
     let ran = humantime::format_duration(ran);
     let state = match &report.why {
         Some(why) => format!("{}: {why}", report.state),
-        None => report.state.clone(),
+        None => report.state.to_string(),
     };
     let mut text = format!("{}   {ran}   {state}\n", session.strong(&head(report)));
     text.push_str(&commands(&report.commands).to_string());
     let mut line = |label: &str, words: String| text.push_str(&format!("{label:<10} {words}\n"));
     for example in &report.examples {
-        let Example {
+        let Difference {
             command,
             key,
             what,
@@ -250,7 +169,7 @@ fn text(session: &Session<'_>, report: &Report) -> String {
             format!("{}: {}", left_out.command, left_out.why),
         );
     }
-    let Memory { running, shadow } = report.memory_bytes;
+    let PeakMemory { running, shadow } = report.memory_bytes;
     line(
         "memory",
         format!(
@@ -274,7 +193,7 @@ fn text(session: &Session<'_>, report: &Report) -> String {
     text
 }
 
-fn commands(commands: &[Command]) -> Table {
+fn commands(commands: &[ComparedCommand]) -> Table {
     let mut table = Table::new(&[
         "COMMAND",
         ">COMPARED",
@@ -289,10 +208,10 @@ fn commands(commands: &[Command]) -> Table {
         ">BESIDE",
     ]);
     let us = |value: Option<f64>| value.map_or_else(String::new, |us| format!("{us:.1}us"));
-    for Command {
+    for ComparedCommand {
         command,
         tally,
-        microseconds: Sides { running, shadow },
+        microseconds: Timings { running, shadow },
     } in commands
     {
         table.row([

@@ -1,34 +1,17 @@
 //! `host status` and `host node drain`: how the node is, and asking it to stop taking work.
 
-use serde::Deserialize;
 use serde_json::json;
+use vnode_api::node::{Status, Verdict};
 
 use super::output::Session;
 use super::report::Exit;
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Status {
-    verdict: String,
-    problems: Vec<Problem>,
-    as_seen_by: String,
-    epoch: u64,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Problem {
-    text: String,
-    since: Option<String>,
-    hint: Option<String>,
-}
-
 /// Verdict and problems; the exit code says whether all is well.
 pub(super) fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.get("/v1/status", &[])?;
-    let status: Status = client.view(body.clone())?;
-    let well = status.verdict == "ok";
+    let body = client.get("/v1/status")?;
+    let status: Status = client.view(&body)?;
+    let well = status.verdict == Verdict::Ok;
     if session.wants_json() {
         session.print_json(&body)?;
     } else {
@@ -39,17 +22,17 @@ pub(super) fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
 }
 
 fn text(session: &Session<'_>, status: &Status, well: bool) -> String {
-    let verdict = status.verdict.to_uppercase();
+    let verdict = status.verdict.as_str().to_uppercase();
     let verdict = if well {
         session.good(&verdict)
     } else {
         session.bad(&verdict)
     };
-    let problems = match (status.problems.len(), status.verdict.as_str()) {
-        (0, "ok" | "degraded") => "serving, no problems".to_owned(),
+    let problems = match (status.problems.len(), &status.verdict) {
+        (0, Verdict::Ok | Verdict::Degraded) => "serving, no problems".to_owned(),
         (0, _) => "not serving".to_owned(),
-        (1, "down") => "not serving, 1 problem".to_owned(),
-        (count, "down") => format!("not serving, {count} problems"),
+        (1, Verdict::Down) => "not serving, 1 problem".to_owned(),
+        (count, Verdict::Down) => format!("not serving, {count} problems"),
         (1, _) => "serving, 1 problem".to_owned(),
         (count, _) => format!("serving, {count} problems"),
     };

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde_json::{Value, json};
+use vnode_api::transfers::{
+    LimitRequest, Limits, LimitsChanged, PauseRequest, RepairRequest, RepairStarted, TransferState,
+    Transfers,
+};
 
 use super::args;
 use super::output::Session;
@@ -15,62 +17,13 @@ const EVERY: Duration = Duration::from_millis(500);
 /// Erases a terminal, so that a list takes the place of the one before.
 const ERASE: &str = "\u{1b}[H\u{1b}[2J";
 
-/// The answer of `/v1/transfers`.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Transfers {
-    running: usize,
-    pub(super) transfers: Vec<Transfer>,
-    /// Nodes that did not say what they move.
-    pub(super) silent: Vec<String>,
-    limits: Limits,
-}
-
-/// What holds on the node that was asked.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Limits {
-    r#in: Option<u16>,
-    out: Option<u16>,
-    bytes_per_second: Option<u64>,
-    paused: bool,
-}
-
-impl Limits {
-    /// `limit 2 in, 2 out, 20.0 MiB/s`; nothing if nothing is known.
-    fn text(&self) -> String {
-        let count = |number: Option<u16>, way| number.map(|number| format!("{number} {way}"));
-        let rate = self.bytes_per_second.filter(|bytes| *bytes > 0);
-        let rate = rate.map(|bytes| format!("{}/s", size(bytes)));
-        let parts = [count(self.r#in, "in"), count(self.out, "out"), rate];
-        let parts: Vec<String> = parts.into_iter().flatten().collect();
-        match parts.is_empty() {
-            true => String::new(),
-            false => format!("limit {}", parts.join(", ")),
-        }
-    }
-}
-
-/// One partition on its way.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Transfer {
-    pub(super) kind: String,
-    /// None for all services at once.
-    service: Option<String>,
-    /// None for a node that divides its own rows.
-    partition: Option<u32>,
-    pub(super) from: String,
-    pub(super) to: String,
-    state: String,
-    phase: Option<String>,
-    done_ratio: Option<f64>,
-    objects: Option<u64>,
-    rate_bytes_per_second: Option<f64>,
-    eta_seconds: Option<f64>,
-    since: Option<String>,
-    next_try: Option<String>,
-    reason: Option<String>,
+/// `limit 2 in, 2 out, 20.0 MiB/s`
+fn limits_text(limits: &Limits) -> String {
+    let rate = match limits.bytes_per_second {
+        0 => String::new(),
+        bytes => format!(", {}/s", size(bytes)),
+    };
+    format!("limit {} in, {} out{rate}", limits.r#in, limits.out)
 }
 
 /// Lists the transfers, and if they are watched, again whenever the list changes, until none is left.
@@ -78,8 +31,8 @@ pub(super) fn transfers(session: &mut Session<'_>, watch: bool) -> anyhow::Resul
     let client = session.client()?;
     let mut shown = None;
     loop {
-        let body = client.get("/v1/transfers", &[])?;
-        let list: Transfers = client.view(body.clone())?;
+        let body = client.get("/v1/transfers")?;
+        let list: Transfers = client.view(&body)?;
         // One that says nothing may move something.
         let left = list.transfers.len() + list.silent.len();
         if shown.as_ref() != Some(&body) {
@@ -106,7 +59,7 @@ pub(super) fn transfers(session: &mut Session<'_>, watch: bool) -> anyhow::Resul
 /// Limits, holds or repairs.
 pub(super) fn say(session: &mut Session<'_>, command: &args::Transfers) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let (path, body) = match command {
+    let body = match *command {
         args::Transfers::Limit {
             n,
             inbound,
@@ -114,32 +67,40 @@ pub(super) fn say(session: &mut Session<'_>, command: &args::Transfers) -> anyho
             rate,
             here,
         } => {
-            let body = json!({
-                "in": inbound.or(*n), "out": out.or(*n),
-                "bytes_per_second": rate.map(|rate| rate.as_u64()), "here": here,
-            });
-            ("limit", body)
+            let request = LimitRequest {
+                out: out.or(n),
+                r#in: inbound.or(n),
+                bytes_per_second: rate.map(|rate| rate.as_u64()),
+                here,
+            };
+            client.post("/v1/transfers/limit", &request)?
         }
-        args::Transfers::Pause { here } => ("pause", json!({ "here": here })),
-        args::Transfers::Resume { here } => ("resume", json!({ "here": here })),
-        args::Transfers::Repair { partition } => ("repair", json!({ "partition": partition })),
+        args::Transfers::Pause { here } => {
+            client.post("/v1/transfers/pause", &PauseRequest { here })?
+        }
+        args::Transfers::Resume { here } => {
+            client.post("/v1/transfers/resume", &PauseRequest { here })?
+        }
+        args::Transfers::Repair { partition } => {
+            let partition = partition.into();
+            client.post("/v1/transfers/repair", &RepairRequest { partition })?
+        }
     };
-    let answer = client.post(&format!("/v1/transfers/{path}"), &body)?;
     if session.wants_json() {
-        session.print_json(&answer)?;
+        session.print_json(&body)?;
         return Ok(Exit::Ok);
     }
-    let list: Transfers = client.view(answer.clone())?;
-    let text = match command {
-        args::Transfers::Repair { partition } => {
-            let node = answer.get("node").and_then(Value::as_str);
-            let node = node.unwrap_or("its owner");
-            format!(
-                "{node} repairs partition {partition}; `host transfers --watch` shows the progress\n"
-            )
+    let text = if let args::Transfers::Repair { partition } = command {
+        let RepairStarted { node, .. } = client.view(&body)?;
+        format!(
+            "{node} repairs partition {partition}; `host transfers --watch` shows the progress\n"
+        )
+    } else {
+        let LimitsChanged { limits } = client.view(&body)?;
+        match limits.paused {
+            true => "transfers are paused\n".into(),
+            false => format!("transfers go on, {}\n", limits_text(&limits)),
         }
-        _ if list.limits.paused => "transfers are paused\n".into(),
-        _ => format!("transfers go on, {}\n", list.limits.text()),
     };
     session.print(&text)?;
     Ok(Exit::Ok)
@@ -170,22 +131,19 @@ fn text(list: &Transfers) -> String {
         "REASON",
     ]);
     for transfer in &list.transfers {
-        let phase = transfer
-            .phase
-            .as_ref()
-            .filter(|_| transfer.state == "running");
-        let rate = transfer.rate_bytes_per_second.filter(|rate| *rate >= 1.0);
+        let state = match transfer.state {
+            TransferState::Running => transfer.phase.to_string(),
+            _ => transfer.state.to_string(),
+        };
+        let rate = Some(transfer.rate_bytes_per_second).filter(|rate| *rate >= 1.0);
         let next_try = transfer.next_try.as_deref().map(clock);
         table.row([
-            transfer.kind.clone(),
+            transfer.kind.to_string(),
             transfer.service.clone().unwrap_or_else(|| "all".into()),
             optional(transfer.partition),
             format!("{} -> {}", transfer.from, transfer.to),
-            phase.unwrap_or(&transfer.state).clone(),
-            transfer
-                .done_ratio
-                .map(|ratio| format!("{:.0}%", ratio * 100.0))
-                .unwrap_or_default(),
+            state,
+            format!("{:.0}%", transfer.done_ratio * 100.0),
             optional(transfer.objects),
             rate.map(|rate| format!("{}/s", size(whole(rate))))
                 .unwrap_or_default(),
@@ -204,8 +162,7 @@ fn text(list: &Transfers) -> String {
     if list.limits.paused {
         head.push("paused".into());
     }
-    let limits = list.limits.text();
-    head.extend((!limits.is_empty()).then_some(limits));
+    head.push(limits_text(&list.limits));
     format!("{}\n{table}{silent}", head.join(", "))
 }
 
@@ -239,7 +196,7 @@ mod tests {
             {"id": 7, "kind": "ownership", "partition": 3, "from": "a", "to": "c", "state": "waiting", "phase": "waiting",
              "done_ratio": 0.0, "objects": null, "reason": "c: it receives 2 of 2 at once", "since": "2026-11-22T18:36:58.000Z",
              "next_try": "2026-11-22T18:37:00.500Z"},
-            {"id": null, "kind": "hinted", "service": "kv", "partition": 5, "from": "a", "to": "d", "state": "waiting",
+            {"id": 8, "kind": "hinted", "service": "kv", "partition": 5, "from": "a", "to": "d", "state": "waiting",
              "done_ratio": 0.0, "objects": 12, "bytes": 400, "reason": "d is not up"},
         ]})
     }

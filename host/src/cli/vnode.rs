@@ -7,7 +7,8 @@ use super::output::Session;
 use super::report::{Exit, Failure};
 use super::table::{Table, size};
 
-/// The answer of `/v1/vnodes`. Each vnode stays JSON, so that one that is shown alone has all its keys.
+/// [`vnode_api::service::Vnodes`] with each vnode left as JSON, because `host vnode show` prints
+/// every field that the node sent.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Body {
@@ -17,12 +18,12 @@ pub(super) struct Body {
 /// All vnodes of the node.
 pub(super) fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let body = client.get("/v1/vnodes", &[])?;
+    let body = client.get("/v1/vnodes")?;
     if session.wants_json() {
         session.print_json(&body)?;
         return Ok(Exit::Ok);
     }
-    let body: Body = client.view(body)?;
+    let body: Body = client.view(&body)?;
     session.print(&table(&body.vnodes).to_string())?;
     Ok(Exit::Ok)
 }
@@ -39,7 +40,7 @@ pub(super) fn show(session: &mut Session<'_>, id: &str) -> anyhow::Result<Exit> 
             .into());
     };
     let client = session.client()?;
-    let body: Body = client.view(client.get("/v1/vnodes", &[])?)?;
+    let body: Body = client.fetch("/v1/vnodes")?;
     let wanted = |vnode: &Value| {
         let same = |service| {
             vnode["service"]

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use serde::Deserialize;
 use serde_json::{Value, json};
+use vnode_api::cluster::{Cluster, Member, MemberStatus};
+use vnode_api::transfers::{Transfer, TransferKind, Transfers};
 use vnode_cluster::raft::voters::VOTERS_MAX;
 
 use super::args::Goal;
@@ -12,7 +13,6 @@ use super::client::{Client, ClientError};
 use super::output::{ANSWER, Session};
 use super::progress::Bar;
 use super::report::{Exit, Failure};
-use super::transfers::{Transfer, Transfers};
 
 /// How often the node is asked.
 const EVERY: Duration = Duration::from_millis(100);
@@ -22,34 +22,6 @@ const LIMIT: Duration = Duration::from_secs(60);
 const ANSWER_LEAST: Duration = Duration::from_secs(1);
 /// What has the same words as before and other numbers is written again after this time, unless it is drawn over.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct View {
-    as_seen_by: String,
-    ring_size: usize,
-    ready: bool,
-    members: Vec<Member>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Member {
-    name: String,
-    status: String,
-    up: bool,
-    /// Whether the node has found out yet if it is up. One of an older version does not say.
-    heard: Option<bool>,
-    /// A node of an older version does not say.
-    votes: Option<bool>,
-    addresses: Addresses,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Addresses {
-    http: String,
-}
 
 /// What was found at one look.
 enum Look {
@@ -124,12 +96,15 @@ pub(super) fn until(
 pub(super) fn members(client: &Client, count: usize, limit: Duration) -> anyhow::Result<()> {
     let begin = Instant::now();
     loop {
-        let view = match client.get("/v1/cluster", &[]) {
-            Ok(body) => client.view(body)?,
-            Err(error) if error.is_passing() => View::default(),
+        let view = match client.fetch("/v1/cluster") {
+            Ok(view) => view,
+            Err(error) if error.is_passing() => Cluster::default(),
             Err(error) => return Err(error.into()),
         };
-        let valid = view.members.iter().filter(|one| one.status == "valid");
+        let valid = view
+            .members
+            .iter()
+            .filter(|one| one.status == MemberStatus::Valid);
         let found = valid.count();
         if found >= count {
             return Ok(());
@@ -194,15 +169,16 @@ fn ready(client: &Client) -> Result<Look, ClientError> {
 /// stop a node, finds the majority and the replicas that he expects. Changes that are only staged do not matter, nor members that an
 /// operator has called down.
 fn settled(client: &Client) -> Result<Look, ClientError> {
-    let body = client.get("/v1/cluster", &[])?;
-    let view: View = client.view(body.clone())?;
-    let all: Transfers = client.view(client.get("/v1/transfers", &[])?)?;
-    let of = |kind: &'static str| all.transfers.iter().filter(move |one| one.kind == kind);
-    let moves: Vec<&Transfer> = of("ownership").collect();
-    let (resizes, held) = (of("resize").count() > 0, of("hinted"));
-    let fills = of("repair").count();
+    let body = client.get("/v1/cluster")?;
+    let view: Cluster = client.view(&body)?;
+    let all: Transfers = client.fetch("/v1/transfers")?;
+    let of = |kind: TransferKind| all.transfers.iter().filter(move |one| one.kind == kind);
+    let moves: Vec<&Transfer> = of(TransferKind::Ownership).collect();
+    let resizes = of(TransferKind::Resize).count() > 0;
+    let held = of(TransferKind::Hinted);
+    let fills = of(TransferKind::Repair).count();
     // What is held for somebody who is down waits for as long as he is, and he is named himself.
-    let held: Vec<&Transfer> = held.filter(|one| view.is_up(&one.to)).collect();
+    let held: Vec<&Transfer> = held.filter(|one| is_up(&view, &one.to)).collect();
     let mut open = Vec::new();
     if !moves.is_empty() {
         let (count, all) = (moves.len(), view.ring_size);
@@ -231,7 +207,7 @@ fn settled(client: &Client) -> Result<Look, ClientError> {
     open.extend(members_on_their_way(&view.members));
     open.extend(silent_voters(&view.members));
     if open.is_empty() {
-        if view.ready {
+        if view.ready == Some(true) {
             return Ok(Look::Done(body));
         }
         open.push("the last cluster change has not reached every member yet".into());
@@ -239,52 +215,57 @@ fn settled(client: &Client) -> Result<Look, ClientError> {
     Ok(Look::Open {
         why: open.join("; "),
         moving: moves.len(),
-        others: view.others(),
+        others: others(&view),
     })
 }
 
 /// Those who go, those who are gone, and those of whom that is not known.
 fn members_on_their_way(members: &[Member]) -> impl Iterator<Item = String> {
     members.iter().filter_map(|member| {
-        let (name, status) = (&member.name, member.status.as_str());
+        let (name, status) = (&member.name, &member.status);
         match status {
-            "leaving" | "exiting" => Some(format!("{name} is {status}")),
+            _ if member.is_departing() => Some(format!("{name} is {status}")),
             _ if member.heard == Some(false) => Some(format!("{name} has not been heard from yet")),
-            "valid" if !member.up => Some(format!("{name} is not up")),
+            MemberStatus::Valid if !member.is_up() => Some(format!("{name} is not up")),
             _ => None,
         }
     })
 }
 
-impl View {
-    fn is_up(&self, node: &str) -> bool {
-        self.members.iter().any(|one| one.name == node && one.up)
-    }
+fn is_up(view: &Cluster, node: &str) -> bool {
+    view.members
+        .iter()
+        .any(|one| one.name == node && one.is_up())
+}
 
-    /// The addresses of those who stay, if the node that was asked does not.
-    fn others(&self) -> Vec<String> {
-        let leaves = |member: &Member| matches!(member.status.as_str(), "leaving" | "exiting");
-        let mut members = self.members.iter();
-        if !members.any(|member| member.name == self.as_seen_by && leaves(member)) {
-            return Vec::new();
-        }
-        let others = self
-            .members
-            .iter()
-            .filter(|member| member.up && !leaves(member));
-        others.map(|member| member.addresses.http.clone()).collect()
+/// The addresses of those who stay, if the node that was asked does not.
+fn others(view: &Cluster) -> Vec<String> {
+    let mut members = view.members.iter();
+    if !members
+        .any(|member| Some(&member.name) == view.as_seen_by.as_ref() && member.is_departing())
+    {
+        return Vec::new();
     }
+    let others = view
+        .members
+        .iter()
+        .filter(|member| member.is_up() && !member.is_departing());
+    others.map(|member| member.addresses.http.clone()).collect()
 }
 
 /// Who is still to vote: everybody who is valid and up, until the most vote that may. One that is lost keeps its vote for a while.
 fn silent_voters(members: &[Member]) -> Option<String> {
-    let valid = || members.iter().filter(|member| member.status == "valid");
+    let valid = || {
+        members
+            .iter()
+            .filter(|member| member.status == MemberStatus::Valid)
+    };
     let votes = valid().filter(|member| member.votes == Some(true)).count();
     if votes >= VOTERS_MAX {
         return None;
     }
     let silent: Vec<&str> = valid()
-        .filter(|member| member.up && member.votes == Some(false))
+        .filter(|member| member.is_up() && member.votes == Some(false))
         .map(|member| member.name.as_str())
         .collect();
     let names = silent.join(", ");

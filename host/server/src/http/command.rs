@@ -11,15 +11,13 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde::Deserialize;
-use serde_json::{Value as Json_, json};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use vnode::args::CommandArgs;
-use vnode::failure::Failure;
 use vnode::service::Ended;
 use vnode::trace::Step;
+use vnode_api::command::{CommandError, CommandReply, CommandRequest, StreamLine, TraceStep};
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::{GuestCommand, Target};
 use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
@@ -29,70 +27,53 @@ use vnode_runtime::router::options::{RequestOptions, WithOptions};
 use vnode_runtime::router::reply::{Items, Reply};
 use vnode_runtime::router::{call, coverage};
 
-use self::arguments::Arguments;
 use super::body::Sent;
 use super::problem::Problem;
-use super::{Node, views};
-use crate::node::Shared;
+use super::{Node, services};
+use crate::shared::Shared;
 
 /// What helps against a limit on sizes.
 const SMALLER: &str = "send less at once; `host config show` has the limits";
 /// Parts of a stream that wait for the client.
 const STREAM_PARTS: usize = 4;
 
-/// The body of a command.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Call {
-    #[serde(default)]
-    args: Arguments,
-    #[serde(default)]
-    stream: bool,
-    /// Whether the reply tells which replicas answered.
-    #[serde(default)]
-    trace: bool,
-    /// Longest wait, milliseconds, in place of the node's own.
-    timeout_ms: Option<u32>,
-    n: Option<u8>,
-    r: Option<u8>,
-    w: Option<u8>,
-    pr: Option<u8>,
-    pw: Option<u8>,
-    dw: Option<u8>,
-    node_confirms: Option<u8>,
-    /// What is there of a coverage command's reply is enough.
-    #[serde(default)]
-    partial: bool,
-}
-
-impl Call {
-    fn options(&self) -> RequestOptions {
-        RequestOptions {
-            n: self.n,
-            r: self.r,
-            w: self.w,
-            pr: self.pr,
-            pw: self.pw,
-            dw: self.dw,
-            node_confirms: self.node_confirms,
-            timeout_ms: self.timeout_ms,
-            partial: self.partial,
-        }
-    }
-}
-
-pub(super) async fn run(
+/// Run a command
+#[utoipa::path(
+    post,
+    path = "/v1/services/{service}/commands/{command}",
+    tag = "services",
+    params(
+        ("service" = String, Path, description = "The name of the service"),
+        ("command" = String, Path, description = "The name of the command, in any case"),
+    ),
+    request_body = CommandRequest,
+    responses(
+        (
+            status = 200,
+            description = "The reply; with `stream`, one JSON object per line",
+            content((CommandReply = "application/json"), (StreamLine = "application/jsonl")),
+        ),
+        (status = 400, description = "The arguments are wrong, or the guest returned an error"),
+        (status = 404, description = "The service or the command does not exist"),
+        (status = 413, description = "The request or the reply exceeds a size limit"),
+        (status = 500, description = "The guest trapped"),
+        (status = 503, description = "The node is busy, or too few replicas are up"),
+        (status = 504, description = "The command timed out and may still have run"),
+        (status = 507, description = "The memory limit is reached"),
+    ),
+)]
+pub(super) async fn run_command(
     State(node): Node,
     Path((service, command)): Path<(String, String)>,
-    body: Result<Sent<Call, REQUEST_BYTES_MAX>, Problem>,
+    body: Result<Sent<CommandRequest, REQUEST_BYTES_MAX>, Problem>,
 ) -> Result<Response, Problem> {
     let Sent(mut call) =
         body.map_err(|problem| problem.hint(r#"send {"args": ["key", "value"]}"#))?;
     let target = target(&node, &service, &command)?;
     let limits = &node.runtime().limits.requests;
-    let words = std::mem::take(&mut call.args).into_words(&command, limits)?;
+    let words = arguments::into_words(&command, std::mem::take(&mut call.args), limits)?;
     if call.stream {
-        if call.trace || call.options() != RequestOptions::default() {
+        if call.trace || options(&call) != RequestOptions::default() {
             let detail = "a stream has no quorum, time limit or trace of its own";
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail)
                 .hint("with \"stream\" send \"args\" alone"));
@@ -102,7 +83,7 @@ pub(super) async fn run(
     let (reply, replicas) = answer(&node, target, words, &call).await?;
     let reply = match reply {
         Reply::Whole(reply) => reply,
-        Reply::Array(pieces) => return Ok(long_array(pieces, call.trace.then_some(replicas))),
+        Reply::Array(pieces) => return Ok(long_array(pieces, replicas)),
     };
     let value = Value::parse(&reply, &ReplyLimits::default()).map_err(|error| {
         Problem::new(
@@ -112,15 +93,29 @@ pub(super) async fn run(
     })?;
     match value {
         Value::Error { code, message } => Err(refused(code, message)),
-        value if call.trace => {
-            Ok(Json(json!({ "value": value.to_json(), "replicas": replicas })).into_response())
+        value => {
+            let value = value.to_json();
+            Ok(Json(CommandReply { value, replicas }).into_response())
         }
-        value => Ok(Json(json!({ "value": value.to_json() })).into_response()),
     }
 }
 
-/// The response for a long array. A piece becomes JSON only when the client is ready for it.
-fn long_array(pieces: Vec<Items>, replicas: Option<Vec<Json_>>) -> Response {
+fn options(request: &CommandRequest) -> RequestOptions {
+    RequestOptions {
+        n: request.n,
+        r: request.r,
+        w: request.w,
+        pr: request.pr,
+        pw: request.pw,
+        dw: request.dw,
+        node_confirms: request.node_confirms,
+        timeout_ms: request.timeout_ms,
+        partial: request.partial,
+    }
+}
+
+/// A [`CommandReply`] with a long array. A piece becomes JSON only when the client is ready for it.
+fn long_array(pieces: Vec<Items>, replicas: Option<Vec<TraceStep>>) -> Response {
     let members = pieces.into_iter().enumerate().map(|(nth, piece)| {
         let mut text = items(&piece.bytes, piece.count).to_string();
         // The brackets of each piece give way to what joins it to the others.
@@ -129,7 +124,10 @@ fn long_array(pieces: Vec<Items>, replicas: Option<Vec<Json_>>) -> Response {
         text
     });
     let end = match replicas {
-        Some(replicas) => format!(r#"],"replicas":{}}}"#, Json_::Array(replicas)),
+        Some(replicas) => {
+            let replicas = serde_json::to_string(&replicas).unwrap_or_default();
+            format!(r#"],"replicas":{replicas}}}"#)
+        }
         None => "]}".to_owned(),
     };
     let parts = tokio_stream::iter(members.chain([end]).map(Ok::<_, Infallible>));
@@ -137,19 +135,19 @@ fn long_array(pieces: Vec<Items>, replicas: Option<Vec<Json_>>) -> Response {
     (kind, Body::from_stream(parts)).into_response()
 }
 
-/// Runs the command: its reply, and which replicas answered.
+/// Runs the command: its reply, and with `trace` which replicas answered.
 async fn answer(
     node: &Shared,
     target: GuestCommand,
     words: CommandArgs,
-    call: &Call,
-) -> Result<(Reply, Vec<Json_>), Problem> {
+    call: &CommandRequest,
+) -> Result<(Reply, Option<Vec<TraceStep>>), Problem> {
     let running = call::execute(
         node.runtime(),
         WithOptions {
             target,
             words,
-            wishes: call.options(),
+            wishes: options(call),
             traced: call.trace,
         },
     );
@@ -165,24 +163,20 @@ async fn answer(
                 )
             })?,
     };
-    let replica = |step: &Step| {
-        json!({
-            "node": step.node,
-            "partition": step.partition,
-            "kind": step.role.word(),
-            "outcome": step.outcome,
-            "microseconds": u64::try_from(step.took.as_micros()).unwrap_or(u64::MAX),
-            "version": step.version,
-        })
+    let replica = |step: &Step| TraceStep {
+        node: step.node.to_string(),
+        partition: step.partition,
+        kind: step.role.word().into(),
+        outcome: step.outcome.clone(),
+        microseconds: u64::try_from(step.took.as_micros()).unwrap_or(u64::MAX),
+        version: step.version.as_deref().map(str::to_owned),
     };
-    let replicas = steps.iter().map(replica).collect();
+    let replicas = call.trace.then(|| steps.iter().map(replica).collect());
     Ok((reply, replicas))
 }
 
 fn target(node: &Shared, service: &str, command: &str) -> Result<GuestCommand, Problem> {
-    if node.runtime().registry.service(service).is_none() {
-        return Err(views::no_service(node, Some(service)));
-    }
+    services::find(node, service)?;
     let named = format!("{service}.{command}");
     let Some(Target::Guest(target)) = node
         .runtime()
@@ -209,7 +203,7 @@ fn refused(code: String, message: String) -> Problem {
         ),
         "TIMEOUT" => (
             StatusCode::GATEWAY_TIMEOUT,
-            "it may have run; ask what became of it before it is sent again",
+            "the command may have run; check its effect before sending it again",
         ),
         "TOOBIG" => (StatusCode::PAYLOAD_TOO_LARGE, SMALLER),
         "OOM" => (
@@ -218,7 +212,7 @@ fn refused(code: String, message: String) -> Problem {
         ),
         "GUESTTRAP" => (
             StatusCode::INTERNAL_SERVER_ERROR,
-            "the guest's fault; its panic is in the node's log",
+            "the guest failed; its panic is in the node's log",
         ),
         _ => (
             StatusCode::BAD_REQUEST,
@@ -255,28 +249,30 @@ fn stream(
     });
     let lines = ReceiverStream::new(received).map(move |part| {
         let line = match part {
-            Ok(part) => json!({
-                "node": part.node,
-                "partition": part.range.number(),
-                "items": items(&part.items, part.count),
-                "version": part.version,
-            }),
-            Err(failure) => json!({ "error": error(&failure) }),
+            Ok(part) => StreamLine::Items {
+                node: part.node.into(),
+                partition: part.range.number(),
+                items: items(&part.items, part.count),
+                version: part.version,
+            },
+            Err(failure) => StreamLine::Failed {
+                error: CommandError {
+                    code: failure.code().to_owned(),
+                    message: failure.to_string(),
+                },
+            },
         };
-        Ok::<_, Infallible>(format!("{line}\n"))
+        serde_json::to_string(&line).map(|line| line + "\n")
     });
     let kind = [(header::CONTENT_TYPE, "application/jsonl")];
     Ok((kind, Body::from_stream(lines)).into_response())
 }
 
 /// So many RESP3 values as a JSON array.
-fn items(values: &[u8], count: usize) -> Json_ {
+fn items(values: &[u8], count: usize) -> serde_json::Value {
     let mut array = Vec::new();
     vnode_protocol::resp::write::array(&mut array, count);
     array.extend_from_slice(values);
-    Value::parse(&array, &ReplyLimits::default()).map_or(Json_::Null, |value| value.to_json())
-}
-
-fn error(failure: &Failure) -> Json_ {
-    json!({ "code": failure.code(), "message": failure.to_string() })
+    Value::parse(&array, &ReplyLimits::default())
+        .map_or(serde_json::Value::Null, |value| value.to_json())
 }

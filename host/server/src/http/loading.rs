@@ -12,16 +12,16 @@ use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
-use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
+use vnode_api::node::{HealthProblem, Status, Verdict};
 use vnode_config::Config;
 use vnode_ring::NodeName;
 
-use super::join::PEER_HEADER;
 use super::problem::Problem;
-use super::{serve, views};
-use crate::node::Shared;
+use super::{monitoring, serve};
+use crate::peer_address::PEER_HEADER;
+use crate::shared::Shared;
 
 const HINT: &str = "the node keeps trying; check that the nodes behind --join are running and \
                     reachable (a new cluster needs all of them), or omit --join to serve alone";
@@ -66,17 +66,23 @@ impl Server {
             .get_or_init(|| TowerToHyperService::new(super::router(node)));
     }
 
-    fn status(&self, reason: &str) -> Value {
-        let since = views::rfc3339(self.started);
-        json!({
-            "verdict": "down",
-            "problems": [{ "code": "joining", "text": reason, "since": since, "hint": HINT }],
-            "as_seen_by": self.name,
-            "epoch": 0,
-            "version": env!("CARGO_PKG_VERSION"),
-            "uptime_seconds": self.started.elapsed().unwrap_or_default().as_secs(),
-            "storage": views::storage(&self.config),
-        })
+    fn status(&self, reason: String) -> Status {
+        Status {
+            verdict: Verdict::Down,
+            problems: vec![HealthProblem {
+                code: "joining".into(),
+                text: reason,
+                since: Some(monitoring::rfc3339(self.started)),
+                hint: Some(HINT.into()),
+            }],
+            as_seen_by: self.name.to_string(),
+            epoch: 0,
+            version: env!("CARGO_PKG_VERSION").into(),
+            uptime_seconds: self.started.elapsed().unwrap_or_default().as_secs(),
+            storage: monitoring::storage(&self.config),
+            storage_used_bytes: None,
+            storage_max_bytes: None,
+        }
     }
 }
 
@@ -89,7 +95,7 @@ async fn handle(State(server): State<Arc<Server>>, request: Request) -> Response
     match request.uri().path() {
         "/healthz" => "ok\n".into_response(),
         "/readyz" => (unavailable, "[-]cluster failed\nnot ready\n").into_response(),
-        "/v1/status" => Json(server.status(&reason)).into_response(),
+        "/v1/status" => Json(server.status(reason)).into_response(),
         _ => {
             let problem = Problem::new(unavailable, reason).code("LOADING").hint(HINT);
             ([(PEER_HEADER, server.peer_address.clone())], problem).into_response()

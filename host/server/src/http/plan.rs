@@ -1,29 +1,42 @@
-//! Plans by HTTP: what the staged changes would do, what that would cost, and doing it.
+//! Showing what the staged changes would do and cost, and committing them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use serde_json::{Value, json};
+use vnode_api::plan::{
+    self as api, Committed, PlanTotal, PlannedMember, PlannedMove, PlannedResize, PlannedTransfer,
+    Safety,
+};
 use vnode_handoff::partition_sizes::{self, PartitionSizes};
 use vnode_handoff::unserved::objection;
 use vnode_ring::{
-    Change, Cure, MapError, MapEvent, Move, NodeName, Plan, PlanId, Resize, Spread, Stage, View,
+    Change, Cure, MapError, MapEvent, Move, NodeName, Plan, PlanId, Resize, Stage, View,
 };
 use vnode_runtime::replication::transfer::Amount;
 
 use super::Node;
-use super::cluster::{change, propose, refused, share};
+use super::changes::{propose, refused};
+use super::cluster::share;
 use super::problem::Problem;
 use crate::health::lacking;
-use crate::node::Shared;
+use crate::shared::Shared;
 
 /// What a node sends to others while it serves on: seen with objects of 100 bytes on two cores. Larger ones go faster.
 const RATE_BYTES_PER_SECOND: u64 = 25_000_000;
 
-/// `GET /v1/plan`.
-pub(super) async fn plan(State(node): Node) -> Result<Json<Value>, Problem> {
+/// Plan the staged changes
+#[utoipa::path(
+    get,
+    path = "/v1/plan",
+    tag = "cluster",
+    responses(
+        (status = 200, description = "What a commit would do", body = api::Plan),
+        (status = 409, description = "Nothing is staged, or the changes cannot be planned"),
+    ),
+)]
+pub(super) async fn plan(State(node): Node) -> Result<Json<api::Plan>, Problem> {
     let view = node.runtime().view();
     let plan = view.map().plan().map_err(refused)?;
     *node.shown_plan.lock().unwrap_or_else(|e| e.into_inner()) = Some(plan.id);
@@ -35,11 +48,7 @@ pub(super) async fn plan(State(node): Node) -> Result<Json<Value>, Problem> {
     }
     let holdings = partition_sizes::collect(node.runtime(), &senders).await;
     let mut body = plan_body(&view, &plan, &holdings);
-    if let Some(why) = objection(node.handoff(), &plan).await
-        && let Some(Value::Array(warnings)) = body.get_mut("warnings")
-    {
-        warnings.push(why.into());
-    }
+    body.warnings.extend(objection(node.handoff(), &plan).await);
     Ok(Json(body))
 }
 
@@ -49,7 +58,7 @@ fn begun(plan: &Plan) -> Option<&Resize> {
 }
 
 /// What each node copies of its own rows when the ring is resized, as far as they have said.
-fn copies(resize: &Resize, holdings: &BTreeMap<NodeName, PartitionSizes>) -> Value {
+fn copies(resize: &Resize, holdings: &BTreeMap<NodeName, PartitionSizes>) -> PlannedResize {
     let (mut all, mut longest) = (Amount::default(), 0);
     for said in holdings.values() {
         let bytes = said.values().map(|amount| amount.bytes).sum::<u64>();
@@ -57,10 +66,13 @@ fn copies(resize: &Resize, holdings: &BTreeMap<NodeName, PartitionSizes>) -> Val
         all.bytes += bytes;
         longest = longest.max(bytes);
     }
-    json!({
-        "from": resize.from, "to": resize.to,
-        "objects": all.objects, "bytes": all.bytes, "estimated_seconds": seconds(longest),
-    })
+    PlannedResize {
+        from: resize.from.get(),
+        to: resize.to.get(),
+        objects: all.objects,
+        bytes: all.bytes,
+        estimated_seconds: seconds(longest),
+    }
 }
 
 /// What an operator should know before a commit.
@@ -147,28 +159,67 @@ fn held(step: &Move, holdings: &BTreeMap<NodeName, PartitionSizes>) -> Option<Am
     Some(said.get(&step.partition).copied().unwrap_or_default())
 }
 
-fn plan_body(view: &View, plan: &Plan, holdings: &BTreeMap<NodeName, PartitionSizes>) -> Value {
-    let map = view.map();
-    let future = &plan.owners;
-    let mut names: Vec<&NodeName> = map.members().keys().collect();
-    names.retain(|name| {
-        view.ring().owners().contains(name) || plan.after.members().contains_key(*name)
+fn plan_body(view: &View, plan: &Plan, holdings: &BTreeMap<NodeName, PartitionSizes>) -> api::Plan {
+    let (transfers, total) = transfers(plan, holdings);
+    let moves = plan.moves.iter().map(|step| {
+        let held = held(step, holdings);
+        PlannedMove {
+            partition: step.partition.number(),
+            from: step.from.to_string(),
+            to: step.to.to_string(),
+            lossy: step.lossy,
+            objects: held.map(|held| held.objects),
+            bytes: held.map(|held| held.bytes),
+        }
     });
-    let members: Vec<Value> = names
-        .into_iter()
-        .map(|name| {
-            let now = view.ring().partitions_of(name).count();
-            let next = future.iter().filter(|owner| *owner == name).count();
-            json!({
-                "name": name,
-                "status": plan.after.members().get(name).map(|member| member.status),
-                "ring_share": share(now, view),
-                "next_share": next as f64 / future.len().max(1) as f64,
-                "partitions": now,
-                "next_partitions": next,
-            })
-        })
-        .collect();
+    let mut after = plan.after.members().values();
+    let located = after.any(|member| member.location.is_some());
+    let cures = plan.safety.cures.iter().map(|one| cure(one, located));
+    api::Plan {
+        id: plan.id.to_string(),
+        epoch: view.map().epoch(),
+        changes: plan.changes.iter().map(Into::into).collect(),
+        warnings: warnings(view, plan),
+        members: members(view, plan),
+        transfers,
+        moves: moves.collect(),
+        resize: begun(plan).map(|resize| copies(resize, holdings)),
+        total,
+        safety: Safety {
+            n: view.map().n(),
+            nodes: (&plan.safety.nodes).into(),
+            locations: (&plan.safety.locations).into(),
+            cures: cures.collect(),
+        },
+    }
+}
+
+/// The members that own partitions now or remain after the plan.
+fn members(view: &View, plan: &Plan) -> Vec<PlannedMember> {
+    let after = plan.after.members();
+    let names = view.map().members().keys();
+    let names =
+        names.filter(|name| view.ring().owners().contains(name) || after.contains_key(*name));
+    let members = names.map(|name| {
+        let now = view.ring().partitions_of(name).count();
+        let next = plan.owners.iter().filter(|owner| *owner == name).count();
+        PlannedMember {
+            name: name.to_string(),
+            status: after.get(name).map(|member| member.status.into()),
+            ring_share: share(now, view),
+            next_share: next as f64 / plan.owners.len().max(1) as f64,
+            partitions: now,
+            next_partitions: next,
+        }
+    });
+    members.collect()
+}
+
+/// The moves summed for each pair of nodes, and in total.
+fn transfers(
+    plan: &Plan,
+    holdings: &BTreeMap<NodeName, PartitionSizes>,
+) -> (Vec<PlannedTransfer>, PlanTotal) {
     let mut pairs: BTreeMap<(&NodeName, &NodeName, bool), Load> = BTreeMap::new();
     // Each node sends one partition after another, and all of them do so at once.
     let mut senders: BTreeMap<&NodeName, u64> = BTreeMap::new();
@@ -183,61 +234,27 @@ fn plan_body(view: &View, plan: &Plan, holdings: &BTreeMap<NodeName, PartitionSi
         }
     }
     let longest = senders.values().copied().max().unwrap_or_default();
-    let pairs: Vec<Value> = pairs
+    let pairs = pairs
         .into_iter()
-        .map(|((from, to, lossy), load)| {
-            json!({
-                "from": from, "to": to, "lossy": lossy,
-                "partitions": load.partitions, "unknown_partitions": load.unknown,
-                "objects": load.objects, "bytes": load.bytes,
-                "estimated_seconds": seconds(load.bytes),
-            })
-        })
-        .collect();
-    let moves: Vec<Value> = plan
-        .moves
-        .iter()
-        .map(|step| {
-            let held = held(step, holdings);
-            json!({
-                "partition": step.partition, "from": step.from, "to": step.to, "lossy": step.lossy,
-                "objects": held.map(|held| held.objects), "bytes": held.map(|held| held.bytes),
-            })
-        })
-        .collect();
-    let mut after = plan.after.members().values();
-    let located = after.any(|member| member.location.is_some());
-    let cures = plan.safety.cures.iter().map(|one| cure(one, located));
-    json!({
-        "id": plan.id.to_string(),
-        "epoch": map.epoch(),
-        "changes": plan.changes.iter().map(change).collect::<Vec<_>>(),
-        "warnings": warnings(view, plan),
-        "members": members,
-        "transfers": pairs,
-        "moves": moves,
-        "resize": begun(plan).map(|resize| copies(resize, holdings)),
-        "total": {
-            "partitions": total.partitions, "unknown_partitions": total.unknown,
-            "objects": total.objects, "bytes": total.bytes,
-            "estimated_seconds": seconds(longest), "rate_bytes_per_second": RATE_BYTES_PER_SECOND,
-        },
-        "safety": {
-            "n": map.n(),
-            "nodes": spread(&plan.safety.nodes),
-            "locations": spread(&plan.safety.locations),
-            "cures": cures.collect::<Vec<_>>(),
-        },
-    })
-}
-
-fn spread(spread: &Spread) -> Value {
-    json!({
-        "wanted": spread.wanted,
-        "bad": spread.bad,
-        "unavoidable": spread.unavoidable,
-        "bad_after_loss": spread.after_loss,
-    })
+        .map(|((from, to, lossy), load)| PlannedTransfer {
+            from: from.to_string(),
+            to: to.to_string(),
+            lossy,
+            partitions: load.partitions,
+            unknown_partitions: load.unknown,
+            objects: load.objects,
+            bytes: load.bytes,
+            estimated_seconds: seconds(load.bytes),
+        });
+    let total = PlanTotal {
+        partitions: total.partitions,
+        unknown_partitions: total.unknown,
+        objects: total.objects,
+        bytes: total.bytes,
+        estimated_seconds: seconds(longest),
+        rate_bytes_per_second: RATE_BYTES_PER_SECOND,
+    };
+    (pairs.collect(), total)
 }
 
 /// A cure in words. Where nodes have locations it matters in which the new ones are.
@@ -259,22 +276,32 @@ fn cure(cure: &Cure, located: bool) -> String {
     }
 }
 
-/// `POST /v1/plan/{id}/commit`; the id `shown` is that of the plan shown here last.
-pub(super) async fn commit(
+/// Commit a plan
+#[utoipa::path(
+    post,
+    path = "/v1/plan/{id}/commit",
+    tag = "cluster",
+    params(("id" = String, Path, description = "A plan id, or `shown` for this node's last plan")),
+    responses(
+        (status = 200, description = "The plan is committed", body = Committed),
+        (status = 409, description = "The cluster has changed since the plan was made"),
+    ),
+)]
+pub(super) async fn commit_plan(
     State(node): Node,
     Path(id): Path<String>,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<Committed>, Problem> {
     let shown = *node.shown_plan.lock().unwrap_or_else(|e| e.into_inner());
     let id: PlanId = match (id.as_str(), shown) {
         ("shown", Some(shown)) => shown,
         ("shown", None) => {
             let detail = "no plan was shown by this node, or nothing was staged then";
             return Err(Problem::new(StatusCode::CONFLICT, detail)
-                .hint("look at it first: `host cluster plan`"));
+                .hint("review the plan first: `host cluster plan`"));
         }
         (text, _) => text.parse().map_err(|error: vnode_ring::NotPlanId| {
             Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string())
-                .hint("`host cluster plan` names it")
+                .hint("`host cluster plan` shows the id")
         })?,
     };
     let plan = current(&node, id).await?;
@@ -283,7 +310,10 @@ pub(super) async fn commit(
         return Err(Problem::new(StatusCode::CONFLICT, why).hint(hint));
     }
     let epoch = propose(&node, plan.commit()).await?;
-    Ok(Json(json!({ "id": id.to_string(), "epoch": epoch })))
+    Ok(Json(Committed {
+        id: id.to_string(),
+        epoch,
+    }))
 }
 
 /// The cluster's plan, which has to have that name.

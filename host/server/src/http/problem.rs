@@ -1,9 +1,10 @@
-//! Errors of the HTTP door: `application/problem+json` (RFC 9457) with a hint.
+//! Error responses: `application/problem+json` (RFC 9457) with a hint.
 
+use axum::Json;
 use axum::body::to_bytes;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
+use vnode_api::problem as api;
 
 /// Longest sentence of the framework.
 const SAID_BYTES_MAX: usize = 4096;
@@ -61,15 +62,15 @@ pub(super) async fn reword(response: Response) -> Response {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let body = json!({
-            "type": "about:blank",
-            "title": self.status.canonical_reason().unwrap_or("error"),
-            "status": self.status.as_u16(),
-            "detail": self.detail,
-            "hint": self.hint,
-            "code": self.code,
-        });
-        let kind = [(header::CONTENT_TYPE, "application/problem+json")];
-        (self.status, kind, body.to_string()).into_response()
+        let body = api::Problem {
+            r#type: "about:blank".into(),
+            title: self.status.canonical_reason().unwrap_or("error").into(),
+            status: self.status.as_u16(),
+            detail: self.detail,
+            hint: Some(self.hint),
+            code: self.code,
+        };
+        let kind = [(header::CONTENT_TYPE, api::MEDIA_TYPE)];
+        (self.status, kind, Json(body)).into_response()
     }
 }

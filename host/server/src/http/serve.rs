@@ -24,7 +24,7 @@ use vnode_config::Limits;
 
 use super::Node;
 use super::problem::Problem;
-use crate::node::http_connections_max;
+use crate::open_files::http_connections_max;
 
 /// How long the door waits before it accepts again when the system refuses: mostly no file descriptor is left.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);

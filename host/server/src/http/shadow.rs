@@ -1,7 +1,6 @@
-//! A version that is tried beside the serving one, by HTTP: beginning it, what was seen of it, ending it. It is a matter of this node.
+//! Starting, reporting and stopping a shadow version. A shadow is local to one node.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -9,21 +8,24 @@ use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
 use vnode::comparison::{Seen, Standing};
 use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
+use vnode_api::rollout::Component;
+use vnode_api::shadow::{
+    self as api, ComparedCommand, PeakMemory, ShadowQuery, ShadowReport, ShadowState, ShadowVnode,
+    SkippedCommand, Timing, Timings,
+};
 use vnode_protocol::descriptor::CommandSpec;
-use vnode_ring::rollout::shadow::{Compared, Tally};
 use vnode_ring::rollout::times::Times;
 use vnode_ring::{PartitionId, Stage, Versions, View};
 use vnode_rollout::shadows::Asked;
 
-use super::Node;
+use super::monitoring::milliseconds;
 use super::problem::Problem;
-use super::rollouts::{found, load, served};
-use crate::node::Shared;
+use super::rollouts::{load, served};
+use super::{Node, services};
+use crate::shared::Shared;
 
 /// Partitions that are chosen when nobody says which.
 const PARTITIONS: usize = 4;
@@ -32,33 +34,40 @@ const FOR: Duration = Duration::from_secs(30);
 /// The longest that it may run: every call of it costs somebody time.
 const FOR_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How an operator wants it.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub(super) struct Wish {
-    /// Which partitions, with commas between them.
-    partitions: Option<String>,
-    /// Part of those that the node owns, percent.
-    share: Option<u8>,
-    for_ms: Option<u64>,
-}
-
-/// `POST /v1/services/{service}/shadow`.
-pub(super) async fn begin(
+/// Try a version on this node's live commands
+///
+/// The shadow runs the same commands on the same rows as the running version. Its replies and
+/// writes are compared and then discarded.
+#[utoipa::path(
+    post,
+    path = "/v1/services/{service}/shadow",
+    tag = "rollouts",
+    params(
+        ("service" = String, Path, description = "The name of the service"),
+        ShadowQuery,
+    ),
+    request_body(content = inline(Component), content_type = "application/wasm"),
+    responses(
+        (status = 202, description = "The shadow has begun", body = ShadowReport),
+        (status = 409, description = "Another shadow or a rollout is in progress"),
+        (status = 422, description = "The component or an option is invalid"),
+    ),
+)]
+pub(super) async fn start_shadow(
     State(node): Node,
     Path(service): Path<String>,
-    wish: Result<Query<Wish>, QueryRejection>,
+    query: Result<Query<ShadowQuery>, QueryRejection>,
     body: Result<Bytes, BytesRejection>,
-) -> Result<(StatusCode, Json<Value>), Problem> {
-    let Query(wish) = wish.map_err(|rejection| {
+) -> Result<(StatusCode, Json<ShadowReport>), Problem> {
+    let Query(query) = query.map_err(|rejection| {
         Problem::new(rejection.status(), rejection.body_text())
-            .hint("partitions=3,7 or share=PERCENT, and for_ms=N can be asked for")
+            .hint("the parameters are partitions=3,7 or share=PERCENT, and for_ms=N")
     })?;
     let body = body.map_err(|rejection| {
         Problem::new(rejection.status(), rejection.body_text())
             .hint("the body is the component; component_bytes_max is the most that a node takes")
     })?;
-    let service = found(&node, &service)?;
+    let service = services::find(&node, &service)?;
     let guest = load(&node, &service, body).await?;
     let view = node.runtime().view();
     refuse_during_rollout(&view, &service)?;
@@ -75,12 +84,12 @@ pub(super) async fn begin(
         return Err(Problem::new(StatusCode::CONFLICT, detail)
             .hint("try a version that reads what is stored; an upgrade would be refused as well"));
     }
-    let within = wish.for_ms.map_or(FOR, Duration::from_millis);
+    let within = query.for_ms.map_or(FOR, Duration::from_millis);
     if within.is_zero() || within > FOR_MAX {
         let detail = "for_ms: a shadow runs for some time, a day at most";
         return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail));
     }
-    let partitions = chosen(&view, &wish)?;
+    let partitions = chosen(&view, &query)?;
     let tried = service.beside(guest);
     let begun = node
         .rollouts()
@@ -88,26 +97,46 @@ pub(super) async fn begin(
     begun.map_err(|other| {
         let detail = format!("version {} is tried already", other.version());
         Problem::new(StatusCode::CONFLICT, detail)
-            .hint("`host guest shadow --stop` or DELETE on this route ends it")
+            .hint("`host guest shadow --stop` or DELETE on this route stops the shadow")
     })?;
     Ok((StatusCode::ACCEPTED, Json(shown(&node, &service)?)))
 }
 
-/// `GET /v1/services/{service}/shadow`.
-pub(super) async fn report(
+/// Get the report of the current or last shadow
+#[utoipa::path(
+    get,
+    path = "/v1/services/{service}/shadow",
+    tag = "rollouts",
+    params(("service" = String, Path, description = "The name of the service")),
+    responses(
+        (status = 200, description = "The report", body = ShadowReport),
+        (status = 404, description = "The service does not exist or has had no shadow"),
+    ),
+)]
+pub(super) async fn shadow_report(
     State(node): Node,
     Path(service): Path<String>,
-) -> Result<Json<Value>, Problem> {
-    let service = found(&node, &service)?;
+) -> Result<Json<ShadowReport>, Problem> {
+    let service = services::find(&node, &service)?;
     Ok(Json(shown(&node, &service)?))
 }
 
-/// `DELETE /v1/services/{service}/shadow`.
-pub(super) async fn end(
+/// Stop the shadow
+#[utoipa::path(
+    delete,
+    path = "/v1/services/{service}/shadow",
+    tag = "rollouts",
+    params(("service" = String, Path, description = "The name of the service")),
+    responses(
+        (status = 200, description = "The final report", body = ShadowReport),
+        (status = 404, description = "The service does not exist or has had no shadow"),
+    ),
+)]
+pub(super) async fn stop_shadow(
     State(node): Node,
     Path(service): Path<String>,
-) -> Result<Json<Value>, Problem> {
-    let service = found(&node, &service)?;
+) -> Result<Json<ShadowReport>, Problem> {
+    let service = services::find(&node, &service)?;
     node.rollouts().end_shadow(&service);
     Ok(Json(shown(&node, &service)?))
 }
@@ -130,13 +159,13 @@ fn refuse_during_rollout(view: &View, service: &Service) -> Result<(), Problem> 
 }
 
 /// The partitions of this node that are meant.
-fn chosen(view: &View, wish: &Wish) -> Result<BTreeSet<PartitionId>, Problem> {
+fn chosen(view: &View, query: &ShadowQuery) -> Result<BTreeSet<PartitionId>, Problem> {
     let unfit = |detail: String| {
         Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
             .hint("`host ring` shows which node owns which partition; ask that node")
     };
     let owned: Vec<PartitionId> = view.ring().partitions_of(view.me()).collect();
-    let count = match (&wish.partitions, wish.share) {
+    let count = match (&query.partitions, query.share) {
         (Some(_), Some(_)) => {
             return Err(unfit("either partitions or share, not both".into()));
         }
@@ -168,96 +197,75 @@ fn chosen(view: &View, wish: &Wish) -> Result<BTreeSet<PartitionId>, Problem> {
     Ok(spread.copied().collect())
 }
 
-fn shown(node: &Shared, service: &Service) -> Result<Value, Problem> {
+fn shown(node: &Shared, service: &Service) -> Result<ShadowReport, Problem> {
     let asked = node.rollouts().shadow(service).ok_or_else(|| {
         let detail = format!("no version of {} was tried on this node", service.name());
-        Problem::new(StatusCode::NOT_FOUND, detail).hint("`host guest shadow FILE` begins it")
+        Problem::new(StatusCode::NOT_FOUND, detail).hint("`host guest shadow FILE` starts a shadow")
     })?;
     Ok(body(node, service, &asked))
 }
 
-fn body(node: &Shared, service: &Service, asked: &Asked) -> Value {
+fn body(node: &Shared, service: &Service, asked: &Asked) -> ShadowReport {
     let comparison = &asked.comparison;
     let seen = comparison.seen();
     let ended = asked.ended.as_ref();
     let ran = ended.map_or_else(|| comparison.since.elapsed(), |(ran, _)| *ran);
-    let examples = seen.commands.values();
-    let examples: Vec<_> = examples.flat_map(|command| &command.examples).collect();
-    json!({
-        "service": service.name(),
-        "node": node.name,
-        "state": if asked.is_open() { "running" } else { "ended" },
-        "why": ended.map(|(_, why)| why),
-        "running": version(&asked.running),
-        "shadow": version(&comparison.edition),
-        "partitions": asked.partitions,
-        "for_milliseconds": milliseconds(asked.within),
-        "ran_milliseconds": milliseconds(ran),
-        "total": tally(&seen.total()),
-        "commands": commands(&seen),
-        "not_compared": not_compared(asked, service),
-        "examples": examples,
-        "memory_bytes": {
-            "running": seen.running_memory_bytes,
-            "shadow": seen.shadow_memory_bytes,
+    let examples = seen.commands.values().flat_map(|command| &command.examples);
+    ShadowReport {
+        service: service.name().to_owned(),
+        node: node.name.to_string(),
+        state: match asked.is_open() {
+            true => ShadowState::Running,
+            false => ShadowState::Ended,
         },
-        "vnodes": vnodes(&seen),
-    })
+        why: ended.map(|(_, why)| why.clone()),
+        running: version(&asked.running),
+        shadow: version(&comparison.edition),
+        partitions: asked.partitions.iter().map(|id| id.number()).collect(),
+        for_milliseconds: milliseconds(asked.within),
+        ran_milliseconds: milliseconds(ran),
+        total: (&seen.total()).into(),
+        commands: commands(&seen),
+        not_compared: not_compared(asked, service),
+        examples: examples.map(Into::into).collect(),
+        memory_bytes: PeakMemory {
+            running: seen.running_memory_bytes as u64,
+            shadow: seen.shadow_memory_bytes as u64,
+        },
+        vnodes: vnodes(&seen),
+    }
 }
 
-fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+fn version(guest_version: &GuestVersion) -> api::GuestVersion {
+    api::GuestVersion {
+        version: guest_version.version().to_string(),
+        digest: guest_version.digest().to_string(),
+    }
 }
 
-fn version(guest_version: &Arc<GuestVersion>) -> Value {
-    json!({ "version": &**guest_version.version(), "digest": &**guest_version.digest() })
+fn commands(seen: &Seen) -> Vec<ComparedCommand> {
+    let commands = seen.commands.iter().map(|(name, command)| ComparedCommand {
+        tally: (&command.compared.tally).into(),
+        command: name.clone(),
+        microseconds: Timings {
+            running: timing(&command.compared.running),
+            shadow: timing(&command.compared.shadow),
+        },
+    });
+    commands.collect()
 }
 
-fn tally(tally: &Tally) -> Map<String, Value> {
-    let counts = [
-        ("compared", tally.compared),
-        ("differ", tally.differ),
-        ("replies_differ", tally.replies),
-        ("effects_differ", tally.effects),
-        ("errors", tally.errors),
-        ("traps", tally.traps),
-        ("overruns", tally.overruns),
-    ];
-    let counts = counts.into_iter();
-    counts
-        .map(|(name, count)| (name.to_owned(), json!(count)))
-        .collect()
-}
-
-fn commands(seen: &Seen) -> Vec<Value> {
-    let each = seen.commands.iter();
-    each.map(|(name, command)| {
-        let Compared {
-            running,
-            shadow,
-            tally: counts,
-            ..
-        } = &command.compared;
-        let mut row = tally(counts);
-        let both = json!({ "running": times(running), "shadow": times(shadow) });
-        row.insert("command".to_owned(), json!(name));
-        row.insert("microseconds".to_owned(), both);
-        Value::Object(row)
-    })
-    .collect()
-}
-
-fn times(times: &Times) -> Value {
+fn timing(times: &Times) -> Timing {
     let us = |time: Duration| time.as_nanos() as f64 / 1e3;
-    json!({
-        "mean": times.mean().map(us),
-        "p50": times.within(50).map(us),
-        "p99": times.within(99).map(us),
-    })
+    Timing {
+        mean: times.mean().map(us),
+        p50: times.within(50).map(us),
+        p99: times.within(99).map(us),
+    }
 }
 
 /// The commands that only one of the versions has, that travel in another way, or that concern the whole ring.
-fn not_compared(asked: &Asked, service: &Service) -> Vec<Value> {
+fn not_compared(asked: &Asked, service: &Service) -> Vec<SkippedCommand> {
     let (running, tried) = (&asked.running, &asked.comparison.edition);
     let mut left_out = Vec::new();
     for (number, known) in (0..).zip(service.commands()) {
@@ -268,25 +276,34 @@ fn not_compared(asked: &Asked, service: &Service) -> Vec<Value> {
             (Some(_), None) => "the new version does not have it",
             (None, _) => continue,
         };
-        left_out.push(json!({ "command": known.name, "why": why }));
+        left_out.push(SkippedCommand {
+            command: known.name,
+            why: why.into(),
+        });
     }
     let has = |spec: &&CommandSpec| running.guest.descriptor().command(&spec.name).is_none();
     for spec in tried.guest.descriptor().commands.iter().filter(has) {
         let why = "only the new version has it";
-        left_out.push(json!({ "command": spec.name, "why": why }));
+        left_out.push(SkippedCommand {
+            command: spec.name.clone(),
+            why: why.into(),
+        });
     }
     left_out
 }
 
-fn vnodes(seen: &Seen) -> Vec<Value> {
-    let each = seen.vnodes.iter();
-    each.map(|(partition, standing)| {
+fn vnodes(seen: &Seen) -> Vec<ShadowVnode> {
+    let vnodes = seen.vnodes.iter().map(|(partition, standing)| {
         let (state, why) = match standing {
-            Standing::Runs => ("running", None),
-            Standing::Ended(why) => ("ended", why.as_ref()),
-            Standing::GivenUp(why) => ("given up", Some(why)),
+            Standing::Runs => (ShadowState::Running, None),
+            Standing::Ended(why) => (ShadowState::Ended, why.clone()),
+            Standing::GivenUp(why) => (ShadowState::GivenUp, Some(why.clone())),
         };
-        json!({ "partition": partition, "state": state, "why": why })
-    })
-    .collect()
+        ShadowVnode {
+            partition: partition.number(),
+            state,
+            why,
+        }
+    });
+    vnodes.collect()
 }

@@ -1,26 +1,35 @@
-//! Transfers by HTTP: what is on its way and why it is not there yet, and what operators say of that.
+//! Listing, limiting and pausing transfers, and starting repairs.
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use serde::Deserialize;
-use serde_json::{Value, json};
 use tokio::time::Instant;
+use vnode_api::transfers::{
+    self as api, LimitRequest, Limits, LimitsChanged, PauseRequest, RepairRequest, RepairStarted,
+    RetainedRows, Transfer,
+};
 use vnode_handoff::repair;
 use vnode_handoff::status::{TransferState, TransferStatus};
 use vnode_handoff::transfers::{Phase, Transfers};
-use vnode_ring::{MapEvent, NodeName, PartitionId, TransferLimits};
+use vnode_ring::{MapEvent, NodeName, PartitionId, RingSize, TransferLimits};
 use vnode_runtime::replication::hints::{self, Hint};
 use vnode_runtime::replication::transfer::Which;
 
 use super::Node;
 use super::body::Sent;
-use super::cluster::propose;
+use super::changes::propose;
+use super::cluster::names;
 use super::problem::Problem;
-use crate::node::Shared;
+use crate::shared::Shared;
 
-/// `GET /v1/transfers`.
-pub(super) async fn list(State(node): Node) -> Json<Value> {
+/// List transfers
+#[utoipa::path(
+    get,
+    path = "/v1/transfers",
+    tag = "transfers",
+    responses((status = 200, description = "The transfers of all nodes", body = api::Transfers)),
+)]
+pub(super) async fn list_transfers(State(node): Node) -> Json<api::Transfers> {
     let coordinator = &node.coordinator;
     let found = coordinator.transfer_report().cluster_transfers().await;
     let view = coordinator.runtime.view();
@@ -28,64 +37,81 @@ pub(super) async fn list(State(node): Node) -> Json<Value> {
     // The ring may be resized at any moment.
     kept.retain(|hint| view.ring().size().contains(hint.partition));
     let runs = |one: &&TransferStatus| one.state == TransferState::Running;
-    Json(json!({
-        "running": found.all.iter().filter(runs).count(),
-        "transfers": found.all,
-        "silent": found.silent,
-        "retained": kept.iter().map(retained).collect::<Vec<_>>(),
-        "limits": limits(&coordinator.handoff.transfers(), view.map().transfer_limits()),
-    }))
+    Json(api::Transfers {
+        running: found.all.iter().filter(runs).count(),
+        transfers: found.all.into_iter().map(transfer).collect(),
+        silent: names(&found.silent),
+        retained: kept.iter().map(retained).collect(),
+        limits: limits(
+            &coordinator.handoff.transfers(),
+            view.map().transfer_limits(),
+        ),
+    })
 }
 
-/// Rows that stay for a while after their partition went to another owner.
-fn retained(hint: &Hint) -> Value {
+fn transfer(status: TransferStatus) -> Transfer {
+    Transfer {
+        id: status.id,
+        kind: status.kind.as_str().into(),
+        service: status.service,
+        partition: status.partition.map(PartitionId::number),
+        from_size: status.from_size.map(RingSize::get),
+        to_size: status.to_size.map(RingSize::get),
+        from: status.from.into(),
+        to: status.to.into(),
+        state: match status.state {
+            TransferState::Running => api::TransferState::Running,
+            TransferState::Waiting => api::TransferState::Waiting,
+        },
+        phase: status.phase.as_str().into(),
+        done_ratio: status.done_ratio,
+        objects: status.objects,
+        bytes: status.bytes,
+        moved_objects: status.moved_objects,
+        moved_bytes: status.moved_bytes,
+        rate_bytes_per_second: status.rate_bytes_per_second,
+        eta_seconds: status.eta_seconds,
+        reason: status.reason,
+        since: status.since,
+        next_try: status.next_try,
+    }
+}
+
+fn retained(hint: &Hint) -> RetainedRows {
     let left = hint
         .kept_until
         .map(|until| until.saturating_duration_since(Instant::now()));
-    json!({
-        "service": hint.service.name(),
-        "partition": hint.partition,
-        "objects": hint.objects,
-        "bytes": hint.bytes,
-        "seconds_left": left.map(|left| left.as_secs()),
-    })
+    RetainedRows {
+        service: hint.service.name().to_owned(),
+        partition: hint.partition.number(),
+        objects: hint.objects,
+        bytes: hint.bytes,
+        seconds_left: left.map(|left| left.as_secs()),
+    }
 }
 
-fn limits(transfers: &Transfers, cluster: TransferLimits) -> Value {
+fn limits(transfers: &Transfers, cluster: TransferLimits) -> Limits {
     let limits = transfers.limits();
-    json!({
-        "in": limits.in_max,
-        "out": limits.out_max,
-        "bytes_per_second": limits.bytes_per_second,
-        "paused": transfers.paused().is_some(),
-        "cluster": cluster,
-        "node": transfers.own_limits(),
-    })
+    Limits {
+        r#in: limits.in_max,
+        out: limits.out_max,
+        bytes_per_second: limits.bytes_per_second,
+        paused: transfers.paused().is_some(),
+        cluster: cluster.into(),
+        node: transfers.own_limits().into(),
+    }
 }
 
 /// How far a partition is on its way, as far as this node knows.
-pub(super) fn phase(node: &Shared, partition: PartitionId, from: &NodeName) -> &'static str {
+pub(super) fn phase(node: &Shared, partition: PartitionId, from: &NodeName) -> Phase {
     let which = Which::ownership(partition);
     let transfers = node.handoff().transfers();
     let mut incoming = transfers.incoming(node.runtime().clock.steady_ms());
     match transfers.all().get(&which) {
-        Some(transfer) => transfer.phase.as_str(),
-        None if incoming.any(|(sender, one)| sender == from && *one == which) => {
-            Phase::Copying.as_str()
-        }
-        None => Phase::Waiting.as_str(),
+        Some(transfer) => transfer.phase,
+        None if incoming.any(|(sender, one)| sender == from && *one == which) => Phase::Copying,
+        None => Phase::Waiting,
     }
-}
-
-/// What an operator says of limits. What is left out stays as it is.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub(super) struct Said {
-    out: Option<u16>,
-    r#in: Option<u16>,
-    bytes_per_second: Option<u64>,
-    /// For this node alone, until it ends; else for all nodes, for good.
-    here: bool,
 }
 
 type Body<T> = Result<Sent<T>, Problem>;
@@ -96,44 +122,70 @@ fn body<T>(body: Body<T>) -> Result<T, Problem> {
     })
 }
 
-/// `POST /v1/transfers/limit`.
-pub(super) async fn limit(State(node): Node, said: Body<Said>) -> Result<Json<Value>, Problem> {
-    let said = body(said)?;
-    if said.out == Some(0) || said.r#in == Some(0) {
-        let detail = "a limit of 0 would never end; transfers can be paused";
+/// Limit transfers
+#[utoipa::path(
+    post,
+    path = "/v1/transfers/limit",
+    tag = "transfers",
+    request_body = LimitRequest,
+    responses(
+        (status = 200, description = "The limits now in effect", body = LimitsChanged),
+        (status = 422, description = "A limit is invalid"),
+    ),
+)]
+pub(super) async fn limit_transfers(
+    State(node): Node,
+    request: Body<LimitRequest>,
+) -> Result<Json<LimitsChanged>, Problem> {
+    let request = body(request)?;
+    if request.out == Some(0) || request.r#in == Some(0) {
+        let detail = "a limit of 0 would never end a transfer; transfers can be paused instead";
         return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
             .hint("`host transfers pause` holds them until `host transfers resume`"));
     }
-    change(&node, said.here, |limits| {
-        limits.out_max = said.out.or(limits.out_max);
-        limits.in_max = said.r#in.or(limits.in_max);
-        limits.bytes_per_second = said.bytes_per_second.or(limits.bytes_per_second);
+    change(&node, request.here, |limits| {
+        limits.out_max = request.out.or(limits.out_max);
+        limits.in_max = request.r#in.or(limits.in_max);
+        limits.bytes_per_second = request.bytes_per_second.or(limits.bytes_per_second);
     })
     .await
 }
 
-/// Where it holds.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub(super) struct Where {
-    here: bool,
+/// Pause transfers
+#[utoipa::path(
+    post,
+    path = "/v1/transfers/pause",
+    tag = "transfers",
+    request_body = PauseRequest,
+    responses((status = 200, description = "The limits now in effect", body = LimitsChanged)),
+)]
+pub(super) async fn pause_transfers(
+    State(node): Node,
+    request: Body<PauseRequest>,
+) -> Result<Json<LimitsChanged>, Problem> {
+    change(&node, body(request)?.here, |limits| limits.paused = true).await
 }
 
-/// `POST /v1/transfers/pause`.
-pub(super) async fn pause(State(node): Node, place: Body<Where>) -> Result<Json<Value>, Problem> {
-    change(&node, body(place)?.here, |limits| limits.paused = true).await
-}
-
-/// `POST /v1/transfers/resume`.
-pub(super) async fn resume(State(node): Node, place: Body<Where>) -> Result<Json<Value>, Problem> {
-    change(&node, body(place)?.here, |limits| limits.paused = false).await
+/// Resume transfers
+#[utoipa::path(
+    post,
+    path = "/v1/transfers/resume",
+    tag = "transfers",
+    request_body = PauseRequest,
+    responses((status = 200, description = "The limits now in effect", body = LimitsChanged)),
+)]
+pub(super) async fn resume_transfers(
+    State(node): Node,
+    request: Body<PauseRequest>,
+) -> Result<Json<LimitsChanged>, Problem> {
+    change(&node, body(request)?.here, |limits| limits.paused = false).await
 }
 
 async fn change(
     node: &Shared,
     here: bool,
     change: impl FnOnce(&mut TransferLimits),
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<LimitsChanged>, Problem> {
     if here {
         let mut transfers = node.handoff().transfers();
         let mut limits = transfers.own_limits();
@@ -146,27 +198,36 @@ async fn change(
     }
     let cluster = node.runtime().view().map().transfer_limits();
     let transfers = node.handoff().transfers();
-    Ok(Json(json!({ "limits": limits(&transfers, cluster) })))
+    Ok(Json(LimitsChanged {
+        limits: limits(&transfers, cluster),
+    }))
 }
 
-/// Which partition to fill again.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Repair {
-    partition: u32,
-}
-
-/// `POST /v1/transfers/repair`.
-pub(super) async fn repair(
+/// Refill a partition from its other replicas
+#[utoipa::path(
+    post,
+    path = "/v1/transfers/repair",
+    tag = "transfers",
+    request_body = RepairRequest,
+    responses(
+        (status = 200, description = "The repair has begun", body = RepairStarted),
+        (status = 404, description = "The partition does not exist"),
+        (status = 409, description = "The partition cannot be repaired now"),
+    ),
+)]
+pub(super) async fn repair_partition(
     State(node): Node,
-    wanted: Body<Repair>,
-) -> Result<Json<Value>, Problem> {
-    let number = body(wanted)?.partition;
+    request: Body<RepairRequest>,
+) -> Result<Json<RepairStarted>, Problem> {
+    let number = body(request)?.partition;
     let known = node.runtime().ring_size().partition(number);
     let partition =
         known.map_err(|error| Problem::new(StatusCode::NOT_FOUND, error.to_string()))?;
     match repair::start(node.handoff(), partition).await {
-        Ok(owner) => Ok(Json(json!({ "partition": partition, "node": owner }))),
+        Ok(owner) => Ok(Json(RepairStarted {
+            partition: partition.number(),
+            node: owner.into(),
+        })),
         Err(why) => Err(Problem::new(StatusCode::CONFLICT, why)
             .hint("`host transfers` shows what is under way, `host ring partition` who owns it")),
     }

@@ -9,7 +9,7 @@ use vnode_store::data_dir::DataDir;
 use vnode_wasm::component_store::ComponentStore;
 use vnode_wasm::{CompileCache, Engine, Guest, Limits, LoadError};
 
-use super::capacity::Capacity;
+use crate::capacity::Capacity;
 use crate::node::NodeError;
 
 /// Guests that are part of the program: name and component.

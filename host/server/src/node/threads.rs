@@ -15,10 +15,10 @@ use vnode_runtime::scheduler::vnodes;
 use vnode_store::vital::Vital;
 use vnode_store::{Engine, StoreError};
 
-use super::capacity::Capacity;
 use super::turns::take_short_turns;
 use super::{NodeError, system};
 use crate::about::About;
+use crate::capacity::Capacity;
 use crate::coordinator::Coordinator;
 
 /// Starts the executors' threads. Each makes its own vnodes, so that they start in parallel.

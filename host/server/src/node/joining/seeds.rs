@@ -9,8 +9,8 @@ use vnode_cluster::hello::DialError;
 use vnode_cluster::join::{JoinError, Prober, Reply, Survey};
 use vnode_config::Config;
 
-use crate::http::join::{host_and_port, peer_address};
 use crate::node::Addresses;
+use crate::peer_address::{host_and_port, peer_address};
 
 /// The most probes in flight at once.
 const PROBES_MAX: usize = 16;

@@ -28,7 +28,7 @@ impl Budget {
 }
 
 /// Raises the soft limit to the hard one, and lowers `connections_max` if it still does not fit.
-pub(super) fn fit(limits: &mut Limits) -> Result<()> {
+pub(crate) fn fit(limits: &mut Limits) -> Result<()> {
     if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         tracing::debug!(%error, "the open-file limit cannot be raised");
     }

@@ -52,13 +52,6 @@ impl Shortage {
     }
 }
 
-impl From<Shortage> for super::NodeError {
-    fn from(shortage: Shortage) -> Self {
-        let why = format!("{shortage}\n  next: {}", shortage.hint());
-        super::system("start the vnodes")(std::io::Error::other(why))
-    }
-}
-
 /// The limits of a process; `None` where there is none.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Capacity {
@@ -77,7 +70,7 @@ impl Capacity {
     }
 
     /// Whether instances must reserve no more address space than they may use.
-    pub(super) fn limits_address_space(self) -> bool {
+    pub(crate) fn limits_address_space(self) -> bool {
         self.address_space.is_some()
     }
 

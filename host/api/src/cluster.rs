@@ -1,0 +1,164 @@
+//! The members of a cluster.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::changes::Change;
+use crate::encoding::string_enum;
+
+/// A cluster and its members, as one node sees them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Cluster {
+    /// The node that answered.
+    #[schema(required = true, nullable = false)]
+    pub as_seen_by: Option<String>,
+    /// The identifier of the cluster.
+    pub cluster: String,
+    /// The version of the cluster map.
+    pub epoch: u64,
+    /// The member that coordinates changes; null during an election.
+    pub claimant: Option<String>,
+    /// The formats that all members use. It rises once every member is upgraded, and never falls.
+    /// Absent before version 0.1.1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub feature_level: Option<u16>,
+    /// The highest feature level that the answering node supports. Absent before version 0.1.1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub feature_level_supported: Option<u16>,
+    /// The number of partitions.
+    pub ring_size: u16,
+    /// The number of replicas that the ring is laid out for.
+    pub n: u16,
+    /// The resize in progress, if any.
+    pub resize: Option<Resize>,
+    /// Whether no partition is moving, the state of every member is known, and the answering node
+    /// is an active member.
+    #[schema(required = true, nullable = false)]
+    pub ready: Option<bool>,
+    /// The members, by name.
+    pub members: Vec<Member>,
+    /// Changes that are staged but not committed.
+    pub staged: Vec<Change>,
+}
+
+/// One node of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Member {
+    /// The name of the node.
+    pub name: String,
+    /// Its membership status.
+    pub status: MemberStatus,
+    /// Whether the answering node can reach it.
+    #[schema(required = true, nullable = false)]
+    pub up: Option<bool>,
+    /// Whether the answering node has found out yet if it is up.
+    #[schema(required = true, nullable = false)]
+    pub heard: Option<bool>,
+    /// Whether it votes on cluster changes.
+    #[schema(required = true, nullable = false)]
+    pub votes: Option<bool>,
+    /// The fraction of the ring that it owns, from 0 to 1.
+    pub ring_share: f64,
+    /// The fraction that it will own after the pending transfers; null if there are none.
+    pub pending_share: Option<f64>,
+    /// The number of partitions that it owns.
+    pub partitions: usize,
+    /// The number that it will own after the pending transfers.
+    pub next_partitions: usize,
+    /// The host version that it last reported; null if it has not answered yet.
+    pub host_version: Option<String>,
+    /// The services that it runs.
+    pub guests: Vec<MemberGuest>,
+    /// Its failure domain, such as a rack.
+    pub location: Option<String>,
+    /// Its relative share of the ring; 100 by default.
+    #[schema(required = true, nullable = false)]
+    pub weight: Option<u16>,
+    /// Where it listens.
+    pub addresses: Addresses,
+}
+
+impl Member {
+    /// Whether the answering node can reach the member.
+    pub fn is_up(&self) -> bool {
+        self.up == Some(true)
+    }
+
+    /// Whether the member is on its way out of the cluster.
+    pub fn is_departing(&self) -> bool {
+        matches!(self.status, MemberStatus::Leaving | MemberStatus::Exiting)
+    }
+}
+
+string_enum! {
+    /// The membership status of a node. Only an operator marks a node `down`.
+    MemberStatus {
+        Joining = "joining",
+        Valid = "valid",
+        Leaving = "leaving",
+        Exiting = "exiting",
+        Down = "down",
+    }
+}
+
+impl From<vnode_ring::MemberStatus> for MemberStatus {
+    fn from(status: vnode_ring::MemberStatus) -> Self {
+        match status {
+            vnode_ring::MemberStatus::Joining => Self::Joining,
+            vnode_ring::MemberStatus::Valid => Self::Valid,
+            vnode_ring::MemberStatus::Leaving => Self::Leaving,
+            vnode_ring::MemberStatus::Exiting => Self::Exiting,
+            vnode_ring::MemberStatus::Down => Self::Down,
+        }
+    }
+}
+
+/// The guest that a member runs for one service.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct MemberGuest {
+    /// The name of the service.
+    pub name: String,
+    /// The version of the guest.
+    pub version: String,
+    /// The SHA-256 of the component, in hexadecimal.
+    pub digest: String,
+    /// The version that is being rolled out, if any.
+    pub next_version: Option<String>,
+    /// The digest of that version.
+    pub next_digest: Option<String>,
+}
+
+/// The listeners of a member, each as `HOST:PORT`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Addresses {
+    /// For Redis clients.
+    pub resp: String,
+    /// For this API.
+    pub http: String,
+    /// For other nodes.
+    pub peer: String,
+}
+
+/// A change of the ring size that is in progress.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Resize {
+    /// The epoch at which the resize began.
+    pub id: u64,
+    /// The old number of partitions.
+    pub from: u16,
+    /// The new number of partitions.
+    pub to: u16,
+    /// `filling` while members copy their rows, then `cleaning` while they delete the leftovers.
+    pub stage: String,
+    /// The members that have copied their rows; null when cleaning.
+    pub filled: Option<Vec<String>>,
+    /// The members that still have to clean up; null when filling.
+    pub left: Option<Vec<String>>,
+}

@@ -1,0 +1,123 @@
+//! Running a guest command.
+
+mod arguments;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::ToSchema;
+
+pub use self::arguments::{Argument, Arguments, Binary};
+use crate::ring::ReplicaKind;
+
+/// The arguments and options of a command.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CommandRequest {
+    /// The arguments, without the name of the command.
+    #[serde(default)]
+    #[schema(value_type = Vec<Argument>, example = json!(["key", "value"]))]
+    pub args: Arguments,
+    /// Send the reply of a coverage command in parts, as JSON lines. Excludes the other options.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stream: bool,
+    /// Report what each vnode did.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub trace: bool,
+    /// The timeout in milliseconds, instead of the node's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub timeout_ms: Option<u32>,
+    /// Replicas to involve, at most as many as the service has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub n: Option<u8>,
+    /// Replicas that a read waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub r: Option<u8>,
+    /// Replicas that a write waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub w: Option<u8>,
+    /// Primaries among the replicas of a read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub pr: Option<u8>,
+    /// Primaries among the replicas of a write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub pw: Option<u8>,
+    /// Replicas that must have a write on disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub dw: Option<u8>,
+    /// Distinct nodes among the replicas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub node_confirms: Option<u8>,
+    /// Accept the reply of a coverage command even if some partitions are unavailable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
+}
+
+/// The reply of a command.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct CommandReply {
+    /// The reply. Bytes that are not UTF-8 appear as `{"base64": "…"}`.
+    pub value: Value,
+    /// With `trace`: what each vnode did.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub replicas: Option<Vec<TraceStep>>,
+}
+
+/// The part of one vnode in a command.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct TraceStep {
+    /// The node of the vnode.
+    pub node: String,
+    /// Its partition.
+    pub partition: u16,
+    /// Whether the node owns the partition.
+    pub kind: ReplicaKind,
+    /// `ok`, or the first word of the error.
+    pub outcome: String,
+    /// The time from the request to the answer.
+    pub microseconds: u64,
+    /// The version of the guest; null if the vnode has not answered.
+    pub version: Option<String>,
+}
+
+/// One line of a streamed reply.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(untagged)]
+pub enum StreamLine {
+    /// Items from one partition.
+    Items {
+        /// The node that sent the items.
+        node: String,
+        /// The partition that they belong to.
+        partition: u16,
+        /// The items.
+        #[schema(value_type = Vec<Value>)]
+        items: Value,
+        /// The version of the guest that produced them.
+        version: String,
+    },
+    /// A failure; the reply is incomplete.
+    Failed {
+        /// What went wrong.
+        error: CommandError,
+    },
+}
+
+/// An error as a Redis client would see it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct CommandError {
+    /// The first word of the error.
+    pub code: String,
+    /// The rest of the error.
+    pub message: String,
+}

@@ -1,0 +1,23 @@
+//! The request and response types of the HTTP API, shared by the server and the CLI.
+//!
+//! Fields are serialized in declaration order, and their doc comments are the descriptions in
+//! `/v1/openapi.json`. Within `/v1`, fields and values are only ever added, so:
+//!
+//! - Responses tolerate other versions. A missing field gets its default, an unknown field is
+//!   ignored, and an unknown enum value is kept as `Other`.
+//! - Request bodies reject unknown fields, so that a misspelled option is an error.
+//! - `None` is sent as `null`, unless the field has `skip_serializing_if`.
+
+mod encoding;
+
+pub mod changes;
+pub mod cluster;
+pub mod command;
+pub mod node;
+pub mod plan;
+pub mod problem;
+pub mod ring;
+pub mod rollout;
+pub mod service;
+pub mod shadow;
+pub mod transfers;

@@ -1,0 +1,203 @@
+//! One node: its health, statistics and event feed.
+
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::encoding::{ordered_map, present, string_enum};
+
+/// The query of `GET /readyz`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct ReadinessQuery {
+    /// If present, the checks that pass are listed too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub verbose: Option<String>,
+}
+
+/// The health of a node and its cluster, as that node sees it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Status {
+    /// The overall health.
+    pub verdict: Verdict,
+    /// What is wrong, worst first.
+    pub problems: Vec<HealthProblem>,
+    /// The node that answered.
+    pub as_seen_by: String,
+    /// The version of the cluster map; 0 while the node is joining.
+    pub epoch: u64,
+    /// The version of the host.
+    #[serde(default)]
+    pub version: String,
+    /// Time since the node started.
+    #[serde(default)]
+    pub uptime_seconds: u64,
+    /// How the node stores data.
+    #[serde(default)]
+    pub storage: Storage,
+    /// The size of the stored data; absent while the node is joining.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub storage_used_bytes: Option<u64>,
+    /// The limit of the memory backend; null without a limit, absent while the node is joining.
+    #[serde(
+        default,
+        deserialize_with = "present",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schema(value_type = Option<u64>)]
+    pub storage_max_bytes: Option<Option<u64>>,
+}
+
+string_enum! {
+    /// The overall health. A node that is `degraded` still serves; one that is `down` does not.
+    Verdict {
+        Ok = "ok",
+        Degraded = "degraded",
+        Down = "down",
+    }
+}
+
+/// Something that needs an operator's attention.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct HealthProblem {
+    /// A stable name for the kind of problem.
+    pub code: String,
+    /// What is wrong.
+    pub text: String,
+    /// When the problem was first seen.
+    #[schema(required = true, nullable = false)]
+    #[schema(format = DateTime)]
+    pub since: Option<String>,
+    /// What to do about it.
+    #[schema(required = true, nullable = false)]
+    pub hint: Option<String>,
+}
+
+/// The storage settings of a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Storage {
+    /// Where rows are kept.
+    pub backend: StorageBackend,
+    /// When writes are flushed to disk; null for the memory backend.
+    pub sync: Option<SyncMode>,
+    /// The time between flushes; absent for the memory backend.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub sync_interval_milliseconds: Option<u64>,
+}
+
+string_enum! {
+    /// Where a node keeps its rows.
+    StorageBackend {
+        Disk = "disk",
+        Memory = "memory",
+    }
+}
+
+string_enum! {
+    /// When a write is flushed: before it is acknowledged, periodically, or by the system.
+    SyncMode {
+        Always = "always",
+        Interval = "interval",
+        Never = "never",
+    }
+}
+
+/// Confirms that a node has begun to drain.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Draining {
+    /// The node.
+    pub node: String,
+    /// Always true.
+    pub draining: bool,
+}
+
+/// The query of `GET /v1/stats`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct StatsQuery {
+    /// Return only the samples after this time (RFC 3339).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    #[param(format = DateTime, example = "2026-01-31T12:00:00Z")]
+    pub since: Option<String>,
+}
+
+/// The last 15 minutes of a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Stats {
+    /// The node.
+    pub node: String,
+    /// The time between samples.
+    pub interval_seconds: u64,
+    /// The samples, oldest first.
+    pub samples: Vec<Sample>,
+}
+
+/// One interval of a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Sample {
+    /// When the interval ended.
+    #[schema(format = DateTime)]
+    pub time: String,
+    /// Clients connected at that time.
+    pub clients: usize,
+    /// The activity of each service, by name.
+    #[serde(with = "ordered_map")]
+    #[schema(value_type = std::collections::BTreeMap<String, ServiceSample>)]
+    pub services: Vec<(String, ServiceSample)>,
+}
+
+/// The activity of one service in one interval.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ServiceSample {
+    /// Commands that finished, with any outcome.
+    pub commands: u64,
+    /// Commands that were refused or failed.
+    pub failed: u64,
+    /// The median latency in microseconds, rounded up to a histogram bucket; null without commands
+    /// or beyond the last bucket.
+    pub latency_p50_us: Option<u64>,
+    /// The 99th percentile, measured in the same way.
+    pub latency_p99_us: Option<u64>,
+}
+
+/// The `data` of a server-sent event.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Event {
+    /// The sequence number. It starts again when the node restarts.
+    pub id: u64,
+    /// When the event happened.
+    #[schema(format = DateTime)]
+    pub at: String,
+    /// What the event is about.
+    pub kind: EventKind,
+    /// What happened.
+    pub text: String,
+    /// The node concerned, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub node: Option<String>,
+    /// The version of the cluster map after the event.
+    pub epoch: u64,
+}
+
+string_enum! {
+    /// What an event is about.
+    EventKind {
+        Member = "member",
+        Claimant = "claimant",
+        Plan = "plan",
+        Transfer = "transfer",
+        Rollout = "rollout",
+        Trap = "trap",
+    }
+}

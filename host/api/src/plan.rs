@@ -1,0 +1,175 @@
+//! The effect and cost of the staged changes.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::changes::Change;
+use crate::cluster::MemberStatus;
+
+/// What committing the staged changes would do.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Plan {
+    /// The identifier to commit. It expires when the ring changes.
+    pub id: String,
+    /// The version of the cluster map that the plan is based on.
+    pub epoch: u64,
+    /// The staged changes.
+    pub changes: Vec<Change>,
+    /// What an operator should know before committing.
+    pub warnings: Vec<String>,
+    /// Each member before and after.
+    pub members: Vec<PlannedMember>,
+    /// The moves, summed for each pair of nodes.
+    pub transfers: Vec<PlannedTransfer>,
+    /// Each partition that changes its owner.
+    pub moves: Vec<PlannedMove>,
+    /// The cost of the resize that the plan begins, if any.
+    pub resize: Option<PlannedResize>,
+    /// The cost of all moves that are not lossy.
+    pub total: PlanTotal,
+    /// How well replicas are spread afterwards.
+    pub safety: Safety,
+}
+
+/// A member before and after a plan.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct PlannedMember {
+    /// The name of the node.
+    pub name: String,
+    /// Its status afterwards; null if it is removed.
+    pub status: Option<MemberStatus>,
+    /// The fraction of the ring that it owns now.
+    pub ring_share: f64,
+    /// The fraction that it will own.
+    pub next_share: f64,
+    /// The number of partitions that it owns now.
+    pub partitions: usize,
+    /// The number that it will own.
+    pub next_partitions: usize,
+}
+
+/// The partitions that move from one node to another.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct PlannedTransfer {
+    /// The current owner.
+    pub from: String,
+    /// The next owner.
+    pub to: String,
+    /// Whether the current owner's data is abandoned instead of copied.
+    pub lossy: bool,
+    /// The number of partitions.
+    pub partitions: usize,
+    /// The number of partitions whose size the owner did not report.
+    pub unknown_partitions: usize,
+    /// The number of rows, as far as reported.
+    pub objects: u64,
+    /// The size of those rows.
+    pub bytes: u64,
+    /// The estimated time to copy them.
+    pub estimated_seconds: f64,
+}
+
+/// One partition that changes its owner.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct PlannedMove {
+    /// The partition.
+    pub partition: u16,
+    /// The current owner.
+    pub from: String,
+    /// The next owner.
+    pub to: String,
+    /// Whether the current owner's data is abandoned instead of copied.
+    pub lossy: bool,
+    /// The number of rows; null if unknown.
+    pub objects: Option<u64>,
+    /// The size of the rows; null if unknown.
+    pub bytes: Option<u64>,
+}
+
+/// The rows that nodes copy locally to resize the ring.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct PlannedResize {
+    /// The old number of partitions.
+    pub from: u16,
+    /// The new number of partitions.
+    pub to: u16,
+    /// The number of rows, as far as reported.
+    pub objects: u64,
+    /// The size of those rows.
+    pub bytes: u64,
+    /// The estimated time for the slowest node.
+    pub estimated_seconds: f64,
+}
+
+/// The cost of all moves that are not lossy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct PlanTotal {
+    /// The number of partitions.
+    pub partitions: usize,
+    /// The number of partitions whose size the owner did not report.
+    pub unknown_partitions: usize,
+    /// The number of rows, as far as reported.
+    pub objects: u64,
+    /// The size of those rows.
+    pub bytes: u64,
+    /// The estimated time for the slowest sender.
+    pub estimated_seconds: f64,
+    /// The sending rate of one node that the estimates assume.
+    pub rate_bytes_per_second: u64,
+}
+
+/// How well the replicas are spread after a plan.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Safety {
+    /// The number of replicas.
+    pub n: u16,
+    /// The spread over nodes.
+    pub nodes: Spread,
+    /// The spread over locations.
+    pub locations: Spread,
+    /// Changes that would each fix a poor spread.
+    #[schema(example = json!(["1 more node", "n=2"]))]
+    pub cures: Vec<String>,
+}
+
+/// The spread of preference lists over nodes, or over locations.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Spread {
+    /// The number of distinct nodes or locations that each list should span.
+    pub wanted: usize,
+    /// The lists that span fewer, each named by its first partition.
+    pub bad: Vec<u16>,
+    /// The number of bad lists that no ring of these members can avoid.
+    pub unavoidable: usize,
+    /// The number of bad lists after the worst loss of one node or location.
+    pub bad_after_loss: usize,
+}
+
+impl From<&vnode_ring::Spread> for Spread {
+    fn from(spread: &vnode_ring::Spread) -> Self {
+        Self {
+            wanted: spread.wanted,
+            bad: spread.bad.clone(),
+            unavoidable: spread.unavoidable,
+            bad_after_loss: spread.after_loss,
+        }
+    }
+}
+
+/// Confirms that a plan was committed.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Committed {
+    /// The identifier of the plan.
+    pub id: String,
+    /// The version of the cluster map after the commit.
+    pub epoch: u64,
+}

@@ -1,0 +1,304 @@
+//! Replacing the guest of a running service.
+
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use vnode_protocol::descriptor::changes::Changes;
+use vnode_ring::rollout::gate::Sample;
+use vnode_ring::rollout::shadow::Tally;
+
+use crate::encoding::string_enum;
+
+/// A WebAssembly component in binary form.
+#[derive(Clone, Debug, ToSchema)]
+#[schema(value_type = String, format = Binary)]
+pub struct Component(pub Vec<u8>);
+
+/// The query of `POST /v1/services/{service}/rollouts`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields, default)]
+pub struct RolloutQuery {
+    /// The percentage of the ring that runs the new version first; 5 by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub canary: Option<u8>,
+    /// Switch all partitions in one stage.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub all_at_once: bool,
+    /// How long each stage is observed, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub soak_ms: Option<u64>,
+    /// Accept removed commands and stored values that become unreadable.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+    /// Comma-separated commands that are meant to behave differently, or `*` for all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub expect_divergence: Option<String>,
+    /// Only report what the rollout would do.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub plan: bool,
+}
+
+string_enum! {
+    /// What an operator can do with a rollout. `advance` also resumes a paused one.
+    RolloutAction {
+        Pause = "pause",
+        Advance = "advance",
+        Finalize = "finalize",
+        Rollback = "rollback",
+    }
+}
+
+/// One version of a guest.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Release {
+    /// The version that the guest declares.
+    pub version: String,
+    /// The SHA-256 of the component, in hexadecimal.
+    pub digest: String,
+    /// The size of the component.
+    pub bytes: u64,
+    /// The oldest schema of stored values that it reads.
+    pub schema_reads_from: u32,
+    /// The schema that it writes.
+    pub schema_writes: u32,
+    /// The oldest schema that it can convert its writes to.
+    pub schema_stores_from: u32,
+}
+
+impl From<&vnode_ring::Release> for Release {
+    fn from(release: &vnode_ring::Release) -> Self {
+        Self {
+            version: release.version.clone(),
+            digest: release.digest.clone(),
+            bytes: release.bytes,
+            schema_reads_from: release.schema_reads_from,
+            schema_writes: release.schema_writes,
+            schema_stores_from: release.schema_stores_from,
+        }
+    }
+}
+
+/// What a rollout would do.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct RolloutPlan {
+    /// The service.
+    pub service: String,
+    /// The running version.
+    pub from: Release,
+    /// The new version.
+    pub to: Release,
+    /// How the commands differ.
+    pub changes: CommandChanges,
+    /// Whether the rollout can be rolled back without loss.
+    pub way_back: bool,
+    /// The partitions that switch first.
+    pub canaries: Vec<u16>,
+    /// The stages, in order.
+    pub stages: Vec<PlannedStage>,
+    /// How long each stage is observed.
+    pub soak_milliseconds: u64,
+    /// What an operator should know before starting.
+    pub warnings: Vec<String>,
+    /// Whether the new version migrates stored values.
+    pub migrates: bool,
+}
+
+/// How the commands of two versions differ.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct CommandChanges {
+    /// Commands that only the new version has.
+    pub added: Vec<String>,
+    /// Commands that only the old version has.
+    pub removed: Vec<String>,
+    /// Commands that the versions declare differently.
+    pub changed: Vec<ChangedCommand>,
+    /// Why the rollout needs `force`; empty if it does not.
+    pub needs_force: Vec<String>,
+}
+
+impl From<Changes> for CommandChanges {
+    fn from(changes: Changes) -> Self {
+        let changed = changes.changed.into_iter().map(|changed| ChangedCommand {
+            command: changed.command,
+            what: changed.what,
+        });
+        Self {
+            added: changes.added,
+            removed: changes.removed,
+            changed: changed.collect(),
+            needs_force: changes.needs_force,
+        }
+    }
+}
+
+/// A command that two versions declare differently.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ChangedCommand {
+    /// The name of the command.
+    pub command: String,
+    /// The differences.
+    #[schema(example = json!(["arity 2 -> 3"]))]
+    pub what: Vec<String>,
+}
+
+/// One stage of a rollout.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct PlannedStage {
+    /// The name of the stage.
+    pub stage: String,
+    /// The number of partitions that run the new version in it.
+    pub partitions: u16,
+}
+
+/// The progress of a rollout.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Rollout {
+    /// The service.
+    pub service: String,
+    /// The epoch at which the rollout began.
+    pub id: u64,
+    /// The current version of the cluster map.
+    pub epoch: u64,
+    /// The old version.
+    pub from: Release,
+    /// The new version.
+    pub to: Release,
+    /// The overall state.
+    pub state: RolloutState,
+    /// The name of the current stage.
+    pub stage: String,
+    /// A counter that grows whenever the nodes have to act.
+    pub step: u32,
+    /// The number of partitions that are assigned the new version.
+    pub moved: usize,
+    /// The number of partitions of the ring.
+    pub partitions: u16,
+    /// The partitions that switch first.
+    pub canaries: Vec<u16>,
+    /// The nodes that have not completed the current step.
+    pub waits_for: Vec<String>,
+    /// The nodes that are skipped until they are reachable again.
+    pub unreachable: Vec<String>,
+    /// Why the rollout is paused, if it is.
+    pub paused: Option<String>,
+    /// Why the rollout was rolled back, if it was.
+    pub why: Option<String>,
+    /// The claimant's assessment of the current stage, if there is one.
+    pub gate: Option<Gate>,
+    /// How long each stage is observed.
+    pub soak_milliseconds: u64,
+    /// Whether all partitions switch in one stage.
+    pub all_at_once: bool,
+    /// Whether the rollout was started with `force`.
+    pub forced: bool,
+    /// The commands that are meant to behave differently; `*` stands for all.
+    pub expected_divergence: Vec<String>,
+}
+
+string_enum! {
+    /// The state of a rollout. One that is `done` can be rolled back until it is finalized.
+    RolloutState {
+        Running = "running",
+        Paused = "paused",
+        Done = "done",
+        Finalized = "finalized",
+        RollingBack = "rolling-back",
+        RolledBack = "rolled-back",
+    }
+}
+
+/// The health check that a stage must pass.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Gate {
+    /// The assessment so far.
+    pub state: GateState,
+    /// An explanation of the state.
+    pub text: String,
+    /// How long the stage has been observed.
+    pub watched_milliseconds: u64,
+    /// The commands that the new version ran in that time.
+    pub new: GateSample,
+    /// The commands that the old version ran in that time.
+    pub old: GateSample,
+    /// The old version, run as a shadow on the canaries, compared with the new one.
+    pub compared: GateComparison,
+}
+
+string_enum! {
+    /// The assessment of a rollout stage.
+    GateState {
+        Waiting = "waiting",
+        Watching = "watching",
+        TooLittleTraffic = "too little traffic",
+        Good = "good",
+    }
+}
+
+/// The commands that one version ran during a stage.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct GateSample {
+    /// Commands that finished, with any outcome.
+    pub commands: u64,
+    /// Commands that were refused or failed.
+    pub errors: u64,
+    /// Commands in which the guest trapped, timed out or violated the interface.
+    pub traps: u64,
+    /// The 99th percentile of the latency, if known.
+    pub p99_microseconds: Option<u64>,
+}
+
+impl From<&Sample> for GateSample {
+    fn from(sample: &Sample) -> Self {
+        Self {
+            commands: sample.commands,
+            errors: sample.errors,
+            traps: sample.traps,
+            p99_microseconds: sample.p99_us(),
+        }
+    }
+}
+
+/// How the two versions compare on the canaries.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct GateComparison {
+    /// Commands that both versions finished.
+    pub compared: u64,
+    /// Commands with a different reply, different writes, or both.
+    pub differ: u64,
+    /// Commands with a different reply.
+    pub replies: u64,
+    /// Commands with different writes.
+    pub effects: u64,
+    /// Commands that the shadow refused.
+    pub errors: u64,
+    /// Calls in which the shadow trapped.
+    pub traps: u64,
+    /// Calls in which the shadow exceeded its time budget.
+    pub overruns: u64,
+}
+
+impl From<&Tally> for GateComparison {
+    fn from(tally: &Tally) -> Self {
+        Self {
+            compared: tally.compared,
+            differ: tally.differ,
+            replies: tally.replies,
+            effects: tally.effects,
+            errors: tally.errors,
+            traps: tally.traps,
+            overruns: tally.overruns,
+        }
+    }
+}

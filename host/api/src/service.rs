@@ -1,0 +1,281 @@
+//! Services, their commands and their vnodes.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use vnode_protocol::descriptor::{self, CommandSpec};
+
+use crate::encoding::string_enum;
+use crate::ring::ReplicaKind;
+use crate::rollout::{Release, Rollout};
+
+/// The services of a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Services {
+    /// The services, in the order in which short command names are resolved.
+    pub services: Vec<Service>,
+}
+
+/// One service and its guest.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Service {
+    /// The name of the service.
+    pub name: String,
+    /// The version of the guest.
+    pub version: String,
+    /// The SHA-256 of the component, in hexadecimal.
+    pub digest: String,
+    /// The commands of the guest.
+    pub commands: Vec<Command>,
+    /// Replicas of each key.
+    pub n: u32,
+    /// Replicas that a read waits for.
+    pub r: u32,
+    /// Replicas that a write waits for.
+    pub w: u32,
+    /// Further requirements on those replicas.
+    pub demands: Demands,
+    /// How concurrent versions of a value are resolved.
+    pub merge: MergePolicy,
+    /// The oldest schema of stored values that the guest reads.
+    pub schema_reads_from: u32,
+    /// The schema that the guest writes.
+    pub schema_writes: u32,
+    /// The number of partitions.
+    pub partitions: u16,
+    /// The versions that the cluster has agreed on, if it has.
+    pub versions: Option<Versions>,
+}
+
+/// Requirements on the replicas of a quorum; 0 requires nothing.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Demands {
+    /// Primaries among the replicas of a read.
+    pub pr: u32,
+    /// Primaries among the replicas of a write.
+    pub pw: u32,
+    /// Replicas that must have a write on disk.
+    pub dw: u32,
+    /// Distinct nodes among the replicas.
+    pub node_confirms: u32,
+}
+
+string_enum! {
+    /// How concurrent versions of a value are resolved.
+    MergePolicy {
+        LastWrite = "last-write",
+        Siblings = "siblings",
+        Custom = "custom",
+    }
+}
+
+impl From<descriptor::MergePolicy> for MergePolicy {
+    fn from(policy: descriptor::MergePolicy) -> Self {
+        match policy {
+            descriptor::MergePolicy::LastWrite => Self::LastWrite,
+            descriptor::MergePolicy::Siblings => Self::Siblings,
+            descriptor::MergePolicy::Custom => Self::Custom,
+        }
+    }
+}
+
+/// One command of a guest, and its use on the answering node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Command {
+    /// The name, in upper case.
+    pub name: String,
+    /// A one-line description.
+    pub summary: String,
+    /// The arguments, in the notation of the Redis documentation.
+    pub syntax: String,
+    /// The number of words including the name; -N means N or more.
+    pub arity: i32,
+    /// How the command is routed.
+    pub kind: CommandKind,
+    /// The arguments that are keys, if any.
+    pub keys: Option<KeyRange>,
+    /// Whether the command never reads the values of its keys.
+    pub blind: bool,
+    /// How the replies of several vnodes are combined.
+    pub aggregate: Aggregate,
+    /// Replicas of each key; null for the service's setting.
+    pub n: Option<u32>,
+    /// Replicas that a read waits for; null for the service's setting.
+    pub r: Option<u32>,
+    /// Replicas that a write waits for; null for the service's setting.
+    pub w: Option<u32>,
+    /// Calls since the node started.
+    pub calls: u64,
+    /// Calls that failed.
+    pub errors: u64,
+}
+
+/// A command that has not been called yet.
+impl From<&CommandSpec> for Command {
+    fn from(spec: &CommandSpec) -> Self {
+        Self {
+            name: spec.name.clone(),
+            summary: spec.summary.clone(),
+            syntax: spec.syntax.clone(),
+            arity: spec.arity,
+            kind: spec.kind.into(),
+            keys: spec.keys.as_ref().map(|keys| KeyRange {
+                first: keys.first,
+                last: keys.last,
+                step: keys.step,
+                prefix: keys.prefix.clone(),
+            }),
+            blind: spec.blind,
+            aggregate: spec.aggregate.into(),
+            n: spec.quorum.n,
+            r: spec.quorum.r,
+            w: spec.quorum.w,
+            calls: 0,
+            errors: 0,
+        }
+    }
+}
+
+string_enum! {
+    /// How a command is routed.
+    CommandKind {
+        Read = "read",
+        Write = "write",
+        Each = "each",
+        Coverage = "coverage",
+        CoverageWrite = "coverage-write",
+        Any = "any",
+    }
+}
+
+impl From<descriptor::CommandKind> for CommandKind {
+    fn from(kind: descriptor::CommandKind) -> Self {
+        match kind {
+            descriptor::CommandKind::Read => Self::Read,
+            descriptor::CommandKind::Write => Self::Write,
+            descriptor::CommandKind::Each => Self::Each,
+            descriptor::CommandKind::Coverage => Self::Coverage,
+            descriptor::CommandKind::CoverageWrite => Self::CoverageWrite,
+            descriptor::CommandKind::Any => Self::Any,
+        }
+    }
+}
+
+string_enum! {
+    /// How the replies of several vnodes are combined.
+    Aggregate {
+        Single = "single",
+        Sum = "sum",
+        Concat = "concat",
+        AllOk = "all-ok",
+        Cursor = "cursor",
+    }
+}
+
+impl From<descriptor::Aggregate> for Aggregate {
+    fn from(aggregate: descriptor::Aggregate) -> Self {
+        match aggregate {
+            descriptor::Aggregate::Single => Self::Single,
+            descriptor::Aggregate::Sum => Self::Sum,
+            descriptor::Aggregate::Concat => Self::Concat,
+            descriptor::Aggregate::AllOk => Self::AllOk,
+            descriptor::Aggregate::Cursor => Self::Cursor,
+        }
+    }
+}
+
+/// The arguments of a command that are keys.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct KeyRange {
+    /// The position of the first key, at least 1.
+    pub first: u32,
+    /// The position of the last key; -1 is the last argument.
+    pub last: i32,
+    /// The distance from one key to the next.
+    pub step: u32,
+    /// Text that is put in front of a key before it is hashed.
+    pub prefix: String,
+}
+
+/// The guest versions of a service across the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Versions {
+    /// The version of the last finalized rollout, or the first version.
+    pub current: Release,
+    /// Earlier versions.
+    pub past: Vec<Release>,
+    /// The number of partitions that run each version.
+    pub running: BTreeMap<String, usize>,
+    /// The version of each partition, in ring order.
+    pub partitions: Vec<String>,
+    /// The current or last rollout, without its gate.
+    pub rollout: Option<Rollout>,
+}
+
+/// The query of `GET /v1/vnodes`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct VnodesQuery {
+    /// The name of a member; by default the node that receives the request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub node: Option<String>,
+}
+
+/// The vnodes of a node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Vnodes {
+    /// The vnodes that the node owns or that hold rows for other nodes.
+    pub vnodes: Vec<Vnode>,
+}
+
+/// One partition of one service on one node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Vnode {
+    /// The service.
+    pub service: String,
+    /// The partition.
+    pub partition: u16,
+    /// The node.
+    pub node: String,
+    /// What the vnode is doing.
+    pub state: VnodeState,
+    /// Whether the node owns the partition.
+    pub kind: ReplicaKind,
+    /// Why the vnode is down.
+    pub why: Option<String>,
+    /// The number of queued commands.
+    pub mailbox: usize,
+    /// The version of its guest.
+    pub version: String,
+    /// The number of live rows.
+    pub objects: u64,
+    /// The size of those rows.
+    pub bytes: u64,
+    /// The memory of its guest instance.
+    pub guest_memory_bytes: usize,
+    /// How often the guest trapped.
+    pub traps: u64,
+    /// How often the guest was restarted.
+    pub restarts: u64,
+    /// How often the guest exceeded its time budget.
+    pub overruns: u64,
+}
+
+string_enum! {
+    /// The state of a vnode. It is `working` during a long call on a separate thread.
+    VnodeState {
+        Running = "running",
+        Working = "working",
+        Down = "down",
+    }
+}

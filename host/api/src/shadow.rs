@@ -1,0 +1,222 @@
+//! Running a second version of a guest on live commands, with its effects discarded.
+
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use vnode_ring::rollout::shadow::{self, Side};
+
+use crate::encoding::string_enum;
+
+/// The query of `POST /v1/services/{service}/shadow`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields, default)]
+pub struct ShadowQuery {
+    /// Comma-separated partitions to shadow; by default a few that are spread over the ring.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    #[param(example = "3,7")]
+    pub partitions: Option<String>,
+    /// Instead of `partitions`: the percentage of this node's partitions to shadow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub share: Option<u8>,
+    /// How long to run, in milliseconds; 30 seconds by default and one day at most.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub for_ms: Option<u64>,
+}
+
+/// How a shadow version compares with the running one.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ShadowReport {
+    /// The service.
+    pub service: String,
+    /// The node that runs the shadow.
+    pub node: String,
+    /// Whether the shadow still runs.
+    pub state: ShadowState,
+    /// Why it ended.
+    pub why: Option<String>,
+    /// The version that serves clients.
+    pub running: GuestVersion,
+    /// The version under test.
+    pub shadow: GuestVersion,
+    /// The partitions whose commands the shadow receives.
+    pub partitions: Vec<u16>,
+    /// The requested duration.
+    pub for_milliseconds: u64,
+    /// How long the shadow has run.
+    pub ran_milliseconds: u64,
+    /// The outcome over all commands.
+    pub total: Tally,
+    /// The outcome for each command.
+    pub commands: Vec<ComparedCommand>,
+    /// The commands that cannot be compared.
+    pub not_compared: Vec<SkippedCommand>,
+    /// Some of the calls that differed.
+    pub examples: Vec<Difference>,
+    /// The peak memory of one instance of each version.
+    pub memory_bytes: PeakMemory,
+    /// The state of the shadow on each partition.
+    pub vnodes: Vec<ShadowVnode>,
+}
+
+string_enum! {
+    /// The state of a shadow. It is `given up` only on a vnode where it failed too often.
+    ShadowState {
+        Running = "running",
+        Ended = "ended",
+        GivenUp = "given up",
+    }
+}
+
+/// Identifies a version of a guest.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct GuestVersion {
+    /// The version that the guest declares.
+    pub version: String,
+    /// The SHA-256 of the component, in hexadecimal.
+    pub digest: String,
+}
+
+/// The outcome of running commands on both versions.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Tally {
+    /// Commands that both versions finished.
+    pub compared: u64,
+    /// Commands with a different reply, different writes, or both.
+    pub differ: u64,
+    /// Commands with a different reply.
+    pub replies_differ: u64,
+    /// Commands with different writes.
+    pub effects_differ: u64,
+    /// Commands that the shadow refused.
+    pub errors: u64,
+    /// Calls in which the shadow trapped.
+    pub traps: u64,
+    /// Calls in which the shadow exceeded its time budget.
+    pub overruns: u64,
+}
+
+impl From<&shadow::Tally> for Tally {
+    fn from(tally: &shadow::Tally) -> Self {
+        Self {
+            compared: tally.compared,
+            differ: tally.differ,
+            replies_differ: tally.replies,
+            effects_differ: tally.effects,
+            errors: tally.errors,
+            traps: tally.traps,
+            overruns: tally.overruns,
+        }
+    }
+}
+
+/// The outcome for one command.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ComparedCommand {
+    /// The counts.
+    #[serde(flatten)]
+    pub tally: Tally,
+    /// The name of the command.
+    pub command: String,
+    /// The execution time in each version.
+    pub microseconds: Timings,
+}
+
+/// The execution time of a command in both versions.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Timings {
+    /// In the running version.
+    pub running: Timing,
+    /// In the shadow.
+    pub shadow: Timing,
+}
+
+/// Execution times in microseconds; null without calls.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Timing {
+    /// The mean.
+    pub mean: Option<f64>,
+    /// The median.
+    pub p50: Option<f64>,
+    /// The 99th percentile.
+    pub p99: Option<f64>,
+}
+
+/// A command that cannot be compared.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct SkippedCommand {
+    /// The name of the command.
+    pub command: String,
+    /// The reason.
+    pub why: String,
+}
+
+/// One call in which the versions differed. Client data is escaped and truncated.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Difference {
+    /// The name of the command.
+    pub command: String,
+    /// Its first key.
+    pub key: String,
+    /// What differed.
+    pub what: DifferenceKind,
+    /// The result of the running version.
+    pub running: String,
+    /// The result of the shadow.
+    pub shadow: String,
+}
+
+string_enum! {
+    /// Whether the reply or the writes of a call differed.
+    DifferenceKind {
+        Reply = "reply",
+        Effects = "effects",
+    }
+}
+
+impl From<&shadow::Difference> for Difference {
+    fn from(difference: &shadow::Difference) -> Self {
+        Self {
+            command: difference.command.clone(),
+            key: difference.key.clone(),
+            what: match difference.what {
+                Side::Reply => DifferenceKind::Reply,
+                Side::Effects => DifferenceKind::Effects,
+            },
+            running: difference.running.clone(),
+            shadow: difference.shadow.clone(),
+        }
+    }
+}
+
+/// The peak memory of one instance, in bytes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct PeakMemory {
+    /// Of the running version.
+    pub running: u64,
+    /// Of the shadow.
+    pub shadow: u64,
+}
+
+/// The state of the shadow on one partition.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ShadowVnode {
+    /// The partition.
+    pub partition: u16,
+    /// The state.
+    pub state: ShadowState,
+    /// The failure that stopped it, if any.
+    pub why: Option<String>,
+}

@@ -1,0 +1,283 @@
+//! Staging and discarding changes to the cluster.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use vnode_api::changes::{self as api, ChangeAction, ChangeOutcome, ChangeRequest, Cleared};
+use vnode_cluster::ProposeError;
+use vnode_cluster::join::JoinError;
+use vnode_handoff::partition_sizes;
+use vnode_ring::{Change, MapError, MapEvent, MemberStatus, NodeName, Staged};
+
+use super::Node;
+use super::body::Sent;
+use super::cluster::names;
+use super::problem::Problem;
+use crate::capacity::Capacity;
+use crate::peer_address::peer_address;
+use crate::shared::Shared;
+
+const ACTIONS: &str = "the actions are join, leave, replace, force-replace, force-remove, down, \
+                       location, weight and resize";
+
+/// Stage a change
+///
+/// `join` makes this node join the cluster at `address`; the other actions change this node's
+/// cluster. No data moves until a plan is committed. `down` takes effect at once, and `leave` of a
+/// node that is still joining withdraws its join.
+#[utoipa::path(
+    post,
+    path = "/v1/changes",
+    tag = "cluster",
+    request_body = ChangeRequest,
+    responses(
+        (status = 200, description = "The change was accepted", body = ChangeOutcome),
+        (status = 404, description = "The node is not a member"),
+        (status = 409, description = "The state of the cluster does not allow the change"),
+        (status = 422, description = "A field is missing or invalid"),
+    ),
+)]
+pub(super) async fn stage_change(
+    State(node): Node,
+    body: Result<Sent<ChangeRequest>, Problem>,
+) -> Result<Json<ChangeOutcome>, Problem> {
+    let Sent(request) = body.map_err(|problem| {
+        problem.hint(format!(
+            r#"send {{"action": "leave", "node": "NAME"}}; {ACTIONS}"#
+        ))
+    })?;
+    apply(&node, request).await.map(Json)
+}
+
+async fn apply(node: &Shared, request: ChangeRequest) -> Result<ChangeOutcome, Problem> {
+    let member = request
+        .node
+        .as_deref()
+        .map_or_else(|| Ok(node.name.clone()), name_of);
+    let by = || name_of(request.by.as_deref().ok_or_else(|| missing("by"))?);
+    let change = match request.action {
+        ChangeAction::Join => {
+            let address = request.address.or(request.node);
+            return join(node, address.ok_or_else(|| missing("address"))?).await;
+        }
+        ChangeAction::Down => return mark_down(node, member?).await,
+        ChangeAction::Leave
+            if member.as_ref().ok() == Some(&node.name) && node.cluster.is_joining() =>
+        {
+            return abandon_join(node).await;
+        }
+        ChangeAction::Leave => Change::Leave,
+        ChangeAction::Replace => Change::Replace { by: by()? },
+        ChangeAction::ForceReplace => Change::ForceReplace { by: by()? },
+        ChangeAction::ForceRemove => Change::ForceRemove,
+        ChangeAction::Location => Change::Location(request.location.flatten()),
+        ChangeAction::Weight => Change::Weight(request.weight.ok_or_else(|| missing("weight"))?),
+        ChangeAction::Resize => Change::Resize {
+            partitions: affordable(node, request.ring_size.ok_or_else(|| missing("ring_size"))?)?,
+            n: replicas_of_all(node)?,
+        },
+        ChangeAction::Other(action) => {
+            let detail = format!("there is no action {action:?}");
+            return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail).hint(ACTIONS));
+        }
+    };
+    stage(
+        node,
+        Staged {
+            node: member?,
+            change,
+        },
+    )
+    .await
+}
+
+async fn stage(node: &Shared, staged: Staged) -> Result<ChangeOutcome, Problem> {
+    let view = node.runtime().view();
+    let member = view.map().members().get(&staged.node);
+    let joins = member.is_some_and(|member| member.status == MemberStatus::Joining);
+    let withdrawn = joins && staged.change == Change::Leave;
+    Ok(ChangeOutcome {
+        change: (&staged).into(),
+        epoch: Some(propose(node, MapEvent::ChangeStaged(staged)).await?),
+        staged: (!withdrawn).then_some(true),
+        withdrawn: withdrawn.then_some(true),
+        ..ChangeOutcome::default()
+    })
+}
+
+/// Makes this node join the cluster of the member at `address`.
+async fn join(node: &Shared, address: String) -> Result<ChangeOutcome, Problem> {
+    if !address.contains(':') {
+        let detail = format!("{address} has no port");
+        return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
+            .hint("give the peer or HTTP address of a member, such as 127.0.0.1:7380"));
+    }
+    let peer = peer_address(&address).await;
+    let has_rows = partition_sizes::has_rows(node.runtime());
+    let cluster = Arc::clone(&node.cluster);
+    let joined = uncancellable(async move { cluster.join(&peer, has_rows).await }).await?;
+    joined.map_err(not_joined)?;
+    // An emptied member is back in its old place, and nothing is staged.
+    let returned = node.cluster.map().is_some_and(|map| {
+        let status = map.members().get(&node.name).map(|member| member.status);
+        map.members().len() > 1 && status.is_some_and(|now| now != MemberStatus::Joining)
+    });
+    Ok(ChangeOutcome {
+        change: api::Change::new(ChangeAction::Join, &node.name),
+        address: Some(address),
+        returned: Some(returned),
+        ..ChangeOutcome::default()
+    })
+}
+
+async fn abandon_join(node: &Shared) -> Result<ChangeOutcome, Problem> {
+    let name = &node.name;
+    let cluster = Arc::clone(&node.cluster);
+    let given_up = uncancellable(async move { cluster.give_up_joining().await }).await?;
+    let withdrawn = given_up.ok_or_else(|| {
+            let detail = format!("the cluster has let {name} in, and this node does not know that yet");
+            Problem::new(StatusCode::CONFLICT, detail).hint(format!(
+                "ask another member: host cluster leave {name} --endpoint URL; force-remove {name} if no member can reach it"
+            ))
+        })?;
+    Ok(ChangeOutcome {
+        change: api::Change::new(ChangeAction::Leave, name),
+        gives_up: Some(true),
+        withdrawn: Some(withdrawn),
+        ..ChangeOutcome::default()
+    })
+}
+
+/// Finishes a change even if the client disconnects: half a join leaves the node in no cluster.
+async fn uncancellable<T: Send + 'static>(
+    change: impl Future<Output = T> + Send + 'static,
+) -> Result<T, Problem> {
+    let ended = tokio::spawn(change).await;
+    ended.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
+}
+
+/// Returns a requested ring size if this node has the resources for the resize.
+fn affordable(node: &Shared, partitions: u16) -> Result<u16, Problem> {
+    let view = node.runtime().view();
+    let present = view.ring().size().get();
+    let refuse = |detail: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail);
+    if partitions > present {
+        // The old vnodes run until both of their successors have taken over.
+        let at_once = 3 * view.ring().partitions_of(view.me()).count();
+        Capacity::of_process()
+            .check(&node.config, at_once)
+            .map_err(|shortage| refuse(shortage.to_string()).hint(shortage.hint()))?;
+    }
+    if partitions != present
+        && let Some(budget) = node.engine.memory_budget()
+        && budget.max().is_some_and(|max| budget.used() > max / 2)
+    {
+        let detail = "a resize copies every row, and rows take more than half of memory_max";
+        return Err(refuse(detail.into()).hint("delete keys, add nodes or raise --memory-max"));
+    }
+    Ok(partitions)
+}
+
+/// Replicas of every service. A ring is divided by that number, so there has to be one.
+fn replicas_of_all(node: &Shared) -> Result<u16, Problem> {
+    let services = node.runtime().services();
+    let n = services.first().map_or(1, |service| service.n());
+    match services.iter().find(|service| service.n() != n) {
+        None => Ok(n),
+        Some(other) => {
+            let (name, found) = (other.name(), other.n());
+            let detail = format!(
+                "{name} has n={found} and another service n={n}; a ring is resized only if all services have the same, not yet otherwise"
+            );
+            Err(Problem::new(StatusCode::CONFLICT, detail)
+                .hint("`n` and [service.NAME] in the file of settings say how many replicas a service has"))
+        }
+    }
+}
+
+/// Takes effect without a plan, so that nothing waits for the member any longer.
+async fn mark_down(node: &Shared, about: NodeName) -> Result<ChangeOutcome, Problem> {
+    if node.runtime().view().is_seen(&about) {
+        let detail = format!("{about} is up");
+        return Err(Problem::new(StatusCode::CONFLICT, detail)
+            .hint("only a node that is unreachable can be marked down, and it takes a few seconds to see that; `host cluster leave` lets it go in good order"));
+    }
+    let epoch = propose(node, MapEvent::MarkedDown(about.clone())).await?;
+    Ok(ChangeOutcome {
+        change: api::Change::new(ChangeAction::Down, about),
+        epoch: Some(epoch),
+        ..ChangeOutcome::default()
+    })
+}
+
+/// Discard the staged changes
+#[utoipa::path(
+    delete,
+    path = "/v1/changes",
+    tag = "cluster",
+    responses((status = 200, description = "Nothing is staged any more", body = Cleared)),
+)]
+pub(super) async fn clear_changes(State(node): Node) -> Result<Json<Cleared>, Problem> {
+    let staged = node.runtime().view().map().staged();
+    let joins = staged.iter().filter(|one| one.change == Change::Join);
+    Ok(Json(Cleared {
+        staged: Vec::new(),
+        withdrawn: names(joins.map(|one| &one.node)),
+        epoch: propose(&node, MapEvent::StagedCleared).await?,
+    }))
+}
+
+/// Commits an event to the cluster map and returns the new epoch.
+pub(super) async fn propose(node: &Shared, event: MapEvent) -> Result<u64, Problem> {
+    let epoch = node
+        .cluster
+        .propose(event)
+        .await
+        .map_err(|error| match error {
+            ProposeError::Refused(error) => refused(error),
+            error => Problem::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()).hint(
+                "`host cluster status` shows who is up; changes need a majority of the voters",
+            ),
+        })?;
+    // The client's next request to this node must see the change.
+    let mut views = node.runtime().router.views();
+    drop(views.wait_for(|view| view.map().epoch() >= epoch).await);
+    Ok(epoch)
+}
+
+pub(super) fn refused(error: MapError) -> Problem {
+    let status = match error {
+        MapError::NotMember { .. } => StatusCode::NOT_FOUND,
+        MapError::Location => StatusCode::UNPROCESSABLE_ENTITY,
+        _ => StatusCode::CONFLICT,
+    };
+    let hint = match error {
+        MapError::NothingStaged => "`host cluster --help` lists the changes",
+        MapError::Rollout(_) => "`host guest show` says what runs, and how far a rollout is",
+        _ => "`host cluster status` shows the members, `host cluster plan` what is staged",
+    };
+    Problem::new(status, error.to_string()).hint(hint)
+}
+
+fn not_joined(error: JoinError) -> Problem {
+    let status = match error {
+        JoinError::Cluster(_) => StatusCode::INTERNAL_SERVER_ERROR,
+        JoinError::Dial(_) | JoinError::Silent { .. } => StatusCode::BAD_GATEWAY,
+        _ => StatusCode::CONFLICT,
+    };
+    Problem::new(status, error.to_string()).hint(
+        "`host cluster status` shows what this node is a member of, on the other node what that is",
+    )
+}
+
+fn name_of(name: &str) -> Result<NodeName, Problem> {
+    NodeName::new(name)
+        .map_err(|error| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string()))
+}
+
+fn missing(field: &str) -> Problem {
+    let detail = format!("{field:?} is missing");
+    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
+}

@@ -1,0 +1,217 @@
+//! The dashboard, health checks, metrics and statistics of one node.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{Html, IntoResponse, Response};
+use vnode_api::node::{
+    HealthProblem, ReadinessQuery, Sample, ServiceSample, Stats, StatsQuery, Status, Storage,
+    StorageBackend, SyncMode,
+};
+use vnode_config::{Config, StorageKind};
+use vnode_store::MemoryBudget;
+
+use super::Node;
+use super::problem::Problem;
+use crate::health::{self, verdict};
+use crate::metrics::classic;
+use crate::shared::Shared;
+
+/// Open the dashboard
+#[utoipa::path(
+    get,
+    path = "/",
+    tag = "monitoring",
+    responses((status = 200, description = "The page", body = String, content_type = "text/html")),
+)]
+pub(super) async fn dashboard() -> Html<&'static str> {
+    Html(include_str!("../../ui/index.html"))
+}
+
+/// Check liveness
+#[utoipa::path(
+    get,
+    path = "/healthz",
+    tag = "monitoring",
+    responses((status = 200, description = "The process answers", body = String)),
+)]
+pub(super) async fn liveness() -> &'static str {
+    "ok\n"
+}
+
+/// Check readiness
+#[utoipa::path(
+    get,
+    path = "/readyz",
+    tag = "monitoring",
+    params(ReadinessQuery),
+    responses(
+        (status = 200, description = "The node accepts commands", body = String),
+        (
+            status = 503,
+            description = "The node is not ready; lists the failing checks",
+            body = String,
+        ),
+    ),
+)]
+pub(super) async fn readiness(State(node): Node, Query(query): Query<ReadinessQuery>) -> Response {
+    let checks = health::readiness::checks(node.runtime());
+    let ready = checks.iter().all(|(_, good)| *good);
+    let mut text = String::new();
+    for (name, good) in checks {
+        if query.verbose.is_some() || !good {
+            let mark = if good { "+" } else { "-" };
+            let word = if good { "ok" } else { "failed" };
+            text.push_str(&format!("[{mark}]{name} {word}\n"));
+        }
+    }
+    text.push_str(if ready { "ready\n" } else { "not ready\n" });
+    let status = if ready {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    (status, text).into_response()
+}
+
+/// Scrape metrics
+///
+/// All names begin with `vnode_`. The format is OpenMetrics if the `Accept` header asks for it.
+#[utoipa::path(
+    get,
+    path = "/metrics",
+    tag = "monitoring",
+    responses(
+        (status = 200, description = "Metrics in the Prometheus text format", body = String),
+    ),
+)]
+pub(super) async fn metrics(State(node): Node, headers: HeaderMap) -> Result<Response, Problem> {
+    let text = node.metrics.text().map_err(|_| {
+        Problem::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "metrics cannot be written",
+        )
+    })?;
+    let accepted = headers
+        .get(header::ACCEPT)
+        .and_then(|kinds| kinds.to_str().ok());
+    let (kind, text) = match accepted.is_some_and(|kinds| kinds.contains("openmetrics-text")) {
+        true => (
+            "application/openmetrics-text; version=1.0.0; charset=utf-8",
+            text,
+        ),
+        false => ("text/plain; version=0.0.4; charset=utf-8", classic(&text)),
+    };
+    Ok(([(header::CONTENT_TYPE, kind)], text).into_response())
+}
+
+/// Get the health verdict and current problems
+#[utoipa::path(
+    get,
+    path = "/v1/status",
+    tag = "monitoring",
+    responses((status = 200, description = "The health as this node sees it", body = Status)),
+)]
+pub(super) async fn status(State(node): Node) -> Json<Status> {
+    let problems = node.health().problems();
+    let verdict = verdict(&problems).into();
+    let problems = problems.into_iter().map(|problem| HealthProblem {
+        code: problem.code.into(),
+        text: problem.text,
+        since: Some(rfc3339(
+            UNIX_EPOCH + Duration::from_millis(problem.since_ms),
+        )),
+        hint: Some(problem.hint),
+    });
+    Json(Status {
+        verdict,
+        problems: problems.collect(),
+        as_seen_by: node.name.to_string(),
+        epoch: node.runtime().view().map().epoch(),
+        version: env!("CARGO_PKG_VERSION").into(),
+        uptime_seconds: node.started.elapsed().as_secs(),
+        storage: storage(&node.config),
+        storage_used_bytes: Some(node.engine.used_bytes()),
+        storage_max_bytes: Some(node.engine.memory_budget().and_then(MemoryBudget::max)),
+    })
+}
+
+pub(super) fn storage(config: &Config) -> Storage {
+    match config.storage {
+        StorageKind::Memory => Storage {
+            backend: StorageBackend::Memory,
+            sync: None,
+            sync_interval_milliseconds: None,
+        },
+        StorageKind::Disk => Storage {
+            backend: StorageBackend::Disk,
+            sync: Some(match config.sync {
+                vnode_config::SyncMode::Always => SyncMode::Always,
+                vnode_config::SyncMode::Interval => SyncMode::Interval,
+                vnode_config::SyncMode::Never => SyncMode::Never,
+            }),
+            sync_interval_milliseconds: Some(milliseconds(config.sync_interval)),
+        },
+    }
+}
+
+/// Get the node's last 15 minutes, second by second
+#[utoipa::path(
+    get,
+    path = "/v1/stats",
+    tag = "monitoring",
+    params(StatsQuery),
+    responses((status = 200, description = "The samples", body = Stats)),
+)]
+pub(super) async fn stats(
+    State(node): Node,
+    Query(query): Query<StatsQuery>,
+) -> Result<Json<Stats>, Problem> {
+    let since_ms = query.since.as_deref().map_or(Ok(0), parse_since)?;
+    let samples = node.stats.since(since_ms);
+    Ok(Json(Stats {
+        node: node.name.to_string(),
+        interval_seconds: crate::stats::EVERY.as_secs(),
+        samples: samples.iter().map(|taken| sample(&node, taken)).collect(),
+    }))
+}
+
+/// An RFC 3339 time as milliseconds since 1970.
+fn parse_since(text: &str) -> Result<u64, Problem> {
+    let time = humantime::parse_rfc3339_weak(text).map_err(|_| {
+        let detail = format!("since: {text:?} is not a time");
+        Problem::new(StatusCode::BAD_REQUEST, detail)
+            .hint("write it as 2026-01-31T12:00:00Z, or omit it to get all samples")
+    })?;
+    Ok(milliseconds(
+        time.duration_since(UNIX_EPOCH).unwrap_or_default(),
+    ))
+}
+
+fn sample(node: &Shared, taken: &crate::stats::Sample) -> Sample {
+    let services = node.runtime().services().iter().zip(&taken.services);
+    let services = services.map(|(service, counts)| {
+        let counts = ServiceSample {
+            commands: counts.commands,
+            failed: counts.failed,
+            latency_p50_us: counts.p50_us,
+            latency_p99_us: counts.p99_us,
+        };
+        (service.name().to_owned(), counts)
+    });
+    Sample {
+        time: rfc3339(UNIX_EPOCH + Duration::from_millis(taken.at_ms)),
+        clients: taken.clients,
+        services: services.collect(),
+    }
+}
+
+pub(super) fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+pub(super) fn rfc3339(time: SystemTime) -> String {
+    humantime::format_rfc3339_millis(time).to_string()
+}

@@ -1,0 +1,106 @@
+//! The ring and the preference list of a key.
+
+use axum::Json;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use vnode_api::ring::{PendingMove, Preflist, PreflistQuery, Replica, ReplicaKind, Ring};
+use vnode_ring::NodeName;
+
+use super::cluster::names;
+use super::problem::Problem;
+use super::{Node, services, transfers};
+
+/// Get the ring
+#[utoipa::path(
+    get,
+    path = "/v1/ring",
+    tag = "cluster",
+    responses((status = 200, description = "The owner of each partition", body = Ring)),
+)]
+pub(super) async fn ring(State(node): Node) -> Json<Ring> {
+    let view = node.runtime().view();
+    let ring = view.ring();
+    let size = ring.size();
+    let pending = view.map().transfers().iter().map(|(partition, transfer)| {
+        let from = ring.owner(*partition);
+        PendingMove {
+            partition: partition.number(),
+            from: from.to_string(),
+            to: transfer.to.to_string(),
+            phase: transfers::phase(&node, *partition, from).as_str().into(),
+        }
+    });
+    let letters = ring.letters().into_iter();
+    Json(Ring {
+        size: size.get(),
+        epoch: ring.epoch(),
+        hash: ring.hash().into(),
+        owners: names(ring.owners()),
+        pending: pending.collect(),
+        letters: letters.map(|(name, label)| (name.into(), label)).collect(),
+        indexes: size.partitions().map(|p| size.index_decimal(p)).collect(),
+    })
+}
+
+/// Find the replicas of a key
+#[utoipa::path(
+    get,
+    path = "/v1/ring/preflist",
+    tag = "cluster",
+    params(PreflistQuery),
+    responses(
+        (status = 200, description = "The preference list", body = Preflist),
+        (status = 404, description = "The service does not exist"),
+    ),
+)]
+pub(super) async fn preflist(
+    State(node): Node,
+    query: Result<Query<PreflistQuery>, QueryRejection>,
+) -> Result<Json<Preflist>, Problem> {
+    let Query(query) = query.map_err(|rejection| {
+        Problem::new(rejection.status(), rejection.body_text())
+            .hint("send ?key=KEY, and optionally &service=NAME and &n=REPLICAS")
+    })?;
+    let service = match &query.service {
+        Some(name) => node.runtime().registry.service(name),
+        None => node.runtime().services().first(),
+    };
+    let name = query.service.as_deref().unwrap_or_default();
+    let service = service.ok_or_else(|| services::not_found(&node, name))?;
+    let n = query.n.unwrap_or(service.n());
+    if n == 0 {
+        let detail = "n=0: a key has at least one replica";
+        return Err(Problem::new(StatusCode::BAD_REQUEST, detail)
+            .hint("omit n to use the service's setting"));
+    }
+    let view = node.runtime().view();
+    let placement = &service.placement;
+    let key = query.key.as_bytes();
+    let hash = placement.hash.hash(placement.service.as_bytes(), key);
+    let up = |node: &NodeName| view.is_up(node);
+    let replicas = vnode_ring::preflist(view.ring(), &up, &hash, n);
+    Ok(Json(Preflist {
+        key: query.key,
+        service: placement.service.to_string(),
+        hash: hash.to_string(),
+        partition: view.ring().size().first_replica(&hash).number(),
+        replicas: replicas.into_iter().map(replica).collect(),
+    }))
+}
+
+fn replica(replica: vnode_ring::Replica) -> Replica {
+    let (kind, instead_of) = match replica.kind {
+        vnode_ring::ReplicaKind::Primary => (ReplicaKind::Primary, None),
+        vnode_ring::ReplicaKind::Fallback { instead_of } => {
+            (ReplicaKind::Fallback, Some(instead_of.into()))
+        }
+    };
+    Replica {
+        partition: replica.partition.number(),
+        node: replica.node.into(),
+        kind,
+        instead_of,
+        up: true,
+    }
+}

@@ -1,0 +1,162 @@
+//! Describes rollouts and versions in the types of the API.
+
+use std::collections::BTreeMap;
+
+use vnode::service::Service;
+use vnode_api::rollout::{self as api, PlannedStage, RolloutPlan, RolloutState};
+use vnode_api::service;
+use vnode_protocol::descriptor::changes::Changes;
+use vnode_ring::rollout::shadow::Expected;
+use vnode_ring::{Order, Release, Rollout, Stage, Terms, Versions, View};
+use vnode_rollout::driver::{Gate, nodes};
+
+use crate::http::cluster::names;
+
+/// What a rollout would do.
+pub(super) fn plan(
+    view: &View,
+    service: &Service,
+    (from, to): (&Release, &Release),
+    terms: Terms,
+    changes: Changes,
+    migrates: bool,
+) -> RolloutPlan {
+    let soak_ms = terms.soak_ms;
+    let preview = Rollout::preview((from.clone(), to.clone()), terms, view.ring());
+    let stages: Vec<PlannedStage> = preview
+        .stages_left()
+        .into_iter()
+        .filter(|stage| *stage != Stage::Done)
+        .map(|stage| PlannedStage {
+            stage: stage.to_string(),
+            partitions: preview.moved_in(stage),
+        })
+        .collect();
+    let mut warnings = Vec::new();
+    let moving = view.map().transfers().len();
+    if moving > 0 {
+        warnings.push(format!(
+            "{moving} partitions are on their way to other owners"
+        ));
+    }
+    let versions = view.map().versions().get(service.name());
+    if let Some(before) = versions.and_then(Versions::under_way)
+        && before.stage == Stage::Done
+    {
+        let (from, to) = (&before.from.version, &before.to.version);
+        warnings.push(format!(
+            "the rollout from {from} to {to} becomes final with it: there is no way back to {from} then"
+        ));
+    }
+    if from.digest == to.digest {
+        warnings.push("this version is already running: there is nothing to roll out".into());
+    }
+    let (_, unreachable) = nodes(view, service.name(), &preview);
+    for node in unreachable {
+        warnings.push(format!(
+            "{node} cannot be reached; it gets the version when it is back"
+        ));
+    }
+    RolloutPlan {
+        service: service.name().to_owned(),
+        from: from.into(),
+        to: to.into(),
+        changes: changes.into(),
+        way_back: to.leads_back_to(from),
+        canaries: canaries(preview.order()),
+        stages,
+        soak_milliseconds: soak_ms,
+        warnings,
+        migrates,
+    }
+}
+
+fn canaries(order: &Order) -> Vec<u16> {
+    let canaries = order.partitions.iter().take(order.canaries.into());
+    canaries.map(|partition| partition.number()).collect()
+}
+
+/// How far a rollout is.
+pub(super) fn progress(
+    view: &View,
+    service: &Service,
+    rollout: &Rollout,
+    gate: Option<Gate>,
+) -> api::Rollout {
+    let (waits_for, unreachable) = nodes(view, service.name(), rollout);
+    let state = match rollout.stage {
+        Stage::RolledBack if !waits_for.is_empty() => RolloutState::RollingBack,
+        Stage::RolledBack => RolloutState::RolledBack,
+        Stage::Finalized => RolloutState::Finalized,
+        _ if rollout.paused.is_some() => RolloutState::Paused,
+        Stage::Done => RolloutState::Done,
+        _ => RolloutState::Running,
+    };
+    let gate = gate.filter(|gate| gate.rollout == rollout.id && !rollout.stage.is_over());
+    api::Rollout {
+        service: service.name().to_owned(),
+        id: rollout.id,
+        epoch: view.map().epoch(),
+        from: (&rollout.from).into(),
+        to: (&rollout.to).into(),
+        state,
+        stage: rollout.stage.to_string(),
+        step: rollout.step,
+        moved: rollout.moved().len(),
+        partitions: view.ring().size().get(),
+        canaries: canaries(rollout.order()),
+        waits_for,
+        unreachable: names(&unreachable),
+        paused: rollout.paused.clone(),
+        why: rollout.why.clone(),
+        gate: gate.map(|gate| api::Gate {
+            state: gate.state.into(),
+            text: gate.text,
+            watched_milliseconds: gate.watched_ms,
+            new: (&gate.new).into(),
+            old: (&gate.old).into(),
+            compared: (&gate.compared).into(),
+        }),
+        soak_milliseconds: rollout.terms.soak_ms,
+        all_at_once: rollout.terms.all_at_once,
+        forced: rollout.terms.forced,
+        expected_divergence: match &rollout.terms.expected {
+            Expected::Nothing => Vec::new(),
+            Expected::Anything => vec!["*".into()],
+            Expected::Of(commands) => commands.iter().cloned().collect(),
+        },
+    }
+}
+
+/// As much of a digest as people compare.
+fn digest_start(digest: &str) -> String {
+    digest.chars().take(12).collect()
+}
+
+/// The versions of a service, once the cluster has agreed on them.
+pub(in crate::http) fn versions(view: &View, service: &Service) -> Option<service::Versions> {
+    let versions = view.map().versions().get(service.name())?;
+    let mut running: BTreeMap<String, usize> = BTreeMap::new();
+    let mut partitions = Vec::new();
+    let at_hand = versions.at_hand();
+    for partition in view.ring().size().partitions() {
+        let release = versions.assigned(partition);
+        let alike = at_hand.iter().filter(|one| one.version == release.version);
+        // Guests need not count up; their digests tell them apart.
+        let name = match alike.count() {
+            1 => release.version.clone(),
+            _ => format!("{} {}", release.version, digest_start(&release.digest)),
+        };
+        *running.entry(name.clone()).or_default() += 1;
+        partitions.push(name);
+    }
+    Some(service::Versions {
+        current: versions.current().into(),
+        past: versions.past().iter().map(Into::into).collect(),
+        running,
+        partitions,
+        rollout: versions
+            .rollout()
+            .map(|rollout| progress(view, service, rollout, None)),
+    })
+}

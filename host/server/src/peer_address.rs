@@ -1,0 +1,50 @@
+//! Finds the peer address of a member that was named by its HTTP or peer address.
+#![allow(clippy::disallowed_methods, reason = "not simulated")]
+
+use std::time::Duration;
+
+use vnode_api::cluster::Cluster;
+
+/// Timeout of the lookup. A peer or RESP listener closes the connection or answers at once.
+const WITHIN: Duration = Duration::from_secs(3);
+
+/// The response header in which a joining node, which has no cluster to show, gives its peer address.
+pub(crate) const PEER_HEADER: &str = "vnode-peer-address";
+
+/// The `HOST:PORT` of an address that may be written as a URL or as a node's default name.
+pub(crate) fn host_and_port(address: &str) -> &str {
+    let given = address
+        .trim()
+        .trim_start_matches("http://")
+        .trim_end_matches('/');
+    given.rsplit('@').next().unwrap_or(given)
+}
+
+/// The peer address of the node at `address`, which is its HTTP or peer address.
+pub async fn peer_address(address: &str) -> String {
+    let given = host_and_port(address).to_owned();
+    let url = format!("http://{given}/v1/cluster");
+    let found = tokio::task::spawn_blocking(move || look_up(&url)).await;
+    // Anything that does not speak HTTP is taken for a peer address; dialling it will tell.
+    found.ok().flatten().unwrap_or(given)
+}
+
+fn look_up(url: &str) -> Option<String> {
+    let agent: ureq::Agent = ureq::Agent::config_builder()
+        .proxy(None)
+        .http_status_as_error(false)
+        .timeout_global(Some(WITHIN))
+        .build()
+        .into();
+    let mut response = agent.get(url).call().ok()?;
+    if let Some(peer) = response.headers().get(PEER_HEADER) {
+        return peer.to_str().ok().map(str::to_owned);
+    }
+    let cluster: Cluster = response.body_mut().read_json().ok()?;
+    let name = cluster.as_seen_by?;
+    let own = cluster
+        .members
+        .into_iter()
+        .find(|member| member.name == name)?;
+    Some(own.addresses.peer)
+}
