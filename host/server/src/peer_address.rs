@@ -8,7 +8,7 @@ use vnode_api::cluster::Cluster;
 /// Timeout of the lookup. A peer or RESP listener closes the connection or answers at once.
 const WITHIN: Duration = Duration::from_secs(3);
 
-/// The response header in which a joining node, which has no cluster to show, gives its peer address.
+/// The response header in which a node gives its current peer address. Release 0.1.0 lacks it.
 pub(crate) const PEER_HEADER: &str = "vnode-peer-address";
 
 /// The `HOST:PORT` of an address that may be written as a URL or as a node's default name.

@@ -49,7 +49,7 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
     }
     session.print(&format!(
         "{name} is the only voter now, and the epoch has jumped to {}\n{WARNING}\n\
-         next: start it, then `host cluster force-remove NODE` or `force-replace` for each node that is lost\n",
+         next: start it, then `host cluster force-remove NODE` or `force-replace` for each node that will not return\n",
         recovered.epoch
     ))?;
     Ok(Exit::Ok)

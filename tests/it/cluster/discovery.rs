@@ -157,12 +157,17 @@ fn every_address_of_a_name_is_a_seed_and_the_name_is_resolved_again() {
     tests::agree(&nodes.each_ref());
 }
 
-fn move_all(count: usize, seed_count: usize) {
+fn move_all(count: usize, seed_count: usize, seed_at: fn(u16) -> String) {
     let (mut cluster, _) = formed(count);
     set_and_get_everywhere(&cluster, "k", 30);
     (1..=count).for_each(|number| cluster.kill(number));
     let (ports, all) = reserve(count);
-    let seeds: Vec<&str> = all.split(',').take(seed_count).collect();
+    let seeds: Vec<String> = ports
+        .iter()
+        .copied()
+        .map(seed_at)
+        .take(seed_count)
+        .collect();
     start_together(&mut cluster, &ports, &seeds.join(","));
     eventually("the map to have the new addresses", || {
         let view = cluster.node(1).json("/v1/cluster");
@@ -175,12 +180,17 @@ fn move_all(count: usize, seed_count: usize) {
 
 #[test]
 fn two_members_find_each_other_after_both_have_moved() {
-    move_all(2, 2);
+    move_all(2, 2, peer_at);
+}
+
+#[test]
+fn members_that_have_moved_find_each_other_through_http_addresses() {
+    move_all(2, 2, |port| format!("127.0.0.1:{}", port + 1));
 }
 
 #[test]
 fn four_members_that_have_all_moved_find_each_other_through_one_seed() {
-    move_all(4, 1);
+    move_all(4, 1, peer_at);
 }
 
 #[test]

@@ -3,12 +3,14 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::response::IntoResponse;
 use vnode_api::cluster::{Addresses, Cluster, Member, MemberGuest, Resize};
 use vnode_api::node::Draining;
 use vnode_cluster::FeatureLevel;
 use vnode_ring::{ClusterMap, GuestCard, NodeName, ResizeStage, View};
 
 use super::Node;
+use crate::peer_address::PEER_HEADER;
 use crate::shared::Shared;
 
 /// Get the cluster and its members
@@ -18,7 +20,13 @@ use crate::shared::Shared;
     tag = "cluster",
     responses((status = 200, description = "The cluster as this node sees it", body = Cluster)),
 )]
-pub(super) async fn cluster(State(node): Node) -> Json<Cluster> {
+pub(super) async fn cluster(State(node): Node) -> impl IntoResponse {
+    // The map may still list the address at which this node ran before.
+    let peer_address = node.config.advertised(node.addresses.peer);
+    ([(PEER_HEADER, peer_address)], describe(&node))
+}
+
+fn describe(node: &Shared) -> Json<Cluster> {
     let view = node.runtime().view();
     let map = view.map();
     let ready = map.transfers().is_empty()

@@ -24,7 +24,9 @@ use crate::peer_address::PEER_HEADER;
 use crate::shared::Shared;
 
 const HINT: &str = "the node keeps trying; check that the nodes behind --join are running and \
-                    reachable (a new cluster needs all of them), or omit --join to serve alone";
+                    reachable (a new cluster needs all of them); if most members have lost their \
+                    data, run `host recover` on a survivor; only a new node may omit --join to \
+                    serve alone";
 
 /// The HTTP server of a node.
 pub(crate) struct Server {
