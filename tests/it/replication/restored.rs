@@ -205,7 +205,9 @@ fn a_directory_from_before_a_replacement_is_no_replica() {
 fn a_copy_from_before_the_join_brings_no_reaped_key_back() {
     // If the member was never replaced, the copy arrives at the same member number.
     for was_replaced in [false, true] {
-        let mut cluster = Cluster::apart(3, NO_GRACE);
+        // Rows that a former owner retains would keep the tombstones from being removed.
+        let flags = ["--transfers-retention", "0s", "--ring-size", "8"];
+        let mut cluster = Cluster::apart(3, &[NO_GRACE, &flags].concat());
         fill(cluster.node(3));
         stop(&mut cluster, 3);
         let backup = back_up(cluster.node(3));
