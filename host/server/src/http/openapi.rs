@@ -80,6 +80,8 @@ fn require_sent_fields(schema: &mut Value) {
     let Some(schema) = schema.as_object_mut() else {
         return;
     };
+    // A flattened field has a default too.
+    schema.shift_remove("default");
     let declared = schema.get("required").and_then(Value::as_array).cloned();
     let declared = declared.unwrap_or_default();
     let Some(Value::Object(fields)) = schema.get_mut("properties") else {
