@@ -294,7 +294,8 @@ impl Resizer {
         for source in resize.from.partitions() {
             for number in self.runtime.scheduler.cells_of(source) {
                 // It may have been given up, and the disk be short of room.
-                if !self.is_wanted(resize) {
+                // A restored store is purged first, because the purge would miss the copies.
+                if !self.is_wanted(resize) || !self.runtime.replica_state.is_trusted() {
                     return Ok(());
                 }
                 self.copy_to_targets(number, source, split).await?;

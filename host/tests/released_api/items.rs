@@ -220,7 +220,7 @@ methods! {
     vnode_host::executor::Inbox { connected traffic connect send }
     vnode_host::executor::Executor { run connections submit }
     vnode_host::executor::seats::Seats { new place views idle }
-    vnode_host::executor::slow::Pool { start lend }
+    vnode_host::executor::slow::Pool { start }
     vnode_host::library::Library { new load keep take_in open read bytes_max retain }
     vnode_host::metrics::CommandTotals { of add calls }
     vnode_host::metrics::Metrics { new text }

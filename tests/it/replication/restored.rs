@@ -258,3 +258,28 @@ fn a_quarantined_node_does_not_use_its_own_replicas() {
     await_settled(&cluster);
     assert_nothing_came_back(cluster.node(2));
 }
+
+#[test]
+fn a_copy_that_starts_during_a_resize_brings_no_reaped_key_back() {
+    let mut cluster = Cluster::of(3, &[NO_GRACE, &["--ring-size", "8"]].concat());
+    fill(cluster.node(1));
+    let backup = copy_of_third(&mut cluster);
+    delete_and_reap(&cluster, &["gone"]);
+    for command in [
+        "transfers pause",
+        "cluster resize 16",
+        "cluster plan",
+        "cluster commit",
+    ] {
+        cluster
+            .node(1)
+            .must(&command.split(' ').collect::<Vec<_>>());
+    }
+    stop(&mut cluster, 3);
+    replace(&cluster.node(3).data, &backup);
+    cluster.restart(3);
+    cluster.node(1).must(&["transfers", "resume"]);
+    await_settled(&cluster);
+    assert_eq!(cluster.node(3).json("/v1/ring")["size"], 16);
+    assert_nothing_came_back(cluster.node(3));
+}

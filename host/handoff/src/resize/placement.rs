@@ -1,4 +1,4 @@
-//! The cells of the rings between which a node goes: who sits there, who waits, and when they close.
+//! Opens and closes the vnodes of the old and the new ring during a resize.
 
 use vnode::failure::Failure;
 use vnode_ring::{PartitionId, RingSize};

@@ -44,12 +44,12 @@ impl Outbox {
     }
 
     /// The next bytes to be written.
-    pub(crate) fn command_table(&self) -> &[u8] {
+    pub(crate) fn front(&self) -> &[u8] {
         let chunk = self.full.front().unwrap_or(&self.last);
         chunk.get(self.written..).unwrap_or_default()
     }
 
-    /// Inserts `bytes` at an offset into [`Self::command_table`].
+    /// Inserts `bytes` at an offset into [`Self::front`].
     pub(crate) fn insert(&mut self, offset: usize, bytes: &[u8]) {
         if !self.full.is_empty() {
             self.full_bytes += bytes.len();
@@ -79,7 +79,7 @@ impl Outbox {
     pub(crate) fn write(&mut self, mut write: impl FnMut(&[u8]) -> Result<usize>) -> Result<bool> {
         let mut took = false;
         loop {
-            let rest = self.command_table();
+            let rest = self.front();
             if rest.is_empty() {
                 self.written = 0;
                 match self.full.pop_front() {

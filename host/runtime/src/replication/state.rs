@@ -294,6 +294,12 @@ impl ReplicaState {
         self.quarantined.load(Ordering::Acquire)
     }
 
+    /// Whether the peers that are up have all answered, and this store needs no purge.
+    pub fn is_trusted(&self) -> bool {
+        let state = self.lock();
+        state.readiness.has_heard_all(&state.view) && !self.is_quarantined()
+    }
+
     /// During a quarantine: rows older than this may be deleted keys.
     pub fn suspect_before_ms(&self) -> Option<u64> {
         self.lock().record.suspect_before_ms

@@ -131,7 +131,7 @@ pub fn lacks_version(runtime: &Runtime, partition: PartitionId) -> Option<String
     ))
 }
 
-/// Opens the cells of what this node owns at first. Nobody sits there yet, and nothing waits.
+/// Opens the cells of the partitions that this node owns at its start. They are still empty.
 pub(crate) fn take_up_ownership(runtime: &Runtime) {
     let view = runtime.view();
     let resize = view.map().resize();

@@ -45,7 +45,7 @@ fn describe(node: &Shared) -> Json<Cluster> {
         n: map.n(),
         resize: map.resize().map(resize),
         ready: Some(ready),
-        members: members(&node, &view),
+        members: members(node, &view),
         staged: map.staged().iter().map(Into::into).collect(),
     })
 }

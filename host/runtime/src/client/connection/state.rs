@@ -140,10 +140,7 @@ impl State {
     pub(crate) fn release(&mut self, dispatching: bool) -> bool {
         let more_input = self.partial_since.is_some() && !self.closing;
         let settled = self.slots.is_empty() && !dispatching && !more_input;
-        match self
-            .pipeline
-            .judge(self.out.command_table(), settled, Instant::now)
-        {
+        match self.pipeline.judge(self.out.front(), settled, Instant::now) {
             Verdict::Hold => return false,
             Verdict::SendAsTimeout => self.out.insert(b"-".len(), UNSAFE_TO_RESEND),
             Verdict::Send => {}

@@ -134,7 +134,7 @@ impl VnodeTable {
         (number >> RING_SHIFT, number & ((1 << RING_SHIFT) - 1))
     }
 
-    /// The number of the cell at a place of a ring; see [`place_of`](Cells::place_of).
+    /// The number of the cell at a place of a ring; see [`place_of`](VnodeTable::place_of).
     pub(crate) fn number_of(ring: usize, at: usize) -> usize {
         ring << RING_SHIFT | at
     }
