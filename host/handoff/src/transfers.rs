@@ -465,9 +465,7 @@ impl Transfers {
         let incoming = self.incoming.keys();
         let receiving = incoming.filter(|(_, one)| one.kind == which.kind).count();
         if !self.incoming.contains_key(&name) && receiving >= max {
-            return Err(format!(
-                "the receiver is at its limit of incoming transfers ({receiving} of {max})"
-            ));
+            return Err(format!("it receives {receiving} of {max} at once"));
         }
         self.incoming.insert(name, now + LEASE);
         Ok(())

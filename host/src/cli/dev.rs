@@ -137,7 +137,7 @@ fn ports(first: u16, nodes: u16) -> Result<Vec<u16>, Failure> {
     let end = last.and_then(|last| first.checked_add(last)?.checked_add(PORTS_EACH - 1));
     if end.is_none() {
         let what = format!("from port {first} on there is no room for {nodes} nodes");
-        return Err(Failure::usage(what).next("use --port 0 to pick free ports"));
+        return Err(Failure::usage(what).next("--port 0 picks free ports"));
     }
     Ok((0..nodes).map(|nth| first + nth * PORTS_APART).collect())
 }

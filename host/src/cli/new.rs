@@ -132,13 +132,13 @@ fn check_name(name: &str) -> Result<(), Failure> {
         || !name.chars().all(legal)
     {
         return Err(Failure::usage(format!("{name:?} cannot name a guest"))
-            .next("use 1 to 32 characters from a-z, 0-9, - and _, starting with a letter"));
+            .next("take 1 to 32 characters from a-z, 0-9, - and _, starting with a letter"));
     }
     if RESERVED.contains(&name) {
         return Err(Failure::usage(format!(
             "{name:?} is a reserved name in Rust, Cargo or the host"
         ))
-        .next(format!("choose another name, such as my-{name}")));
+        .next(format!("take another name, such as my-{name}")));
     }
     Ok(())
 }
@@ -154,7 +154,7 @@ fn refuse_used(root: &Path) -> Result<(), Failure> {
             "{} exists and is not an empty directory",
             root.display()
         ))
-        .next("choose another name, or move it away; nothing was written"));
+        .next("take another name, or move it away; nothing was written"));
     }
     Ok(())
 }

@@ -73,7 +73,7 @@ fn report(
     let ca = dir.join(CA_FILE);
     let mut text = match made {
         true => format!(
-            "made {}, a test CA, and its key in {CA_KEY_FILE}\n",
+            "made {}, a CA for testing, and its key in {CA_KEY_FILE}\n",
             ca.display()
         ),
         false => format!("kept {}, the existing CA\n", ca.display()),

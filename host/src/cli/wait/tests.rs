@@ -120,7 +120,7 @@ fn who_leaves_ends_and_another_is_asked() {
     let node = FakeNode::with(&[leaving(other.url()), moves(&[("a", "b", 1)])]);
     let (exit, output, _) = node.run("host cluster wait");
     assert_eq!(exit.unwrap(), Exit::Ok);
-    let left = format!("the node has left; {} is asked", other.url());
+    let left = format!("the node has left; asking {} instead", other.url());
     assert_eq!(
         output,
         format!("1 of 64 partitions still move: a -> b 1; a is leaving\n{left}\nsettled\n")
