@@ -58,7 +58,7 @@ fn report(error: &anyhow::Error, json: bool, output: &mut Output) -> io::Result<
 
 fn run(invocation: &Invocation, output: &mut Output) -> anyhow::Result<Exit> {
     let Some(config) = invocation.node()? else {
-        let exit = invocation.execute(output)?;
+        let exit = invocation.run_command(output)?;
         output.flush()?;
         return Ok(exit);
     };

@@ -49,6 +49,8 @@ use clap::{CommandFactory, FromArgMatches};
 use vnode_api::rollout::RolloutAction;
 use vnode_config::Config;
 
+use self::client::ClientError;
+
 pub use args::{Cli, Color, Command, Format, Global};
 pub use json_error::{JsonError, asks_for_json};
 pub use output::Session;
@@ -119,8 +121,25 @@ impl Invocation {
     /// # Errors
     /// Whatever went wrong, once; [`render`] and [`JsonError`] format it, and [`exit_of`] gives
     /// the exit code.
-    pub fn execute(&self, out: &mut dyn Write) -> anyhow::Result<Exit> {
+    pub fn run_command(&self, out: &mut dyn Write) -> anyhow::Result<Exit> {
         self.run(&mut Session::new(&self.cli.global, out))
+    }
+
+    /// Like [`Invocation::run_command`], but under `--format json` it also writes a node's refusal
+    /// to `out`, as the node sent it.
+    ///
+    /// # Errors
+    /// Those of [`Invocation::run_command`].
+    pub fn execute(&self, out: &mut dyn Write) -> anyhow::Result<Exit> {
+        let result = self.run_command(out);
+        if let Err(error) = &result
+            && self.wants_json()
+            && let Some(ClientError::Refused { body, .. }) = error.downcast_ref()
+            && !body.is_null()
+        {
+            Session::new(&self.cli.global, out).print_json(body)?;
+        }
+        result
     }
 
     fn run(&self, session: &mut Session<'_>) -> anyhow::Result<Exit> {

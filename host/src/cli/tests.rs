@@ -356,10 +356,19 @@ fn preference_lists_and_partitions_are_tables() {
 #[test]
 fn whoever_wants_json_gets_the_refusal_as_json_too() {
     let problem = json!({"status": 409, "detail": "the plan is stale", "hint": "plan again"});
+    let (exit, output, _) =
+        FakeNode::answering(vec![(409, problem.to_string())]).run("host --format json node drain");
+    assert_eq!(exit_of(&exit.unwrap_err()), Exit::Refused);
+    let printed: Value = serde_json::from_str(&output).unwrap();
+    assert_eq!(printed, problem);
+    let (exit, output, _) =
+        FakeNode::answering(vec![(500, "oops".into())]).run("host --format json status");
+    assert!(exit.is_err());
+    assert_eq!(output, "");
+
     let printed = |status, body: String| {
-        let (exit, output, _) =
+        let (exit, _, _) =
             FakeNode::answering(vec![(status, body)]).run("host --format json node drain");
-        assert_eq!(output, "");
         let json = JsonError::from(&exit.unwrap_err()).to_string();
         serde_json::from_str::<Value>(&json).unwrap()
     };
