@@ -44,8 +44,11 @@ fn a_usage_error_is_json_wherever_the_flag_stands() {
     }
     let missing = error(&run(&["--format", "json", "cluster", "join"]), 2);
     mentions(&missing, "detail", "required");
+    // Standard error has the help text here, and no error line.
+    let incomplete = run(&["--format", "json", "cluster"]);
+    assert_eq!(incomplete.status.code(), Some(2));
     mentions(
-        &error(&run(&["--format", "json", "cluster"]), 2),
+        &serde_json::from_slice(&incomplete.stdout).unwrap(),
         "detail",
         "subcommand",
     );

@@ -1,6 +1,15 @@
 //! Names every public item of release 0.1.0, and every method that has no type parameter. This file
 //! compiles only while they all exist.
 
+use std::sync::Arc;
+
+use vnode_host::cluster::Greeter;
+use vnode_host::coordinator::Coordinator;
+use vnode_host::executor::Executor;
+use vnode_host::executor::about::About;
+use vnode_host::executor::slow::{Loan, Pool};
+use vnode_host::store::Acknowledge;
+
 macro_rules! items {
     ($($($module:ident)::+ { $($item:ident)+ })+) => {
         $(const _: () = { use $($module)::+::{$($item),+}; };)+
@@ -218,7 +227,7 @@ methods! {
     vnode_host::executor::about::About { next_client }
     vnode_host::executor::Arriving { new }
     vnode_host::executor::Inbox { connected traffic connect send }
-    vnode_host::executor::Executor { run connections submit }
+    vnode_host::executor::Executor { connections submit }
     vnode_host::executor::seats::Seats { new place views idle }
     vnode_host::executor::slow::Pool { start }
     vnode_host::library::Library { new load keep take_in open read bytes_max retain }
@@ -364,4 +373,16 @@ methods! {
     guest_sdk::CommandSpec { arity key keys prefix blind syntax summary sum concat all_ok cursor
         n r w takes writes covers key_positions }
     guest_sdk::testing::TestVnode<ping::Ping> { new with through restart set_now rows merge_from }
+}
+
+/// These two have gained type parameters, and must accept the released arguments.
+fn _calls(
+    coordinator: Arc<Coordinator>,
+    about: Arc<About>,
+    acknowledge: Acknowledge,
+    (pool, loan): (Pool, Loan),
+    greeter: Arc<Greeter>,
+) -> impl Future<Output = ()> {
+    pool.lend(loan);
+    Executor::run(0, coordinator, about, acknowledge, pool, greeter)
 }
