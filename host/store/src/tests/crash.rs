@@ -133,7 +133,7 @@ fn write_and_kill(path: &std::path::Path, sync_ms: u64, mut reports: u64, heard:
     command
         .args([
             "--exact",
-            "store::tests::crash::writes_until_it_is_killed",
+            "tests::crash::writes_until_it_is_killed",
             "--nocapture",
         ])
         .env(DIRECTORY, path)
