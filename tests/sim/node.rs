@@ -181,7 +181,7 @@ async fn join(name: &str, shared: &Shared, wish: &Wish) {
     let Some(first) = first.filter(|_| wish.members.contains(name)) else {
         return;
     };
-    let (address, has_rows) = (format!("{first}:{PEER}"), has_rows(shared.runtime())());
+    let (address, has_rows) = (format!("{first}:{PEER}"), has_rows(shared.runtime()));
     match shared.cluster.join(&address, has_rows).await {
         // The map comes in a moment.
         Ok(()) | Err(JoinError::AlreadyMember) => {

@@ -158,7 +158,7 @@ impl Engine {
 
     /// The same, with a directory for the files that describe the rows.
     #[cfg(feature = "sim")]
-    pub(crate) fn simulated_in(simulated: super::Simulated, directory: PathBuf) -> Self {
+    pub fn simulated_in(simulated: super::Simulated, directory: PathBuf) -> Self {
         Self {
             backend: Backend::Simulated(simulated, Some(directory)),
         }
