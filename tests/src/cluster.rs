@@ -142,6 +142,17 @@ impl Cluster {
         self.mark(number, place, passes);
     }
 
+    /// Starts a resize through the first node, and lets another one die before it reports its copy.
+    /// The resize cannot proceed until that node is back.
+    pub fn die_in_resize(&mut self, number: usize, size: u16) {
+        self.end_at(number, "resize-filled", 0);
+        let first = self.node(1);
+        first.must(&["cluster", "resize", &size.to_string()]);
+        first.must(&["cluster", "plan"]);
+        first.must(&["cluster", "commit"]);
+        assert!(!self.take(number).ended().status.success());
+    }
+
     /// Has what a node does at that place fail so often.
     pub fn fail_at(&self, number: usize, place: &str, times: usize) {
         self.mark(number, place, times);

@@ -236,20 +236,19 @@ fn an_interrupted_replacement_resumes_during_a_resize() {
     cluster.commit();
     cluster.seated();
     set_and_get_everywhere(&cluster, "k", KEYS);
-    let first = cluster.node(1);
-    first.must(&["transfers", "pause"]);
-    first.must(&["cluster", "resize", "16"]);
-    first.must(&["cluster", "plan"]);
-    first.must(&["cluster", "commit"]);
-    let (seed, port) = (first.peer.to_string(), cluster.node(3).resp.port());
-    cluster.wipe(3);
+    let (seed, port) = (
+        cluster.node(1).peer.to_string(),
+        cluster.node(3).resp.port(),
+    );
+    let data = cluster.node(3).data.clone();
+    cluster.die_in_resize(3, 16);
+    std::fs::remove_dir_all(data).expect("a data directory");
     cluster.end_at(3, "let-in", 0);
     cluster.spawn(3, port, &["--join", &seed]);
     assert!(!cluster.take(3).ended().status.success());
 
-    cluster.spawn(3, port, &["--join", &seed]).await_banner();
-    assert!(cluster.node(3).json("/v1/cluster")["resize"].is_object());
-    cluster.node(1).must(&["transfers", "resume"]);
+    assert!(cluster.node(1).json("/v1/cluster")["resize"].is_object());
+    cluster.spawn(3, port, &["--join", &seed]);
     settle(&mut cluster);
     get_everywhere(&cluster, "k", KEYS);
 }

@@ -261,24 +261,17 @@ fn a_quarantined_node_does_not_use_its_own_replicas() {
 
 #[test]
 fn a_copy_that_starts_during_a_resize_brings_no_reaped_key_back() {
-    let mut cluster = Cluster::of(3, &[NO_GRACE, &["--ring-size", "8"]].concat());
+    let mut cluster = Cluster::faulty(3, &[NO_GRACE, &["--ring-size", "8"]].concat());
+    (2..=3).for_each(|number| cluster.join(number));
+    cluster.commit();
+    await_settled(&cluster);
     fill(cluster.node(1));
     let backup = copy_of_third(&mut cluster);
     delete_and_reap(&cluster, &["gone"]);
-    for command in [
-        "transfers pause",
-        "cluster resize 16",
-        "cluster plan",
-        "cluster commit",
-    ] {
-        cluster
-            .node(1)
-            .must(&command.split(' ').collect::<Vec<_>>());
-    }
-    stop(&mut cluster, 3);
-    replace(&cluster.node(3).data, &backup);
-    cluster.restart(3);
-    cluster.node(1).must(&["transfers", "resume"]);
+    let (data, port) = (cluster.node(3).data.clone(), cluster.node(3).resp.port());
+    cluster.die_in_resize(3, 16);
+    replace(&data, &backup);
+    cluster.spawn(3, port, &[]).await_banner();
     await_settled(&cluster);
     assert_eq!(cluster.node(3).json("/v1/ring")["size"], 16);
     assert_nothing_came_back(cluster.node(3));
