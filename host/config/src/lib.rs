@@ -54,7 +54,7 @@ pub struct Config {
     pub join: Option<String>,
     /// Whether a join is committed at once.
     pub auto_commit: bool,
-    /// Certificates for TLS with other nodes, as [`vnode_cluster::tls`] says; `None` is no TLS.
+    /// Certificates for TLS with other nodes, as `vnode_cluster::tls` says; `None` is no TLS.
     pub tls_dir: Option<PathBuf>,
     /// Data directory; `None` is `./data/<name>`. See [`Config::data_dir`].
     pub data: Option<PathBuf>,
