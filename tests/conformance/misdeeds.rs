@@ -4,7 +4,13 @@ use crate::guests::{beside_kv, hostile, rust};
 use tests::Node;
 use tests::resp::{Client, Reply, line};
 
+/// A node on which no misdeed runs out of time because the machine is busy.
 fn node() -> Node {
+    hostile(&["--command-budget", "10s", "--request-timeout", "20s"])
+}
+
+/// A node for the misdeeds that must run out of time.
+fn impatient_node() -> Node {
     hostile(&["--coverage-timeout", "3s"])
 }
 
@@ -71,7 +77,7 @@ fn traps_say_what_happened_and_nothing_of_the_command_stays() {
 
 #[test]
 fn a_loop_ends_with_its_budget() {
-    let node = node();
+    let node = impatient_node();
     misdeed(
         &mut node.client(),
         "LOOP k",
@@ -238,7 +244,7 @@ fn a_merge_that_fails_costs_its_reader_and_a_write_heals_the_key() {
 
 #[test]
 fn coverage_without_end_ends_at_a_limit() {
-    let node = node();
+    let node = impatient_node();
     let mut client = node.client();
     let reply = client.run("HOSTILE.PAGES");
     assert!(

@@ -65,7 +65,8 @@ fn a_vnode_whose_init_fails_refuses_with_the_reason_and_the_rest_serves() {
         ("init-loop", "budget"),
     ] {
         let guest = liar(promise);
-        let node = beside_kv(guest.path(), &[]);
+        // Each attempt to start a looping vnode takes the whole budget.
+        let node = beside_kv(guest.path(), &["--command-budget", "500ms"]);
         let mut client = node.client();
         for call in ["LIAR.SET key value", "LIAR.GET key", "LIAR.LIST"] {
             let reply = client.run(call);
