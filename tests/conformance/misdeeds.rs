@@ -6,7 +6,7 @@ use tests::resp::{Client, Reply, line};
 
 /// A node on which no misdeed runs out of time because the machine is busy.
 fn node() -> Node {
-    hostile(&["--command-budget", "10s", "--request-timeout", "20s"])
+    beside_kv(&rust("hostile"), &[])
 }
 
 /// A node for the misdeeds that must run out of time.
@@ -45,7 +45,7 @@ fn misdeed(client: &mut Client, call: &str, code: &str, words: &[&str]) {
 
 #[test]
 fn traps_say_what_happened_and_nothing_of_the_command_stays() {
-    let node = beside_kv(&rust("hostile"), &[]);
+    let node = node();
     let mut events = node.events();
     let client = &mut node.client();
     misdeed(
