@@ -72,7 +72,7 @@ unit: guests
 	@$(CARGO) test $(TESTED)
 
 # Deterministic simulation of whole clusters in one process. SIM_SEEDS=1000 runs more seeds.
-simulate: guests
+simulate: conformance-guests
 	@echo "== simulation of control planes, and of whole nodes and their clients, with faults"
 	@$(CARGO) test $(TESTED) --features sim --test sim
 

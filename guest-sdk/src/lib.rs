@@ -7,6 +7,7 @@
 pub mod batch;
 mod bytes;
 mod command;
+pub mod config;
 mod convert;
 #[doc(hidden)]
 pub mod door;
@@ -42,7 +43,7 @@ pub mod prelude {
     pub use crate::store::Projection;
     pub use crate::{
         Bytes, Command, CommandSpec, Error, Identity, Lifecycle, Merge, Migrate, Page, Reply,
-        Result, Vnode, log, store,
+        Result, Vnode, config, log, store,
     };
 }
 

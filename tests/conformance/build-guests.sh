@@ -56,7 +56,8 @@ rust() {
   done
   made polyglot polyglot-rust
   # The makes of one guest that a rollout meets.
-  for make in two trap-key trap-all trap-init loop refuse hoard slow slower wrong stray schema less \
+  for make in two trap-key trap-all trap-init loop refuse hoard slow slower wrong stray rare silent schema \
+    less quirks migrates-wrong \
     migrates migrates-one-way migrates-trap migrates-lossy migrates-loop migrates-slow; do
     CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
       --manifest-path tests/guests/Cargo.toml -p clerk --features "$make"

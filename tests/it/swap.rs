@@ -3,8 +3,10 @@
 mod bad;
 mod crashes;
 mod good;
+mod guarded;
 mod languages;
 mod schemas;
+mod services;
 mod shadow;
 mod versions;
 

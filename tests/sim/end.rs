@@ -68,7 +68,7 @@ fn read(world: &mut World, history: &History) -> End {
     let end: Rc<RefCell<Option<End>>> = Rc::default();
     let (keys, read) = (keys(history), Rc::clone(&end));
     let door = world.door();
-    world.start_reader(async move {
+    world.start_client("reader", async move {
         let mut found = End::default();
         let mut connection = Connection::open(door).await?;
         for (service, key) in keys {

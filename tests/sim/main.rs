@@ -15,6 +15,7 @@ mod board;
 mod book;
 mod client;
 mod deaths;
+mod deploys;
 mod disk;
 mod end;
 mod failpoints;

@@ -18,8 +18,8 @@ use vnode_server::node::{Addresses, Shared, inspect, simulated};
 use vnode_store::Simulated;
 use vnode_wasm::Guest;
 
-use crate::board;
 use crate::disk::{self, DiskStore};
+use crate::{board, deploys};
 
 /// The nodes of every simulation.
 pub(crate) const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
@@ -48,6 +48,8 @@ pub(crate) struct Wish {
     pub(crate) members: BTreeSet<&'static str>,
     /// Partitions of the ring.
     pub(crate) ring: u16,
+    /// How far the operator is to take the story of [`deploys`].
+    pub(crate) deploys: deploys::Goal,
 }
 
 /// What a node is whenever it starts.
@@ -71,6 +73,8 @@ pub(crate) struct Served {
     guests: Vec<Arc<Guest>>,
     /// Those of every service.
     settings: ServiceSettings,
+    /// What the operator can deploy.
+    pub(crate) components: Vec<deploys::Component>,
 }
 
 impl Served {
@@ -79,7 +83,11 @@ impl Served {
         let config = config(NODES[0], settings);
         let load = |name| inspect(&config, &GuestSource::parse(name)).unwrap();
         let guests = SERVICES.map(load).into();
-        Served { guests, settings }
+        Served {
+            guests,
+            settings,
+            components: Vec::new(),
+        }
     }
 }
 
@@ -129,9 +137,22 @@ pub(crate) async fn run(setup: Setup) -> turmoil::Result {
     let ready = |shared: &Arc<Shared>| {
         setup.board.lock().unwrap().lives(setup.name, shared);
         let wish = Arc::clone(&setup.wish);
+        let components = setup.served.components.clone();
+        if !components.is_empty() {
+            tokio::task::spawn_local(deploys::operate(
+                Arc::clone(shared),
+                Arc::clone(&wish),
+                components,
+            ));
+        }
         tokio::task::spawn_local(operate(setup.name, Arc::clone(shared), wish));
     };
-    simulated::run(parts, ready).await?;
+    let deployable = setup
+        .served
+        .components
+        .iter()
+        .map(|(guest, _)| Arc::clone(guest));
+    simulated::run_with(parts, deployable.collect(), ready).await?;
     setup.board.lock().unwrap().leaves(setup.name);
     Ok(())
 }

@@ -19,6 +19,7 @@ use crate::board::{self, Board};
 use crate::book;
 use crate::client::{self, Run};
 use crate::deaths::{Deaths, Trap};
+use crate::deploys;
 use crate::disk::{self, Disk};
 use crate::judge;
 use crate::links::{Links, State};
@@ -30,9 +31,8 @@ const FORM_WITHIN: Duration = Duration::from_secs(60);
 const LATENCY_MAX: Duration = Duration::from_millis(8);
 /// Time for a client to end a turn, which may take two commands and a connection.
 const TURN_WITHIN: Duration = Duration::from_secs(10);
-/// The names of the clients, and of whoever reads in the end.
+/// The names of the clients.
 const CLIENT_NAMES: [&str; 10] = ["c0", "c1", "c2", "c3", "c4", "c5", "c6", "c7", "c8", "c9"];
-pub(crate) const READER: &str = "reader";
 
 /// A simulation.
 pub(crate) struct World {
@@ -106,6 +106,7 @@ impl World {
         let wish = Arc::new(Mutex::new(Wish {
             members: members.iter().copied().collect(),
             ring: node::RING,
+            deploys: deploys::Goal::default(),
         }));
         let (mut disks, mut clocks) = (BTreeMap::new(), BTreeMap::new());
         for (number, name) in (1..).zip(NODES) {
@@ -171,6 +172,12 @@ impl World {
     pub(crate) fn wish_ring(&self, ring: u16) {
         self.note(&format!("the ring is to have {ring} partitions"));
         self.wish.lock().unwrap().ring = ring;
+    }
+
+    /// The same of the services.
+    pub(crate) fn wish_deploys(&self, goal: deploys::Goal) {
+        self.note(&format!("the operator goes on to {goal:?}"));
+        self.wish.lock().unwrap().deploys = goal;
     }
 
     /// Whether a node is a member of the cluster that is wished for, as the newest map says.
@@ -249,10 +256,14 @@ impl World {
         }
     }
 
-    /// Lets somebody read in the end.
-    pub(crate) fn start_reader(&mut self, reader: impl Future<Output = turmoil::Result> + 'static) {
-        self.sim.client(READER, reader);
-        self.machines.push(READER);
+    /// Starts one more client.
+    pub(crate) fn start_client(
+        &mut self,
+        name: &'static str,
+        client: impl Future<Output = turmoil::Result> + 'static,
+    ) {
+        self.sim.client(name, client);
+        self.machines.push(name);
     }
 
     pub(crate) fn board(&self) -> std::sync::MutexGuard<'_, Board> {

@@ -274,6 +274,19 @@ pub struct Node {
     _folder: tempfile::TempDir,
 }
 
+impl Drop for Node {
+    /// Adds the exit status and the log of a node that has ended to the output of a failing test.
+    fn drop(&mut self) {
+        if std::thread::panicking()
+            && !self.killed
+            && let Ok(Some(status)) = self.child.0.try_wait()
+            && let Some(Ok(printed)) = self.rest.take().map(JoinHandle::join)
+        {
+            eprintln!("{} had ended with {status}:\n{printed}", self.name);
+        }
+    }
+}
+
 /// How a node ended.
 pub struct Ended {
     /// Its exit status.

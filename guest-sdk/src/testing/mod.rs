@@ -44,6 +44,8 @@ use crate::{Error, Identity, Page, Reply, Result, Vnode, check};
 
 pub use words::Words;
 
+pub use crate::config::source::set_config;
+
 /// Which way commands reach the vnode. The answers must not differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Door {

@@ -6,6 +6,7 @@ use vnode_protocol::descriptor::changes::Changes;
 use vnode_ring::rollout::gate::Sample;
 use vnode_ring::rollout::shadow::Tally;
 
+use crate::command::Binary;
 use crate::encoding::string_enum;
 
 /// A WebAssembly component in binary form.
@@ -39,6 +40,50 @@ pub struct RolloutQuery {
     /// Only report what the rollout would do.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub plan: bool,
+    /// Let the new version answer at once, and compare only a sample of the canaries' commands.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unguarded: bool,
+}
+
+/// The query of `POST /v1/services/{service}/rollouts/current/{action}`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(default)]
+pub struct ActionQuery {
+    /// With `rollback`: also undo the unconfirmed writes of the new version. It may be repeated.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restore: bool,
+}
+
+/// The keys that the new version of a guarded rollout wrote without the old one's confirmation.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Writes {
+    /// The keys that have their earlier value again.
+    pub restored: Vec<Key>,
+    /// The others. After a restore, these have been written since.
+    pub kept: Vec<Key>,
+    /// Why there may be more keys.
+    pub gaps: Vec<String>,
+}
+
+/// The key of a row.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(untagged)]
+pub enum Key {
+    /// A key that is UTF-8.
+    Text(String),
+    /// Any other key.
+    Binary(Binary),
+}
+
+string_enum! {
+/// Whether the old version checks the new one. It is `lifted` after enough commands.
+GuardState {
+Off = "off",
+On = "on",
+Lifted = "lifted",
+}
 }
 
 string_enum! {
@@ -106,6 +151,8 @@ pub struct RolloutPlan {
     pub warnings: Vec<String>,
     /// Whether the new version migrates stored values.
     pub migrates: bool,
+    /// Whether the old version will check every command of the new one.
+    pub guarded: bool,
 }
 
 /// How the commands of two versions differ.
@@ -202,6 +249,10 @@ pub struct Rollout {
     pub forced: bool,
     /// The commands that are meant to behave differently; `*` stands for all.
     pub expected_divergence: Vec<String>,
+    /// Whether the old version checks every command of the new one.
+    pub guard: GuardState,
+    /// In the response to the rollback of a guarded rollout: what the new version wrote.
+    pub writes: Option<Writes>,
 }
 
 string_enum! {
@@ -241,6 +292,7 @@ string_enum! {
         Watching = "watching",
         TooLittleTraffic = "too little traffic",
         Good = "good",
+Guarding = "guarding",
     }
 }
 

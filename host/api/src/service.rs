@@ -14,8 +14,10 @@ use crate::rollout::{Release, Rollout};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Services {
-    /// The services, in the order in which short command names are resolved.
+    /// The services that clients can call, oldest first.
     pub services: Vec<Service>,
+    /// The services that were removed and still have their rows.
+    pub removed: Vec<Service>,
 }
 
 /// One service and its guest.
@@ -48,6 +50,99 @@ pub struct Service {
     pub partitions: u16,
     /// The versions that the cluster has agreed on, if it has.
     pub versions: Option<Versions>,
+    /// Identifies the service until it is purged; null while the cluster has not adopted it.
+    pub id: Option<u64>,
+    /// What the guest reads through `wasi:config`.
+    pub config: BTreeMap<String, String>,
+    /// Limits below those of the nodes.
+    pub limits: ServiceLimits,
+    /// The commands that clients must call as `SERVICE.COMMAND`, because the short name is taken.
+    pub qualified_commands: Vec<String>,
+}
+
+/// The limits of one service. Where one is null, that of the node applies.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ServiceLimits {
+    /// Time for a command's reply, in milliseconds.
+    pub request_timeout_ms: Option<u64>,
+    /// Time for one command inside the guest, in milliseconds.
+    pub command_budget_ms: Option<u64>,
+    /// Memory of one instance.
+    pub memory_bytes: Option<u64>,
+}
+
+/// Settings to change: the body of a `PATCH`, and the query of a deploy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields, default)]
+pub struct ServiceChange {
+    /// Replicas of each key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub n: Option<u32>,
+    /// Replicas that a read waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub r: Option<u32>,
+    /// Replicas that a write waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub w: Option<u32>,
+    /// Primaries among the replicas of a read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub pr: Option<u32>,
+    /// Primaries among the replicas of a write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub pw: Option<u32>,
+    /// Replicas that must have a write on disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub dw: Option<u32>,
+    /// Distinct nodes among the replicas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub node_confirms: Option<u32>,
+    /// Time for a command's reply, in milliseconds; 0 returns to the node's limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub request_timeout_ms: Option<u64>,
+    /// Time for one command inside the guest, in milliseconds; 0 returns to the node's limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub command_budget_ms: Option<u64>,
+    /// Memory of one instance; 0 returns to the node's limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub memory_bytes: Option<u64>,
+    /// Configuration to set, each as `KEY=VALUE`. A query repeats the parameter.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub set: Vec<String>,
+    /// Keys of the configuration to delete.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unset: Vec<String>,
+}
+
+/// The query of `DELETE /v1/services/{service}`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields, default)]
+pub struct RemoveQuery {
+    /// Delete the rows as well. This cannot be undone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub purge: bool,
+}
+
+/// A service that no longer serves.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Removed {
+    /// The name of the service.
+    pub name: String,
+    /// Whether its rows are deleted.
+    pub purged: bool,
 }
 
 /// Requirements on the replicas of a quorum; 0 requires nothing.

@@ -14,12 +14,15 @@ mod probe;
 mod relocation;
 mod replacement;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use vnode_ring::{Change, ClusterId, MapError, MapEvent, MemberStatus, NodeName, Staged};
+use vnode_ring::{
+    Change, ClusterId, ClusterMap, MapError, MapEvent, MemberStatus, NodeName, Staged,
+};
 
 pub use self::discovery::{Decision, Discovery, Target};
 use self::door::Door;
@@ -105,6 +108,16 @@ pub enum JoinError {
     /// It would keep keys elsewhere than the members.
     #[error(transparent)]
     OtherReplicas(#[from] OtherReplicas),
+    /// Its rows of a service would be left behind.
+    #[error(
+        "this node has rows, and its service {service} cannot be merged with the cluster's because \
+         one of them was purged; run `host service remove {service} --purge --yes` on this node, or \
+         join with an empty data directory"
+    )]
+    Purged {
+        /// The service.
+        service: String,
+    },
     /// This node's disk or consensus fails.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
@@ -126,12 +139,18 @@ impl JoinError {
 /// Two nodes disagree on how many replicas a key has, so that one would miss what is written through the other.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{service} has n={theirs} in the cluster and n={ours} on this node; start it with --n {theirs}, or with n = {theirs} in [service.{service}]; if {ours} is right, end the members with {theirs} first"
+    "{service} has n={theirs} in the cluster and n={ours} on this node; start it with --n {theirs}, or with n = {theirs} in [service.{service}]; to change it, run `host service set {service} --n {ours}`"
 )]
 pub struct OtherReplicas {
     service: String,
     theirs: u16,
     ours: u16,
+}
+
+/// Whether the flags of a node decide the settings of a service that it names.
+fn follows_flags(map: &ClusterMap, service: &str) -> bool {
+    let entry = map.services().get(service);
+    entry.is_none_or(|entry| entry.is_hosted() && !entry.pinned)
 }
 
 /// What the ring of the cluster is to which a member's address belongs.
@@ -216,6 +235,9 @@ impl Cluster {
         if has_rows && was_in(self.standing().now()) {
             return Err(JoinError::Removed);
         }
+        if has_rows && let Some(service) = self.purged_elsewhere(&about.map) {
+            return Err(JoinError::Purged { service });
+        }
         self.compare_replicas(&about)?;
         let cluster = about.map.cluster();
         let number = self.number_in(cluster);
@@ -233,10 +255,32 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// The replicas of each service on this node: those of its flags where they apply, and
+    /// otherwise those of the map.
+    pub(crate) fn replicas_under(&self, map: &ClusterMap) -> BTreeMap<String, u16> {
+        let hosted = map.services().hosted().into_iter();
+        let agreed = hosted.map(|(name, entry)| (name.to_owned(), entry.settings.replicas()));
+        let own = self.replicas.clone().into_iter();
+        let own = own.filter(|(service, _)| follows_flags(map, service));
+        agreed.chain(own).collect()
+    }
+
+    /// A service of this node whose rows the other cluster would not take, because one of the two
+    /// has purged it.
+    fn purged_elsewhere(&self, theirs: &ClusterMap) -> Option<String> {
+        let ours = self.map()?;
+        self.replicas_under(&ours).into_keys().find(|service| {
+            let generation = ours.services().get(service).map_or(0, |one| one.generation);
+            let entry = theirs.services().get(service);
+            entry.is_some_and(|entry| !entry.is_hosted() || entry.generation != generation)
+        })
+    }
+
     /// Refuses to work with a member that has another n for a service of this node.
     pub(crate) fn compare_replicas(&self, about: &About) -> Result<(), OtherReplicas> {
         for (service, &ours) in &self.replicas {
-            if let Some(&theirs) = about.replicas.get(service)
+            if follows_flags(&about.map, service)
+                && let Some(&theirs) = about.replicas.get(service)
                 && theirs != ours
             {
                 let service = service.clone();

@@ -20,9 +20,10 @@ impl Cluster {
         let (map, era) = (self.map(), self.standing().now().era);
         match map.filter(|map| Some(map.cluster()) == self.me.cluster() && map.epoch() >= era) {
             Some(map) => Answer::About(About {
+                replicas: self.replicas_under(&map),
                 map,
                 voters: self.consensus().voters(),
-                replicas: self.replicas.clone(),
+
                 era,
             }),
             None => Answer::Failed("this node is joining a cluster itself".into()),

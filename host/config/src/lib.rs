@@ -85,6 +85,8 @@ pub struct Config {
     pub memory_per_vnode: usize,
     /// Time that one command may run in a guest. Default 200 ms. Beyond it: `TIMEOUT`.
     pub command_budget: Duration,
+    /// A guest instance that has run no command for this long is stopped; 0 keeps all. Default 60 s.
+    pub instance_idle_timeout: Duration,
     /// Place of the node (rack, zone) for the claim. Default none.
     pub location: Option<String>,
     /// Filter of log lines, as in `info,host::node=debug`. Default `info`.
@@ -605,6 +607,7 @@ impl Default for Config {
             executors: 0,
             memory_per_vnode: 64 << 20,
             command_budget: Duration::from_millis(200),
+            instance_idle_timeout: Duration::from_secs(60),
             location: None,
             log: "info".into(),
             log_format: LogFormat::Auto,

@@ -169,6 +169,8 @@ pub const SETTINGS: &[Setting] = &[
         "Memory limit of one guest instance; exceeding it gives GUESTTRAP"),
     setting!("command_budget", "command-budget", "VNODE_COMMAND_BUDGET", Time<1, HOUR>, "TIME", command_budget,
         "Time limit for one command inside a guest; exceeding it gives TIMEOUT"),
+    setting!("instance_idle_timeout", "instance-idle-timeout", "VNODE_INSTANCE_IDLE_TIMEOUT", Time<0, { 1000 * HOUR }>, "TIME", instance_idle_timeout,
+        "Stop a guest instance that has run no command for this long; 0s keeps instances running"),
     setting!("location", "location", "VNODE_LOCATION", Label, "PLACE", location,
         "Rack or zone of the node; replicas are spread over different locations [default: none]"),
     setting!("log", "log", "VNODE_LOG", LogFilter, "FILTER", log,

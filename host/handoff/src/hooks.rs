@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use vnode_ring::{NodeName, PartitionId};
 use vnode_runtime::Runtime;
 use vnode_runtime::blocking::run_blocking;
@@ -17,8 +17,6 @@ use crate::sending::Stop;
 const BUDGET: Duration = Duration::from_millis(100);
 /// A vnode that has no time for that long is not told.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// How often it is looked whether a vnode is back in its cell.
-const BACK_POLL: Duration = Duration::from_millis(1);
 
 /// Asks the guests of a partition whether it may go.
 pub(crate) async fn ask_guests(
@@ -67,7 +65,7 @@ pub(crate) async fn tell_guest(
     hook: &Hook,
 ) -> Result<(), String> {
     let until = Instant::now() + WAIT_MAX;
-    while Instant::now() < until {
+    while Instant::now() < until && !runtime.scheduler.cells().is_vacant(number) {
         let (here, hook) = (Arc::clone(runtime), hook.clone());
         // A guest must not keep a control thread.
         let heard = run_blocking(move || {
@@ -80,7 +78,7 @@ pub(crate) async fn tell_guest(
         });
         match heard.await {
             Ok(Some(answer)) => return answer,
-            Ok(None) => tokio::time::sleep(BACK_POLL).await,
+            Ok(None) => drop(timeout_at(until, runtime.scheduler.vnode_returned(number)).await),
             Err(_) => return Ok(()),
         }
     }

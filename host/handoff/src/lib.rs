@@ -38,7 +38,8 @@ pub struct HandoffManager {
     carried: Mutex<Carried>,
     /// Signals that another partition has been copied to its next owner.
     carried_one: Notify,
-    unserved: Unserved,
+    /// As found at the start; see [`unserved`](Self::unserved).
+    unserved_at_start: Unserved,
 }
 
 impl HandoffManager {
@@ -48,7 +49,7 @@ impl HandoffManager {
             transfers: Mutex::new(Transfers::new(runtime.limits.transfers)),
             carried: Mutex::default(),
             carried_one: Notify::new(),
-            unserved: Unserved::find(&runtime.engine, runtime.services()),
+            unserved_at_start: Unserved::find(&runtime),
             runtime,
         }
     }
@@ -63,8 +64,12 @@ impl HandoffManager {
         self.carried_one.notified().await;
     }
 
-    /// Whether this node stores rows of a service that it was started without.
+    fn unserved(&self) -> Unserved {
+        self.unserved_at_start.now(&self.runtime)
+    }
+
+    /// Whether this node may store rows of a service that it does not run.
     pub fn has_unserved_rows(&self) -> bool {
-        !self.unserved.services().is_empty()
+        !self.unserved().services().is_empty()
     }
 }

@@ -109,7 +109,7 @@ impl HandoffManager {
 
     /// Whether all that the vnodes of a partition held a moment ago is on that node, and it is known to be able to serve them.
     pub fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool {
-        if !self.unserved.services().is_empty() {
+        if !self.unserved().services().is_empty() {
             return false;
         }
         let holds = partition_sizes::local_size(&self.runtime, partition).bytes > 0
@@ -118,7 +118,6 @@ impl HandoffManager {
         let listens = self
             .runtime
             .services()
-            .iter()
             .any(|service| service.has_lifecycle());
         let needs_carrying =
             holds || listens || vnodes::came_with_other_versions(&self.runtime, to, partition);
@@ -178,7 +177,7 @@ impl HandoffManager {
     }
 
     async fn try_to_carry(&self, which: Which, to: &NodeName, attempt: u64) -> Result<(), Stop> {
-        if let Some(why) = self.unserved.obstacle(self.runtime.view().me()) {
+        if let Some(why) = self.unserved().obstacle(self.runtime.view().me()) {
             self.transfers().rest(which);
             return Err(Stop::Held(why));
         }
@@ -269,7 +268,7 @@ impl HandoffManager {
             self.log_event(which, "is flip");
         }
         let next = To::Vnode(to, partition, Role::Fallback);
-        let occupied = self.runtime.services().iter().filter(|service| {
+        let occupied = self.runtime.services().filter(|service| {
             let cell = self
                 .runtime
                 .scheduler

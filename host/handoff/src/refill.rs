@@ -58,7 +58,7 @@ async fn round(handoff: &HandoffManager) -> Result<(), String> {
     for (partition, replicas) in gaps.into_iter().filter(|(one, _)| before.view.owns(*one)) {
         let (mut sources, mut planned) = (Vec::new(), Replicas::new());
         for (service, replica) in replicas {
-            match before.sources(service.name(), service.n(), replica) {
+            match before.sources(service.storage_name(), service.n(), replica) {
                 Ok(found) => {
                     let source = |at| Source::new(&before.view, service, replica.range, at);
                     sources.extend(found.into_iter().map(source));

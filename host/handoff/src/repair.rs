@@ -194,12 +194,7 @@ pub(crate) async fn pull(
 fn sources(handoff: &HandoffManager, partition: PartitionId) -> Vec<Source> {
     let view = handoff.runtime.view();
     let mut sources = Vec::new();
-    for service in handoff
-        .runtime
-        .services()
-        .iter()
-        .filter(|service| service.n() > 1)
-    {
+    for service in handoff.runtime.services().filter(|service| service.n() > 1) {
         for range in ownership::ranges_of(&handoff.runtime, service, partition) {
             let others = view.holders(range, service.n()).iter();
             for holder in others.filter(|other| other.partition != partition) {

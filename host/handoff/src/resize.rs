@@ -211,12 +211,7 @@ impl Resizer {
 
     /// A ring by whose numbers there are rows, though it is not the cluster's, and their way from there.
     fn left_behind(&self, size: RingSize) -> Option<(RingSize, Split)> {
-        let known = |name: &str| {
-            self.runtime
-                .services()
-                .iter()
-                .any(|service| service.name() == name)
-        };
+        let known = |name: &str| self.runtime.registry.stored_as(name).is_some();
         let mut last: BTreeMap<u8, u16> = BTreeMap::new();
         // Copies for a resize under way are no rows that were left.
         let next = self.runtime.view().map().resize().map(|resize| resize.to);
@@ -234,12 +229,7 @@ impl Resizer {
             let count = (u32::from(last) + 1).next_power_of_two();
             RingSize::of_generation(count.max(RingSize::MIN), generation).ok()
         });
-        let n = self
-            .runtime
-            .services()
-            .iter()
-            .map(|service| service.n())
-            .max()?;
+        let n = self.runtime.services().map(|service| service.n()).max()?;
         let closed = self
             .runtime
             .scheduler
@@ -258,7 +248,7 @@ impl Resizer {
 
     /// Whether the services here have the replicas that the resize was planned for.
     fn fits(&self, resize: &Resize) -> bool {
-        let mut services = self.runtime.services().iter();
+        let mut services = self.runtime.services();
         let other = services.find(|service| service.n() != resize.n);
         let reason = other.map(|service| {
             let (name, n, wanted) = (service.name(), service.n(), resize.n);
@@ -266,7 +256,7 @@ impl Resizer {
         });
         let mut resizing = self.resizing();
         resizing.reason =
-            reason.or_else(|| self.handoff.unserved.obstacle(self.runtime.view().me()));
+            reason.or_else(|| self.handoff.unserved().obstacle(self.runtime.view().me()));
         resizing.reason.is_none()
     }
 
@@ -335,7 +325,8 @@ impl Resizer {
         failpoint("resize-inherits");
         let mut done = BTreeSet::new();
         for successor in owned.into_iter().chain(others) {
-            for service in 0..self.runtime.services().len() {
+            for service in self.runtime.services() {
+                let service = usize::from(service.index);
                 for source in split.sources(successor) {
                     let number = self.runtime.scheduler.cell(service, source);
                     if !done.insert(number) || self.runtime.scheduler.cells().is_vacant(number) {

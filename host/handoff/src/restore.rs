@@ -26,9 +26,9 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
     let Some(before_ms) = handoff.runtime.replica_state.suspect_before_ms() else {
         return Ok(());
     };
-    if let Some(service) = handoff.unserved.services().first() {
+    if let Some(service) = handoff.unserved().services().first() {
         return Err(format!(
-            "restart this node with the guest of {service}, whose rows it stores"
+            "this node stores rows of {service}, which it does not run yet"
         ));
     }
     let survey = survey(handoff).await?;
@@ -53,7 +53,11 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
         };
         // Waiting for a witness should not cost a scan at every attempt.
         for replica in service.gaps.all() {
-            survey.witness((service.name(), service.n()), replica.range, before_ms)?;
+            survey.witness(
+                (service.storage_name(), service.n()),
+                replica.range,
+                before_ms,
+            )?;
         }
         for partition in size.partitions() {
             dropped += purge.partition(partition).await?;
@@ -105,7 +109,7 @@ impl Purge<'_> {
 
     /// Those of these rows that a witness does not hold. Without a witness all of them stay.
     async fn outdated(&self, range: PartitionId, rows: &Batch) -> Result<Batch, String> {
-        let (name, mut outdated) = (self.service.name(), Batch::new());
+        let (name, mut outdated) = (self.service.storage_name(), Batch::new());
         let witness = self
             .survey
             .witness((name, self.service.n()), range, self.before_ms)?;
@@ -145,7 +149,7 @@ pub async fn verify(handoff: &HandoffManager, request: &Verify) -> Option<Vec<bo
     let Verify {
         partition, range, ..
     } = *request;
-    let service = handoff.runtime.registry.service(&request.service)?;
+    let service = handoff.runtime.registry.stored_as(&request.service)?;
     let may_vouch = || {
         let is_complete = !service.gaps.contains(partition, range)
             && !handoff.runtime.scheduler.is_filling(partition);

@@ -120,12 +120,7 @@ impl HandoffManager {
 
     /// Another node wants to send, or goes on sending.
     pub fn receive(&self, said: Receive) -> Result<(), String> {
-        let service = |name: &String| {
-            self.runtime
-                .services()
-                .iter()
-                .find(|one| one.name() == name)
-        };
+        let service = |name: &String| self.runtime.registry.stored_as(name);
         let which = Which {
             kind: said.kind,
             partition: said.partition,
@@ -156,12 +151,12 @@ impl HandoffManager {
     fn word_of(&self, which: Which, over: bool) -> Rpc {
         let service = which
             .service
-            .and_then(|index| self.runtime.services().get(usize::from(index)));
+            .and_then(|index| self.runtime.service_at(usize::from(index)));
         Rpc::Receive(Receive {
             from: self.runtime.cluster.me().name().clone(),
             kind: which.kind,
             partition: which.partition,
-            service: service.map(|service| service.name().to_owned()),
+            service: service.map(|service| service.storage_name().to_owned()),
             over,
         })
     }

@@ -43,6 +43,8 @@ pub(crate) async fn report_of(
 pub fn report(handoff: &HandoffManager) -> Report {
     // Completeness is read first: a replica that is complete and then empty really has no rows.
     let mut report = handoff.runtime.replica_state.report();
+    // Before the services, so that one which is installed meanwhile is in either.
+    report.unserved = handoff.unserved().services().clone();
     for service in handoff.runtime.services() {
         let has_rows = |partition: &PartitionId| {
             let cell = handoff.runtime.scheduler.cells().lock(
@@ -63,8 +65,9 @@ pub fn report(handoff: &HandoffManager) -> Report {
             n: service.n(),
             occupied,
         };
-        report.services.insert(service.name().to_owned(), about);
+        report
+            .services
+            .insert(service.storage_name().to_owned(), about);
     }
-    report.unserved = handoff.unserved.services().clone();
     report
 }

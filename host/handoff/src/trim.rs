@@ -39,7 +39,6 @@ pub(crate) fn pending(handoff: &HandoffManager) -> Vec<(&Arc<Service>, Partition
         handoff
             .runtime
             .services()
-            .iter()
             .map(move |service| (service, one))
     });
     let has_surplus = |(service, partition): &(&Arc<Service>, PartitionId)| {

@@ -1,29 +1,29 @@
-//! Rows of services that this node stores but was started without.
+//! Services that this node does not run, although it has their rows or the cluster has them.
 //!
 //! Only a service's vnodes can move its rows, so such a node gives no partition away, takes part in
-//! no resize and does not leave until it runs the service again.
+//! no resize and does not leave until it runs the service.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use vnode::service::Service;
+use vnode_ring::service::storage_name;
 use vnode_ring::{MemberStatus, NodeName, Plan};
-use vnode_runtime::join_all;
-use vnode_store::Engine;
+use vnode_runtime::{Runtime, join_all};
 
 use crate::HandoffManager;
 use crate::survey::report_of;
 
-/// The names of those services.
+/// The storage names of those services.
 pub(crate) struct Unserved(BTreeSet<String>);
 
 impl Unserved {
-    pub(crate) fn find(engine: &Engine, served: &[Arc<Service>]) -> Unserved {
+    /// Those with rows in the store, at the start of the node.
+    pub(crate) fn find(runtime: &Runtime) -> Unserved {
+        let engine = &runtime.engine;
         let stored = engine.partitions();
         let stored = stored
             .iter()
             .map(|(name, partition)| (name.as_str(), *partition));
-        let is_served = |name| served.iter().any(|service| service.name() == name);
+        let is_served = |name| runtime.registry.stored_as(name).is_some();
         let mut others: Vec<_> = stored.filter(|(name, _)| !is_served(*name)).collect();
         // A partition that does not open may have rows.
         if !others.is_empty()
@@ -36,13 +36,28 @@ impl Unserved {
             .into_iter()
             .map(|(name, _)| name.to_owned())
             .collect();
-        for service in &services {
+        let found = Unserved(services);
+        for service in found.now(runtime).services() {
             tracing::warn!(
                 service,
-                "keeping the rows of a service that no --vnode names"
+                "keeping the rows of a service that this node does not run"
             );
         }
-        Unserved(services)
+        found
+    }
+
+    /// Those of them that have been neither installed nor purged since, and the services that the
+    /// node is still fetching.
+    pub(crate) fn now(&self, runtime: &Runtime) -> Unserved {
+        let view = runtime.view();
+        let services = view.map().services();
+        let left = self.0.iter().filter(|name| {
+            runtime.registry.stored_as(name).is_none() && services.purged_on(name).is_none()
+        });
+        let pending = runtime.registry.pending(view.map()).into_iter();
+        let pending =
+            pending.filter_map(|name| Some(storage_name(name, services.get(name)?.generation)));
+        Unserved(left.cloned().chain(pending).collect())
     }
 
     pub(crate) fn services(&self) -> &BTreeSet<String> {
@@ -54,7 +69,7 @@ impl Unserved {
         let service = self.0.first()?;
         Some(format!(
             "{node} stores rows of {service} but does not run it, so they would be left behind; \
-             restart it with the guest of {service}"
+             deploy the guest of {service}, or see `host status` if the cluster has it"
         ))
     }
 }

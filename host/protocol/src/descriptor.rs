@@ -172,17 +172,21 @@ pub const COMMANDS_MAX: usize = 256;
 /// Commands of the host's own begin with it.
 const RESERVED: &str = "vnode";
 
+/// Checks that a service may have this name.
+pub fn check_service_name(name: &str) -> Result<(), DescriptorError> {
+    if !is_name(name, |c| c.is_ascii_alphanumeric() || c == '-' || c == '_') {
+        return Err(DescriptorError::ServiceName(name.to_owned()));
+    }
+    if name.eq_ignore_ascii_case(RESERVED) {
+        return Err(DescriptorError::Reserved(name.to_owned()));
+    }
+    Ok(())
+}
+
 impl Descriptor {
     /// Checks that the descriptor can be served.
     pub fn check(&self) -> Result<(), DescriptorError> {
-        if !is_name(&self.name, |c| {
-            c.is_ascii_alphanumeric() || c == '-' || c == '_'
-        }) {
-            return Err(DescriptorError::ServiceName(self.name.clone()));
-        }
-        if self.name.eq_ignore_ascii_case(RESERVED) {
-            return Err(DescriptorError::Reserved(self.name.clone()));
-        }
+        check_service_name(&self.name)?;
         if self.schema_reads_from > self.schema_writes {
             return Err(DescriptorError::Schema {
                 from: self.schema_reads_from,

@@ -19,6 +19,7 @@ mod id;
 mod merge;
 mod read;
 mod replica;
+mod restore;
 mod surplus;
 #[cfg(test)]
 mod tests;

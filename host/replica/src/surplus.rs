@@ -12,6 +12,14 @@ impl Replica {
         self.surplus
     }
 
+    /// Sets the number of replicas of each key.
+    pub fn set_replicas(&mut self, n: u16) {
+        if self.n != n {
+            self.n = n;
+            self.check_surplus();
+        }
+    }
+
     /// Updates [`has_surplus`](Self::has_surplus) with two seeks. The replicated ranges form one
     /// arc of the ring, so a surplus begins at the very first row or at the first after the arc.
     pub fn check_surplus(&mut self) {

@@ -32,6 +32,7 @@ pub mod preflist;
 pub mod quorum;
 pub mod ring;
 pub mod rollout;
+pub mod service;
 pub mod split;
 pub mod tree;
 pub mod view;

@@ -5,18 +5,21 @@
 //! on the order. Next: `change.rs` for what operators stage, `plan.rs` for what a commit would do.
 
 pub mod change;
+mod encoding;
 mod error;
 mod id;
 pub mod limits;
 pub mod plan;
 mod recovery;
 pub mod resize;
+mod services;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use self::change::{Change, Staged};
+use self::encoding::Parts;
 pub use self::error::MapError;
 pub use self::id::{ClusterId, NotClusterId};
 use self::limits::TransferLimits;
@@ -27,7 +30,8 @@ use crate::hash::HashId;
 use crate::index::{PartitionId, RingSize};
 use crate::member::{Card, Member, MemberStatus, WEIGHT};
 use crate::ring::{NodeName, Ring};
-use crate::rollout::{self, Release, RolloutEvent, Surroundings, Versions};
+use crate::rollout::{Release, RolloutEvent, Versions};
+use crate::service::{ServiceEvent, Services};
 
 /// Members of a cluster at most, those that join among them. All nodes keep all of them in memory and in their logs.
 pub const MEMBERS_MAX: usize = 1024;
@@ -56,10 +60,11 @@ pub struct ClusterMap {
     /// The number of the next try of a transfer.
     next_attempt: u64,
     limits: TransferLimits,
-    /// By the names of the services; those that have had a rollout.
+    /// By the names of the services; those that are deployed or have had a rollout.
     versions: BTreeMap<String, Versions>,
     /// From its commit until nobody has rows of the other ring any more.
     resize: Option<Resize>,
+    services: Services,
 }
 
 /// Something that happens to a map.
@@ -131,6 +136,8 @@ pub enum MapEvent {
         /// The new node's card, with a new number.
         card: Card,
     },
+    /// A change to the services. The first release cannot decode this event either.
+    Service(Box<ServiceEvent>),
 }
 
 impl ClusterMap {
@@ -162,6 +169,7 @@ impl ClusterMap {
             limits: TransferLimits::default(),
             versions: BTreeMap::new(),
             resize: None,
+            services: Services::default(),
         }
     }
 
@@ -228,7 +236,7 @@ impl ClusterMap {
         self.limits
     }
 
-    /// Which versions the cluster runs of each service that has had a rollout, by the names of the services.
+    /// Which versions the cluster runs of each service that is deployed or has had a rollout, by the names of the services.
     #[must_use]
     pub fn versions(&self) -> &BTreeMap<String, Versions> {
         &self.versions
@@ -390,39 +398,14 @@ impl ClusterMap {
                 self.limits = *limits;
                 Ok(())
             }
-            MapEvent::Rollout { service, event } => {
-                if matches!(event, RolloutEvent::Begun { .. }) {
-                    resize::check_none(self)?;
-                }
-                let versions = self.versions.get(service).cloned();
-                let around = self.surroundings(service);
-                let versions = rollout::happen(service, versions, event, &around)?;
-                self.versions.insert(service.clone(), versions);
-                Ok(())
-            }
+            MapEvent::Rollout { service, event } => self.apply_rollout_event(service, event),
+            MapEvent::Service(event) => self.apply_service_event(event),
             MapEvent::Resize(event) => resize::happen(self, event),
             MapEvent::Recovered(epoch) => {
                 self.ring = self.ring.at_epoch(*epoch);
                 self.next_attempt = self.next_attempt.max(*epoch);
                 Ok(())
             }
-        }
-    }
-
-    /// What a rollout of a service depends on.
-    fn surroundings(&self, service: &str) -> Surroundings<'_> {
-        let waited_for = self.members.iter().filter(|(_, member)| {
-            matches!(member.status, MemberStatus::Valid | MemberStatus::Leaving)
-        });
-        let serving = waited_for.filter_map(|(node, member)| {
-            let guest = member.card.guests.get(service)?;
-            Some((node, guest.digest.as_str()))
-        });
-        Surroundings {
-            epoch: self.epoch() + 1,
-            ring: &self.ring,
-            serving: serving.collect(),
-            transfers: self.transfers.len(),
         }
     }
 
@@ -608,58 +591,5 @@ impl ClusterMap {
             }
         }
         Ok(())
-    }
-}
-
-/// A map as it is written down, before its invariants have been checked.
-#[derive(Serialize, Deserialize)]
-struct Parts {
-    cluster: ClusterId,
-    n: u16,
-    ring: Ring,
-    members: BTreeMap<NodeName, Member>,
-    transfers: BTreeMap<PartitionId, Transfer>,
-    staged: Vec<Staged>,
-    next_attempt: u64,
-    limits: TransferLimits,
-    versions: BTreeMap<String, Versions>,
-    resize: Option<Resize>,
-}
-
-impl TryFrom<Parts> for ClusterMap {
-    type Error = String;
-
-    fn try_from(parts: Parts) -> Result<ClusterMap, String> {
-        let map = ClusterMap {
-            cluster: parts.cluster,
-            n: parts.n,
-            ring: parts.ring,
-            members: parts.members,
-            transfers: parts.transfers,
-            staged: parts.staged,
-            next_attempt: parts.next_attempt,
-            limits: parts.limits,
-            versions: parts.versions,
-            resize: parts.resize,
-        };
-        map.check()?;
-        Ok(map)
-    }
-}
-
-impl From<ClusterMap> for Parts {
-    fn from(map: ClusterMap) -> Parts {
-        Parts {
-            cluster: map.cluster,
-            n: map.n,
-            ring: map.ring,
-            members: map.members,
-            transfers: map.transfers,
-            staged: map.staged,
-            next_attempt: map.next_attempt,
-            limits: map.limits,
-            versions: map.versions,
-            resize: map.resize,
-        }
     }
 }

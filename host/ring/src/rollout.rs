@@ -8,6 +8,7 @@
 //! that order it is, so a partition that has moved stays moved unless all go back.
 
 pub mod gate;
+pub mod guard;
 mod order;
 mod refusal;
 pub mod shadow;

@@ -14,7 +14,8 @@ use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
 use vnode_cluster::failpoint;
 use vnode_ring::rollout::gate::{Baseline, Sample, Verdict, judge};
-use vnode_ring::rollout::shadow::{Compared, Tally, breach, slower};
+use vnode_ring::rollout::shadow::{Tally, breach, slower};
+use vnode_ring::service::Guarding;
 use vnode_ring::{MapEvent, MemberStatus, NodeName, Rollout, RolloutEvent, Stage, Versions, View};
 use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc::{self, Rpc};
@@ -29,7 +30,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 pub struct Gate {
     /// Which rollout it is about: another one may have begun since.
     pub rollout: u64,
-    /// `waiting`, `watching`, `too little traffic` or `good`.
+    /// `waiting`, `watching`, `too little traffic`, `guarding` or `good`.
     pub state: String,
     /// More of that, for people.
     pub text: String,
@@ -107,6 +108,10 @@ impl RolloutManager {
                 self.tell(service, advance).await;
                 None
             }
+            Stage::Done if view.map().guarding(service) == Guarding::On => {
+                self.watch_guard(view, service, rollout).await;
+                None
+            }
             Stage::Done => {
                 self.think(
                     (service, rollout.id),
@@ -152,10 +157,16 @@ impl RolloutManager {
         old.memory_percent = old.memory_percent.max(needed.unwrap_or(0));
         let watched = watch.since.elapsed();
         let soak = Duration::from_millis(rollout.terms.soak_ms);
-        let compared = self.compared(view, service, rollout).await;
-        let all = compared
-            .values()
-            .fold(Tally::default(), |all, one: &Compared| all.and(&one.tally));
+        let (all, verdict) = match view.map().guarding(service) {
+            Guarding::Off => {
+                self.judge_samples(view, service, rollout, [&new, &old])
+                    .await
+            }
+            _ => {
+                self.judge_guarded(view, service, rollout, [&new, &old])
+                    .await
+            }
+        };
         let gate = |state: &str, text: String| Gate {
             rollout: rollout.id,
             state: state.into(),
@@ -165,14 +176,9 @@ impl RolloutManager {
             old,
             compared: all,
         };
-        let (shown, over) = match self.judge(rollout, &compared, [&new, &old]) {
+        let (shown, over) = match verdict {
             Verdict::Breach(why) => {
-                self.gates()
-                    .insert(service.to_owned(), gate("breach", why.clone()));
-                let id = rollout.id;
-                let why = format!("{}: {why}", rollout.stage);
-                self.tell(service, RolloutEvent::RolledBack { id, why })
-                    .await;
+                self.roll_back(service, rollout, gate("breach", why)).await;
                 return None;
             }
             _ if !waits_for.is_empty() => (gate("waiting", format!("for {waits_for}")), false),
@@ -182,7 +188,7 @@ impl RolloutManager {
             ),
             Verdict::TooLittle { commands, wanted } if watched >= soak => {
                 let text = format!("{commands} of {wanted} commands that a judgement needs");
-                // An idle service has nobody to be spared.
+                // A guard stays on until enough has been compared.
                 (gate("too little traffic", text), watched >= soak * 2)
             }
             Verdict::TooLittle { .. } => {
@@ -208,19 +214,40 @@ impl RolloutManager {
         None
     }
 
-    /// Judges the new version by how the old one beside it has compared, and by what both have done.
-    fn judge(
+    /// Judges an unguarded version by the canaries' samples, and by what both versions have done.
+    async fn judge_samples(
         &self,
+        view: &View,
+        service: &str,
         rollout: &Rollout,
-        compared: &BTreeMap<String, Compared>,
         [new, old]: [&Sample; 2],
-    ) -> Verdict {
-        let threshold = self.runtime.limits.divergence_per_mille;
-        let wrong = breach(compared, &rollout.terms.expected, threshold);
-        match wrong.or_else(|| slower(compared, self.runtime.limits.time_percent)) {
-            Some(why) => Verdict::Breach(why),
-            None => judge(new, old, &self.runtime.limits.gate),
-        }
+    ) -> (Tally, Verdict) {
+        let (compared, limits) = (
+            self.compared(view, service, rollout).await,
+            &self.runtime.limits,
+        );
+        let all = compared
+            .values()
+            .fold(Tally::default(), |all, one| all.and(&one.tally));
+        let wrong = breach(
+            &compared,
+            &rollout.terms.expected,
+            limits.divergence_per_mille,
+        );
+        let why = wrong.or_else(|| slower(&compared, limits.time_percent));
+        (
+            all,
+            why.map_or_else(|| judge(new, old, &limits.gate), Verdict::Breach),
+        )
+    }
+
+    /// Shows a gate that has found a breach, and proposes the rollback.
+    pub(crate) async fn roll_back(&self, service: &str, rollout: &Rollout, gate: Gate) {
+        let (id, why) = (rollout.id, format!("{}: {}", rollout.stage, gate.text));
+        self.gates().insert(service.to_owned(), gate);
+        failpoint("rollout-breached");
+        self.tell(service, RolloutEvent::RolledBack { id, why })
+            .await;
     }
 
     async fn tell(&self, service: &str, event: RolloutEvent) {
@@ -233,7 +260,7 @@ impl RolloutManager {
         }
     }
 
-    fn gates(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Gate>> {
+    pub(crate) fn gates(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Gate>> {
         self.gates.lock()
     }
 
@@ -335,7 +362,7 @@ pub fn nodes(view: &View, service: &str, rollout: &Rollout) -> (Vec<String>, BTr
     let (mut waits_for, mut unreachable) = (Vec::new(), BTreeSet::new());
     for (node, member) in view.map().members() {
         let counts = matches!(member.status, MemberStatus::Valid | MemberStatus::Leaving);
-        if !counts || !member.card.guests.contains_key(service) {
+        if !counts || !view.map().runs(member, service) {
             continue;
         }
         if !view.is_up(node) {

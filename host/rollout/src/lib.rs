@@ -1,13 +1,21 @@
-//! Changes the version of a guest while it serves.
+//! Deploys services to a cluster and changes their guests while they serve.
 //!
-//! The cluster map says which partition runs which version. The claimant advances a rollout
-//! ([`driver`]), each node follows the map ([`versions`]) one vnode at a time ([`swap`]), and
-//! [`shadows`] compare two versions on live commands. [`schemas`] migrates stored values.
+//! An operator's request becomes an event of the cluster map ([`deploy`]), and so does `--vnode`
+//! ([`adopt`]). Each node follows the map: it installs and purges [`services`], and gives each vnode
+//! its version ([`versions`], [`swap`]). The claimant advances a rollout ([`driver`]) and judges it
+//! by the findings of its `guard`, or by [`shadows`] if it has none. [`schemas`] migrates stored
+//! values, and [`undo`] restores those that a rolled-back version wrote.
 
+pub mod adopt;
+mod components;
+pub mod deploy;
 pub mod driver;
+mod guard;
 pub mod schemas;
+pub mod services;
 pub mod shadows;
 pub mod swap;
+pub mod undo;
 pub mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,11 +25,13 @@ use parking_lot::Mutex;
 use vnode_runtime::Runtime;
 use vnode_wasm::component_store::ComponentStore;
 
+use self::components::Pinned;
 use self::driver::Gate;
+use self::services::AllProgress;
 use self::shadows::Shadows;
 use self::swap::Pauses;
 
-/// Owns the components on this node and the state of its rollouts.
+/// Owns the components on this node and the state of its deploys and rollouts.
 pub struct RolloutManager {
     runtime: Arc<Runtime>,
     components: Arc<ComponentStore>,
@@ -29,6 +39,10 @@ pub struct RolloutManager {
     gates: Mutex<BTreeMap<String, Gate>>,
     /// The digests that were in use when the other components were last removed.
     kept_versions: tokio::sync::Mutex<BTreeSet<String>>,
+    pinned: Mutex<Pinned>,
+    progress: Mutex<AllProgress>,
+    /// The epoch at which this node started.
+    first_epoch: u64,
     shadows: Shadows,
     pauses: Pauses,
 }
@@ -37,8 +51,11 @@ impl RolloutManager {
     /// A manager of the components in `components`.
     pub fn new(runtime: Arc<Runtime>, components: Arc<ComponentStore>) -> RolloutManager {
         RolloutManager {
+            first_epoch: runtime.view().map().epoch(),
             runtime,
             components,
+            pinned: Mutex::default(),
+            progress: Mutex::default(),
             gates: Mutex::default(),
             kept_versions: tokio::sync::Mutex::default(),
             shadows: Shadows::default(),

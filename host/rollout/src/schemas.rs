@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::failure::Failure;
+use vnode::guard::Assignment;
 use vnode::guest_version::GuestVersion;
 use vnode::replica::is_done;
 use vnode::request::Work;
@@ -51,6 +52,9 @@ pub async fn keep_up(runtime: Arc<Runtime>) {
             let Some(guest_version) = final_version(&view, service) else {
                 continue;
             };
+            if !runs_everywhere(&runtime, service, &guest_version) {
+                continue;
+            }
             let now = (Arc::clone(guest_version.digest()), view.map().epoch());
             if !view.map().transfers().is_empty() {
                 continue;
@@ -89,6 +93,17 @@ fn final_version(view: &View, service: &Service) -> Option<Arc<GuestVersion>> {
     guest_version.guest.migrates().then_some(guest_version)
 }
 
+/// Whether every vnode runs this version alone. One that is still guarded writes the old schema.
+fn runs_everywhere(runtime: &Runtime, service: &Service, version: &Arc<GuestVersion>) -> bool {
+    let (assignment, scheduler) = (Assignment::plain(Arc::clone(version)), &runtime.scheduler);
+    runtime.ring_size().partitions().all(|partition| {
+        let cell = scheduler
+            .cells()
+            .lock(scheduler.cell(service.index.into(), partition));
+        cell.is_some_and(|cell| cell.runs(&assignment))
+    })
+}
+
 /// Has a version read all that the vnode of a partition holds, and write it back as it would have to. Nothing comes of it.
 ///
 /// # Errors
@@ -110,14 +125,6 @@ async fn bring_up(
 ) -> Result<(), String> {
     let (mut brought, mut failed) = (0_u64, None);
     for partition in runtime.ring_size().partitions() {
-        let number = runtime
-            .scheduler
-            .cell(usize::from(service.index), partition);
-        let runs = runtime.scheduler.cells().lock(number);
-        let runs = runs.is_some_and(|cell| cell.figures().digest == *guest_version.digest());
-        if !runs {
-            return Err(format!("partition {partition} runs another version"));
-        }
         match migrate(runtime, service, partition, guest_version, Then::Merge).await {
             Ok(pages) => brought += pages,
             // One value that cannot be brought up must not keep the others where they are.

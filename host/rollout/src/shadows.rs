@@ -16,6 +16,7 @@ use vnode::comparison::{Comparison, Standing};
 use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
 use vnode_ring::rollout::shadow::{Compared, Tally};
+use vnode_ring::service::Guarding;
 use vnode_ring::{NodeName, PartitionId, Rollout, Stage, Versions, View};
 use vnode_runtime::blocking::run_blocking;
 use vnode_runtime::join_all;
@@ -143,7 +144,7 @@ impl RolloutManager {
         known.asked.get(service.name()).cloned()
     }
 
-    /// What all shadows of this node have seen since it began, by service and command.
+    /// What the shadows of this node have seen since it began, and its current guards, by service and command.
     pub fn shadowed(&self) -> BTreeMap<(String, String), Tally> {
         let mut known = self.shadows.lock();
         let past = known.past.clone();
@@ -155,16 +156,35 @@ impl RolloutManager {
         for (service, comparison) in live {
             known.bury(&service, &comparison);
         }
-        std::mem::replace(&mut known.past, past)
+        let mut all = std::mem::replace(&mut known.past, past);
+        drop(known);
+        for (service, versions) in self.runtime.view().map().versions() {
+            let findings = versions
+                .rollout()
+                .map(|one| self.findings_here(service, one.id));
+            for (command, seen) in findings.unwrap_or_default().commands {
+                let sum = all.entry((service.clone(), command)).or_default();
+                *sum = sum.and(&seen.tally);
+            }
+        }
+        all
     }
 
     /// Gives the vnodes of a service the shadows that they are to have, and takes away those that they are not.
-    pub(crate) async fn follow_shadows(&self, view: &View, service: &Service) {
+    /// Returns whether there are any to look after.
+    pub(crate) async fn follow_shadows(&self, view: &View, service: &Service) -> bool {
         let wanted: BTreeMap<_, _> = self.wanted(view, service).into_iter().collect();
+        let is_asked = self
+            .shadows
+            .lock()
+            .asked
+            .get(service.name())
+            .is_some_and(|one| one.ended.is_none());
         let mut placed = self.shadows.lock().placed.clone();
         placed.retain(|number, _| {
             self.runtime.scheduler.cells().service_of(*number) == usize::from(service.index)
         });
+        let any = is_asked || !placed.is_empty();
         for (number, old) in placed {
             let stays = |new: &Arc<Comparison>| Arc::ptr_eq(new, &old);
             if !wanted.get(&number).is_some_and(stays) {
@@ -194,13 +214,15 @@ impl RolloutManager {
                 tracing::debug!(%partition, why, "a vnode gets its shadow later");
             }
         }
+        any
     }
 
     /// The cells of a service whose vnodes are to have a shadow, and which.
     fn wanted(&self, view: &View, service: &Service) -> Vec<(usize, Arc<Comparison>)> {
         let versions = view.map().versions().get(service.name());
         let rollout = versions.and_then(Versions::under_way);
-        let canaries = rollout.filter(|rollout| !rollout.shadowed().is_empty());
+        let samples = view.map().guarding(service.name()) == Guarding::Off;
+        let canaries = rollout.filter(|rollout| samples && !rollout.shadowed().is_empty());
         let mut known = self.shadows.lock();
         let watched = known.canaries.get(service.name()).map(|(id, _)| *id);
         if watched != canaries.map(|rollout| rollout.id)

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vnode::guest_version::GuestVersion;
+use vnode::guard::Assignment;
 use vnode_cluster::failpoint;
 use vnode_runtime::blocking::run_blocking;
 
@@ -17,8 +17,6 @@ use crate::versions::Obstacle;
 
 /// A vnode that is not back in its cell for that long keeps its version for now.
 const BACK_WITHIN: Duration = Duration::from_secs(30);
-/// How often it is looked whether a vnode is back in its cell.
-const BACK_POLL: Duration = Duration::from_millis(1);
 
 /// Upper bounds of the buckets of [`Pauses`], microseconds; the last bucket has none.
 pub const PAUSE_BUCKETS_US: [u64; 10] = [
@@ -79,22 +77,18 @@ impl RolloutManager {
     ///
     /// # Errors
     /// Why the new version does not start, and the vnode runs the old one then; or that there is no vnode.
-    pub(crate) async fn swap(
-        &self,
-        number: usize,
-        guest_version: &Arc<GuestVersion>,
-    ) -> Result<(), Obstacle> {
+    pub(crate) async fn swap(&self, number: usize, assignment: Assignment) -> Result<(), Obstacle> {
         let runtime = Arc::clone(&self.runtime);
         let since = Instant::now();
         let held = Held::new(self, number);
         self.settled(number).await?;
         failpoint("swap-held");
-        let guest_version = Arc::clone(guest_version);
+
         // A guest must not keep a control thread.
         let swapped = run_blocking(move || {
             let cells = &runtime.scheduler.cells();
             let starts = cells.lock(number).is_some_and(|cell| cell.is_owned());
-            cells.with(number, |vnode| vnode.take_over(guest_version, starts))
+            cells.with(number, |vnode| vnode.assign(assignment, starts))
         });
         let swapped = swapped.await;
         failpoint("swapped");
@@ -123,24 +117,16 @@ impl RolloutManager {
     /// # Errors
     /// When the cell has none any more, or its vnode is not back in time.
     pub(crate) async fn settled(&self, number: usize) -> Result<(), Obstacle> {
-        let until = Instant::now() + BACK_WITHIN;
-        while self
-            .runtime
-            .scheduler
-            .cells()
-            .lock(number)
-            .is_some_and(|cell| cell.is_taken())
-        {
-            if self.runtime.scheduler.cells().is_vacant(number) {
-                return Err(gone());
-            }
-            if Instant::now() >= until {
-                let why = format!("the vnode was busy for {BACK_WITHIN:?}");
-                return Err(Obstacle::Unfit(why));
-            }
-            tokio::time::sleep(BACK_POLL).await;
+        let returned = self.runtime.scheduler.vnode_returned(number);
+        if tokio::time::timeout(BACK_WITHIN, returned).await.is_err() {
+            return Err(Obstacle::Unfit(format!(
+                "the vnode was busy for {BACK_WITHIN:?}"
+            )));
         }
-        Ok(())
+        match self.runtime.scheduler.cells().is_vacant(number) {
+            true => Err(gone()),
+            false => Ok(()),
+        }
     }
 }
 

@@ -120,7 +120,13 @@ impl Runtime {
     }
 
     /// Short for [`ServiceRegistry::services`].
-    pub fn services(&self) -> &[Arc<Service>] {
+    pub fn services(&self) -> registry::Services<'_> {
         self.registry.services()
+    }
+
+    /// Short for [`ServiceRegistry::at`].
+    #[inline]
+    pub fn service_at(&self, index: usize) -> Option<&Arc<Service>> {
+        self.registry.at(index)
     }
 }

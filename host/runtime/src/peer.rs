@@ -6,6 +6,7 @@
 pub(crate) mod frame;
 pub mod health;
 pub mod inbound;
+mod names;
 pub mod net;
 pub(crate) mod outbound;
 pub mod rpc;

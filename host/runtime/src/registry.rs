@@ -2,21 +2,30 @@
 
 pub mod command_table;
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use vnode::Vnode;
 use vnode::request::Consistency;
 use vnode::service::{Ended, Service};
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_ring::ClusterMap;
+use vnode_ring::{ClusterMap, RingSize};
 
 use self::command_table::CommandTable;
 use crate::Runtime;
+use crate::scheduler::cell::SERVICE_SLOTS;
+
+/// The services that a node hosts at one moment, ordered by their index.
+pub type Services<'a> = std::vec::IntoIter<&'a Arc<Service>>;
 
 /// Owns the services and their current [`CommandTable`].
 pub struct ServiceRegistry {
-    services: Vec<Arc<Service>>,
+    /// By index. A slot is filled once, so the data threads read it without a lock, and a request
+    /// for a purged service can never reach another one.
+    slots: Box<[OnceLock<Arc<Service>>]>,
+    initial: Vec<Arc<Service>>,
     command_table: RwLock<Arc<CommandTable>>,
     request_timeout: Duration,
 }
@@ -27,22 +36,61 @@ impl ServiceRegistry {
         map: &ClusterMap,
         request_timeout: Duration,
     ) -> ServiceRegistry {
+        let filled = services.iter().cloned().map(OnceLock::from);
+        let slots = filled.chain(std::iter::repeat_with(OnceLock::new));
         ServiceRegistry {
+            slots: slots.take(SERVICE_SLOTS).collect(),
             command_table: RwLock::new(Arc::new(CommandTable::new(&services, map))),
-            services,
+            initial: services,
             request_timeout,
         }
     }
 
-    /// The services, ordered by their index.
-    pub fn services(&self) -> &[Arc<Service>] {
-        &self.services
+    /// The services that the node started with.
+    pub fn initial(&self) -> &[Arc<Service>] {
+        &self.initial
+    }
+
+    /// Every service since the node started, purged ones included, in the order of their indexes.
+    pub fn all(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.slots.iter().map_while(OnceLock::get)
+    }
+
+    /// The services that are not purged. Those that an operator has only removed are among them.
+    pub fn services(&self) -> Services<'_> {
+        let hosted = self.all().filter(|service| !service.is_retired());
+        hosted.collect::<Vec<_>>().into_iter()
+    }
+
+    /// The service with this index, even if it is purged.
+    #[inline]
+    pub fn at(&self, index: usize) -> Option<&Arc<Service>> {
+        self.slots.get(index)?.get()
     }
 
     /// Finds a service by name, ignoring case.
     pub fn service(&self, name: &str) -> Option<&Arc<Service>> {
-        let mut services = self.services.iter();
-        services.find(|service| service.name().eq_ignore_ascii_case(name))
+        self.all()
+            .find(|one| !one.is_retired() && one.name().eq_ignore_ascii_case(name))
+    }
+
+    /// Finds a service by the name of its rows.
+    pub fn stored_as(&self, name: &str) -> Option<&Arc<Service>> {
+        self.all()
+            .find(|one| !one.is_retired() && one.storage_name() == name)
+    }
+
+    /// The services of the cluster that this node does not run yet, in the order of their ids.
+    pub fn pending<'a>(&self, map: &'a ClusterMap) -> Vec<&'a str> {
+        let here: BTreeSet<&str> = self.services().map(|service| service.name()).collect();
+        let hosted = map.services().hosted().into_iter().map(|(name, _)| name);
+        hosted.filter(|name| !here.contains(name)).collect()
+    }
+
+    /// The index of the next service; `None` once all have been used.
+    pub fn next_index(&self) -> Option<u16> {
+        let used = self.all().count();
+        u16::try_from(used).ok().filter(|_| used < SERVICE_SLOTS)
     }
 
     /// The commands that clients may call now.
@@ -58,16 +106,70 @@ impl ServiceRegistry {
 
     /// Counts a reply that a client of this node gets.
     pub fn count_answer(&self, target: GuestCommand, ended: Ended) {
-        if let Some(service) = self.services.get(target.service) {
+        if let Some(service) = self.at(target.service) {
             service.traffic.counters(target.command, None).count(ended);
         }
     }
 }
 
-/// Rebuilds the command table for the guest versions in `map`, and has the executors adopt it.
+/// Gives the services their settings in `map`, and retires those that it has purged. To be called
+/// before anything is routed by that map.
+pub fn follow(runtime: &Runtime, map: &ClusterMap) {
+    for service in runtime.services() {
+        match map.services().get(service.name()) {
+            None => {}
+            Some(entry) if entry.is_hosted() && entry.generation == service.generation() => {
+                service.follow(entry);
+            }
+            Some(_) => {
+                service.retire();
+                runtime
+                    .scheduler
+                    .cells()
+                    .retire_service(service.index.into());
+            }
+        }
+    }
+}
+
+/// Starts to serve a service that has the [next index](ServiceRegistry::next_index), with a vnode
+/// for each partition of a ring of that size. False if the ring has been resized meanwhile.
+pub fn install(
+    runtime: &Runtime,
+    service: &Arc<Service>,
+    size: RingSize,
+    vnodes: Vec<Vnode>,
+) -> bool {
+    let (topology, index) = (runtime.scheduler.topology(), usize::from(service.index));
+    let view = runtime.view();
+    let slot = runtime.registry.slots.get(index);
+    let Some(slot) = slot.filter(|slot| slot.get().is_none() && view.ring().size() == size) else {
+        return false;
+    };
+    let cells = runtime.scheduler.cells();
+    for (partition, vnode) in size.partitions().zip(vnodes) {
+        let number = cells.number(index, partition);
+        cells.place(number, vnode);
+        if let Some(mut cell) = cells.lock(number).filter(|_| view.owns(partition)) {
+            cell.own();
+            cell.set_frozen(topology.is_frozen(partition));
+        }
+    }
+    cells.add_service(index);
+    // First, so that no read takes its empty replicas for complete.
+    runtime.replica_state.add_service(Arc::clone(service));
+    slot.get_or_init(|| Arc::clone(service));
+    follow(runtime, view.map());
+    runtime.replica_state.follow(&view);
+    refresh_commands(runtime, view.map());
+    true
+}
+
+/// Rebuilds the command table for the guest versions in `map`, and has the executors adopt it. The
+/// caller holds the scheduler's [topology](crate::scheduler::Scheduler::topology), so that no
+/// newer map is published meanwhile.
 pub fn refresh_commands(runtime: &Runtime, map: &ClusterMap) {
-    let registry = &runtime.registry;
-    let table = Arc::new(CommandTable::new(&registry.services, map));
-    *registry.command_table.write() = table;
+    let services: Vec<_> = runtime.registry.all().cloned().collect();
+    *runtime.registry.command_table.write() = Arc::new(CommandTable::new(&services, map));
     runtime.router.republish();
 }

@@ -3,6 +3,7 @@
 //! `quorum` replicates commands on the executors. The other modules run as tasks: they compare and
 //! repair replicas, remove tombstones, and record which replicas are complete.
 
+mod activity;
 pub mod anti_entropy;
 pub mod hints;
 pub mod lineage;

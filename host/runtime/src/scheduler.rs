@@ -9,6 +9,7 @@ pub mod cell;
 mod delivery;
 mod event_loop;
 pub mod executor;
+pub mod idle;
 pub mod inbox;
 pub mod load;
 pub mod restart;
@@ -17,19 +18,42 @@ pub(crate) mod signal;
 mod staged;
 pub mod vnodes;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use vnode::request::Request;
 use vnode_ring::{PartitionId, RingSize};
 
 use self::cell::{VnodeCell, VnodeTable};
 use self::inbox::{Inbox, Message};
 
+/// How often a task checks whether a vnode is back in its cell.
+pub(crate) const BACK_POLL: Duration = Duration::from_millis(1);
+
+/// The state that the cells of a new service must begin in, beyond what the view says.
+#[derive(Default)]
+pub struct Topology {
+    frozen: BTreeSet<PartitionId>,
+}
+
+impl Topology {
+    pub(crate) fn is_frozen(&self, partition: PartitionId) -> bool {
+        self.frozen.contains(&partition)
+    }
+
+    /// Keeps only the partitions frozen that `stays` accepts. A change of owner thaws a cell.
+    pub fn retain_frozen(&mut self, stays: impl Fn(PartitionId) -> bool) {
+        self.frozen.retain(|partition| stays(*partition));
+    }
+}
+
 /// Owns the cells of all vnodes and the inboxes of the executors.
 pub struct Scheduler {
     cells: VnodeTable,
     inboxes: Vec<Arc<Inbox>>,
-    services: usize,
+    topology: Mutex<Topology>,
 }
 
 impl Scheduler {
@@ -39,7 +63,21 @@ impl Scheduler {
             inboxes: std::iter::repeat_with(Arc::default)
                 .take(executors)
                 .collect(),
-            services,
+            topology: Mutex::default(),
+        }
+    }
+
+    /// Held while a view is published or a service is installed, so that neither sees half of the
+    /// other.
+    pub fn topology(&self) -> MutexGuard<'_, Topology> {
+        self.topology.lock()
+    }
+
+    /// Waits until a cell has its vnode back, or has none at all.
+    pub async fn vnode_returned(&self, number: usize) {
+        let is_taken = || self.cells.lock(number).is_some_and(|cell| cell.is_taken());
+        while is_taken() && !self.cells.is_vacant(number) {
+            tokio::time::sleep(BACK_POLL).await;
         }
     }
 
@@ -60,7 +98,9 @@ impl Scheduler {
 
     /// The numbers of a partition's cells, one for each service.
     pub fn cells_of(&self, partition: PartitionId) -> impl Iterator<Item = usize> {
-        (0..self.services).map(move |service| self.cell(service, partition))
+        self.cells
+            .services()
+            .map(move |service| self.cell(service, partition))
     }
 
     /// The executor that starts and stops a cell's vnode, and gets its messages from other threads.
@@ -97,6 +137,11 @@ impl Scheduler {
 
     /// Holds a partition's commands in their mailboxes, or releases them.
     pub fn set_frozen(&self, partition: PartitionId, frozen: bool) {
+        let mut topology = self.topology();
+        match frozen {
+            true => topology.frozen.insert(partition),
+            false => topology.frozen.remove(&partition),
+        };
         for number in self.cells_of(partition) {
             if let Some(mut cell) = self.cells.lock(number) {
                 cell.set_frozen(frozen);

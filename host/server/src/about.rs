@@ -114,11 +114,14 @@ impl NodeInfo for About {
         };
         let cells = self.coordinator.runtime.scheduler.cells();
         let here: Vec<CellView> = cells.views(self.coordinator.runtime.ring_size()).collect();
-        let services = self.coordinator.runtime.services().iter().enumerate();
-        for ((number, service), descriptor) in services.zip(command_table.catalog().services()) {
-            let guest_version = command_table
-                .guest_version(number)
-                .unwrap_or(service.first());
+        for service in self.coordinator.runtime.services() {
+            let number = usize::from(service.index);
+            let descriptor = command_table.catalog().services().get(number);
+            let Some((descriptor, guest_version)) =
+                descriptor.zip(command_table.guest_version(number))
+            else {
+                continue;
+            };
             let vnodes = here.iter().filter(|vnode| vnode.service == number);
             let owned = vnodes.clone().filter(|vnode| vnode.owned);
             let rows = owned.clone().map(|vnode| vnode.figures.store.live).sum();
@@ -129,7 +132,7 @@ impl NodeInfo for About {
                 vnodes: owned.count(),
                 restarts_total: vnodes.map(|vnode| vnode.figures.restarts).sum(),
                 // With more replicas a vnode has rows of other vnodes' keys, too.
-                keys: (service.placement.n == 1).then_some(rows),
+                keys: (service.n() == 1).then_some(rows),
                 ..GuestCounters::default()
             };
             for (command, spec) in (0..).zip(&descriptor.commands) {

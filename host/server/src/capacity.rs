@@ -74,9 +74,9 @@ impl Capacity {
         self.address_space.is_some()
     }
 
-    /// Checks that every service can run on that many partitions.
-    pub(crate) fn check(self, config: &Config, partitions: usize) -> Result<(), Shortage> {
-        let vnodes = (config.vnodes.len() * partitions) as u64;
+    /// Checks that this many vnodes can have an instance at once.
+    pub(crate) fn check(self, config: &Config, vnodes: usize) -> Result<(), Shortage> {
+        let vnodes = vnodes as u64;
         let threads = config.executor_count() as u64 * MAPPINGS_PER_EXECUTOR;
         let needed = MAPPINGS_RESERVED + threads + vnodes * MAPPINGS_PER_INSTANCE;
         if let Some(limit) = self.mappings.filter(|limit| *limit < needed) {
@@ -102,18 +102,15 @@ impl Capacity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use vnode_config::GuestSource;
 
     #[test]
     fn linux_by_default_has_mappings_for_three_services_on_the_largest_ring() {
-        let check = |services, mappings| {
-            let mut config = Config::default();
-            config.vnodes = vec![GuestSource::parse("kv"); services];
+        let check = |services: usize, mappings| {
             Capacity {
                 mappings: Some(mappings),
                 address_space: None,
             }
-            .check(&config, 4096)
+            .check(&Config::default(), services * 4096)
         };
         assert_eq!(check(3, 65_530), Ok(()));
         let hint = check(4, 65_530).unwrap_err().hint();

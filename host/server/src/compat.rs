@@ -56,7 +56,7 @@ use crate::vnodes::VnodeStatus;
 #[deprecated(since = "0.1.1", note = "use the runtime and the managers")]
 impl Coordinator {
     pub fn services(&self) -> &[Arc<Service>] {
-        self.runtime.services()
+        self.runtime.registry.initial()
     }
     pub fn service(&self, name: &str) -> Option<&Arc<Service>> {
         self.runtime.registry.service(name)

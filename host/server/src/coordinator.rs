@@ -46,13 +46,16 @@ impl Coordinator {
         let below = (cluster, engine, acknowledge);
         let runtime = Runtime::new(services, view, executors, limits, stamps, below);
         let handoff = Arc::new(HandoffManager::new(Arc::clone(&runtime)));
+        let rollouts = Arc::new(RolloutManager::new(Arc::clone(&runtime), components));
         Arc::new(Coordinator {
             resizer: Arc::new(Resizer::new(Arc::clone(&handoff), keep_ring)),
-            rollouts: Arc::new(RolloutManager::new(Arc::clone(&runtime), components)),
+
             health: Arc::new(HealthReport::new(
                 Arc::clone(&runtime),
                 Arc::clone(&handoff),
+                Arc::clone(&rollouts),
             )),
+            rollouts,
             handoff,
             runtime,
         })

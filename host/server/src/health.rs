@@ -9,6 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use vnode_handoff::HandoffManager;
 use vnode_ring::{ClusterMap, MemberStatus, View};
+use vnode_rollout::RolloutManager;
 use vnode_runtime::Runtime;
 use vnode_runtime::peer::health::PeerReport;
 use vnode_store::Health;
@@ -73,16 +74,22 @@ pub(crate) type Known = BTreeMap<(&'static str, String), u64>;
 pub struct HealthReport {
     pub(crate) runtime: Arc<Runtime>,
     handoff: Arc<HandoffManager>,
+    rollouts: Arc<RolloutManager>,
     /// Runs the background loops, whose failures are among the problems.
     pub(crate) supervisor: Supervisor,
     first_seen: Mutex<Known>,
 }
 
 impl HealthReport {
-    pub(crate) fn new(runtime: Arc<Runtime>, handoff: Arc<HandoffManager>) -> HealthReport {
+    pub(crate) fn new(
+        runtime: Arc<Runtime>,
+        handoff: Arc<HandoffManager>,
+        rollouts: Arc<RolloutManager>,
+    ) -> HealthReport {
         HealthReport {
             runtime,
             handoff,
+            rollouts,
             supervisor: Supervisor::default(),
             first_seen: Mutex::default(),
         }
@@ -193,6 +200,12 @@ impl HealthReport {
             ));
         }
         problems.extend(readiness::replica_problem(&self.runtime.replica_state));
+        for (service, why) in self.rollouts.missing_services() {
+            let text = format!("this node cannot run {service}: {why}");
+            let hint =
+                "it keeps trying; start a node that has the component, or raise this node's limits";
+            problems.push(Problem::new("service_missing", text, hint).about(&service));
+        }
         let cells = self.runtime.scheduler.cells().views(view.ring().size());
         let (mut down, mut runs) = (Vec::new(), false);
         for cell in cells {
@@ -202,7 +215,7 @@ impl HealthReport {
             }
         }
         if let Some((service, partition, why)) = down.first()
-            && let Some(service) = self.runtime.services().get(*service)
+            && let Some(service) = self.runtime.service_at(*service)
         {
             let (count, service) = (down.len(), service.name());
             problems.push(
@@ -323,7 +336,8 @@ fn paused_rollouts(view: &View) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// The services that some members serve and others do not, with those others.
+/// The services that some members serve and others do not, with those others. Once the cluster has
+/// services of its own, every member fetches all of them.
 pub(crate) fn lacking(map: &ClusterMap) -> BTreeMap<&str, Vec<&str>> {
     let members = map.members().iter();
     let serving = members.filter(|(_, member)| member.status == MemberStatus::Valid);
@@ -331,6 +345,7 @@ pub(crate) fn lacking(map: &ClusterMap) -> BTreeMap<&str, Vec<&str>> {
     let services = serving
         .iter()
         .flat_map(|(_, member)| member.card.guests.keys());
+    let services = services.filter(|_| map.services().is_empty());
     let services: BTreeSet<&str> = services.map(String::as_str).collect();
     let lacks = |service: &str| {
         let without = serving

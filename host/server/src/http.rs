@@ -11,6 +11,7 @@ mod body;
 mod changes;
 mod cluster;
 mod command;
+mod deploys;
 mod events;
 mod guard;
 pub(crate) mod loading;
@@ -99,10 +100,15 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(transfers::resume_transfers))
         .routes(routes!(transfers::repair_partition))
         .routes(routes!(services::list_services))
+        .routes(routes!(deploys::deploy_service).layer(component_limit))
+        .routes(routes!(services::show_service))
+        .routes(routes!(deploys::deploy_service_as).layer(component_limit))
+        .routes(routes!(deploys::change_service, deploys::remove_service))
         .routes(routes!(services::list_vnodes))
         .routes(routes!(command::run_command))
         .routes(routes!(rollouts::start_rollout).layer(component_limit))
         .routes(routes!(rollouts::current_rollout))
+        .routes(routes!(rollouts::list_writes))
         .routes(routes!(rollouts::control_rollout))
         .routes(routes!(shadow::start_shadow).layer(component_limit))
         .routes(routes!(shadow::shadow_report, shadow::stop_shadow))

@@ -9,6 +9,7 @@ mod guests;
 mod joining;
 mod listener;
 mod membership;
+mod services;
 #[cfg(feature = "sim")]
 pub mod simulated;
 mod socket;
@@ -34,13 +35,13 @@ use vnode_cluster::join::JoinError;
 use vnode_cluster::tls::{Tls, TlsError};
 use vnode_config::{Config, StorageKind};
 use vnode_handoff::resize::KeepRing;
-use vnode_ring::{HashId, IndexError, NodeName, RingError};
+use vnode_ring::{IndexError, NodeName, RingError};
 use vnode_runtime::clock::now_ms;
 use vnode_runtime::scheduler::inbox::Message;
 use vnode_runtime::{Limits, Stamps};
 use vnode_store::data_dir::{DataDir, DataDirError};
 use vnode_store::{Acknowledge, Engine, StoreError};
-use vnode_wasm::Placement;
+
 use vnode_wasm::component_store::ComponentStore;
 
 use self::frontends::Frontends;
@@ -215,7 +216,7 @@ impl Node {
         let (size, hash) =
             membership::ring_of(&config, &mut data_dir, || startup.ring_to_join(&config))?;
         let engine = Arc::new(open_store(&config, &data_dir)?);
-        let services = services(&config, guests, hash);
+
         let local = membership::LocalNode {
             path: data_dir.cluster_path(),
             node: node.clone(),
@@ -223,10 +224,12 @@ impl Node {
             ring: (size, hash),
             tls,
         };
-        let opened = membership::open(&config, local, &services, membership::rng()?);
+        let opened = membership::open(&config, local, &guests, membership::rng()?);
         let membership = startup.run(opened)?;
         membership::keep_ring(&mut data_dir, membership.first_view().ring().size())?;
         let data_dir = Arc::new(Mutex::new(data_dir));
+        let create = || services::at_start(&config, &membership.first_view(), &guests, &components);
+        let services = guests::on_large_stack(&config, create)?;
         let acknowledge = engine.acknowledge();
         let stamps = Stamps {
             first_id: vnode::seed(now_ms() ^ u64::from(std::process::id()) << 40),
@@ -468,32 +471,4 @@ impl Parts {
         });
         (shared, about)
     }
-}
-
-fn services(
-    config: &Config,
-    guests: Vec<Arc<vnode_wasm::Guest>>,
-    hash: HashId,
-) -> Vec<Arc<Service>> {
-    let service = |(index, guest): (usize, Arc<vnode_wasm::Guest>)| {
-        let descriptor = guest.descriptor();
-        let replication = config.service_replication(&descriptor.name, descriptor.quorum);
-        let placement = Placement {
-            service: descriptor.name.as_str().into(),
-            hash,
-            n: u16::try_from(replication.n).unwrap_or(u16::MAX),
-        };
-        let index = u16::try_from(index).unwrap_or(u16::MAX);
-        let within = config.service_timeout(&descriptor.name);
-        let executors = config.executor_count();
-        Arc::new(Service::new(
-            index,
-            guest,
-            placement,
-            replication,
-            within,
-            executors,
-        ))
-    };
-    guests.into_iter().enumerate().map(service).collect()
 }

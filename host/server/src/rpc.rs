@@ -43,6 +43,10 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
         Rpc::Lineage(theirs, action) => understood(lineage::answer(runtime, &theirs, action).await),
         Rpc::Manifest(manifest) => understood(runtime.replica_state.expect(manifest)),
         Rpc::Verify(request) => understood(restore::verify(handoff, &request).await),
+        Rpc::Prepare(release) => understood(rollouts.prepare(&release).await),
+        Rpc::Applied(service, epoch) => understood(rollouts.has_applied(&service, epoch)),
+        Rpc::Findings(service, id) => understood(rollouts.findings_here(&service, id)),
+        Rpc::Undo(request) => understood(rollouts.undo_page(&request).await),
     }
 }
 

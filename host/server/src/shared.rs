@@ -4,9 +4,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use vnode::service::Service;
 use vnode_cluster::Cluster;
 use vnode_config::Config;
 use vnode_handoff::HandoffManager;
+use vnode_ring::service::State;
 use vnode_ring::{NodeName, PlanId};
 use vnode_rollout::RolloutManager;
 use vnode_runtime::Runtime;
@@ -51,11 +53,24 @@ impl Shared {
         &self.coordinator.runtime
     }
 
+    /// The services that clients can call here, in the order in which the cluster got them.
+    pub(crate) fn serving(&self) -> Vec<&Arc<Service>> {
+        let view = self.runtime().view();
+        let entry = |service: &Service| view.map().services().get(service.name());
+        let all = self.runtime().services();
+        let mut serving: Vec<_> = all
+            .filter(|one| entry(one).is_none_or(|entry| entry.state == State::Serving))
+            .collect();
+        serving.sort_by_key(|one| entry(one).map_or(u64::MAX, |entry| entry.id));
+        serving
+    }
+
     pub(crate) fn handoff(&self) -> &Arc<HandoffManager> {
         &self.coordinator.handoff
     }
 
-    pub(crate) fn rollouts(&self) -> &Arc<RolloutManager> {
+    /// Deploys services and rolls guests out.
+    pub fn rollouts(&self) -> &Arc<RolloutManager> {
         &self.coordinator.rollouts
     }
 

@@ -26,7 +26,7 @@ pub struct Sample {
     pub at_ms: u64,
     /// Clients that were connected then.
     pub clients: usize,
-    /// What the services did, in their order.
+    /// What the services did, by their indexes.
     pub services: Vec<ServiceSample>,
 }
 
@@ -120,14 +120,15 @@ pub async fn keep(stats: Arc<Stats>, coordinator: Arc<Coordinator>) {
         drop(coordinator.health.problems());
         for (service, (before, after)) in coordinator
             .runtime
-            .services()
-            .iter()
+            .registry
+            .all()
             .zip(ran_before.iter().zip(&ran))
         {
             coordinator
                 .health
                 .tell_of_traps(service.name(), after.trap.saturating_sub(before.trap));
         }
+        before.resize_with(after.len(), CommandTotals::default);
         let services = before.iter().zip(&after);
         stats.add(Sample {
             at_ms: now_ms(),
@@ -148,9 +149,9 @@ pub async fn keep(stats: Arc<Stats>, coordinator: Arc<Coordinator>) {
 
 /// What each service has done since the node began.
 fn totals(coordinator: &Coordinator, of: fn(&Service, u16) -> CommandTotals) -> Vec<CommandTotals> {
-    let all = coordinator.runtime.services().iter().map(|service| {
+    let all = coordinator.runtime.registry.all().map(|service| {
         let mut sum = CommandTotals::default();
-        for (command, _) in (0..).zip(service.commands()) {
+        for command in 0..service.command_count() {
             sum.add(&of(service, command));
         }
         sum

@@ -65,7 +65,7 @@ pub(crate) fn local(runtime: &Runtime) -> Vec<VnodeStatus> {
             (None, false) => "running",
         };
         Some(VnodeStatus {
-            service: runtime.services().get(cell.service)?.name().to_owned(),
+            service: runtime.service_at(cell.service)?.name().to_owned(),
             partition: cell.partition,
             node: view.me().clone(),
             state: state.into(),

@@ -8,6 +8,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::bench_args::Bench;
 use super::run_args::RunArgs;
+use super::service_args::Service;
 use super::templates::Template;
 
 const EXAMPLES: &str = "\
@@ -137,6 +138,9 @@ pub enum Command {
     /// Show the node's vnodes
     #[command(subcommand)]
     Vnode(Vnode),
+    /// Deploy, change and remove the services of the cluster
+    #[command(subcommand)]
+    Service(Service),
     /// Show the running guests and roll out new versions
     #[command(subcommand)]
     Guest(Guest),
@@ -376,8 +380,15 @@ pub enum Guest {
     Advance(OfService),
     /// Discard the old version after a completed rollout; rollback is then impossible
     Finalize(OfService),
-    /// Return all partitions to the old version
-    Rollback(OfService),
+    /// Return all partitions to the old version, and list the keys that the new one wrote
+    Rollback {
+        /// The rollout.
+        #[command(flatten)]
+        of: OfService,
+        /// Also put back the keys that have not been written since; works after a rollback, too
+        #[arg(long)]
+        restore: bool,
+    },
 }
 
 /// A rollout to begin.
@@ -437,6 +448,9 @@ pub struct Terms {
     /// named
     #[arg(long, value_name = "COMMAND,…", num_args = 0..=1, require_equals = true, default_missing_value = "*")]
     pub expect_divergence: Option<String>,
+    /// Let the new version answer unchecked; only a sample of the canaries' commands is compared
+    #[arg(long)]
+    pub unguarded: bool,
 }
 
 /// Which rollout.

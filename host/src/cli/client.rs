@@ -168,8 +168,34 @@ impl Client {
         query: &impl Serialize,
         bytes: &[u8],
     ) -> Result<Value, ClientError> {
+        self.upload(ureq::Agent::post, path, query, bytes)
+    }
+
+    /// The response to a PUT of bytes.
+    pub(super) fn put_bytes(
+        &self,
+        path: &str,
+        query: &impl Serialize,
+        bytes: &[u8],
+    ) -> Result<Value, ClientError> {
+        self.upload(ureq::Agent::put, path, query, bytes)
+    }
+
+    /// The response to a PATCH.
+    pub(super) fn patch(&self, path: &str, body: &impl Serialize) -> Result<Value, ClientError> {
         let url = format!("{}{path}", self.endpoint);
-        let request = self.agent.post(&url).query_pairs(query_pairs(query));
+        self.answer(&url, self.agent.patch(&url).send_json(body))
+    }
+
+    fn upload(
+        &self,
+        method: fn(&ureq::Agent, String) -> ureq::RequestBuilder<ureq::typestate::WithBody>,
+        path: &str,
+        query: &impl Serialize,
+        bytes: &[u8],
+    ) -> Result<Value, ClientError> {
+        let url = format!("{}{path}", self.endpoint);
+        let request = method(&self.agent, url.clone()).query_pairs(query_pairs(query));
         match request.send(bytes) {
             // A node that has answered "too large" does not read on, and its answer may be lost with the connection.
             Err(ureq::Error::Io(source)) if is_cut_off(&source) => Err(ClientError::CutOff {
@@ -276,16 +302,23 @@ impl Client {
     }
 }
 
-/// The fields of a query type as names and values.
+/// The fields of a query type as names and values. A list repeats its name.
 fn query_pairs(query: &impl Serialize) -> Vec<(String, String)> {
     let Ok(Value::Object(fields)) = serde_json::to_value(query) else {
         return Vec::new();
     };
-    let pairs = fields.into_iter().map(|(name, value)| match value {
-        Value::String(text) => (name, text),
-        other => (name, other.to_string()),
-    });
-    pairs.collect()
+    let mut pairs = Vec::new();
+    for (name, value) in fields {
+        let values = match value {
+            Value::Array(values) => values,
+            one => vec![one],
+        };
+        pairs.extend(values.into_iter().map(|value| match value {
+            Value::String(text) => (name.clone(), text),
+            other => (name.clone(), other.to_string()),
+        }));
+    }
+    pairs
 }
 
 /// Whether the other side ended a connection on which it had begun to read.

@@ -275,6 +275,7 @@ impl Swapping {
             all_at_once: true,
             soak: Some(Duration::ZERO),
             force: true,
+            unguarded: true,
         };
         let bytes = rollout::component(file)?;
         let digest = digest_of(&bytes);

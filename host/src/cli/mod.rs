@@ -12,6 +12,7 @@ mod call;
 mod changes;
 mod client;
 mod cluster;
+mod deploy;
 mod dev;
 pub mod guest;
 mod json_error;
@@ -26,6 +27,7 @@ mod ring;
 mod rollout;
 mod run_args;
 mod safety;
+mod service_args;
 mod services;
 mod settings;
 mod shadow;
@@ -41,6 +43,7 @@ mod tls;
 mod transfers;
 mod vnode;
 mod wait;
+mod writes;
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -98,7 +101,11 @@ impl Invocation {
             Some(_) => return Ok(None),
         };
         let config = run.resolve()?;
-        if config.vnodes.is_empty() {
+        let has_services = config
+            .data_dir(&config.node_name(config.peer))
+            .join("node.toml")
+            .exists();
+        if config.vnodes.is_empty() && config.join.is_none() && !has_services {
             let failure = Failure::usage("no guest to run")
                 .next("name one: `host --vnode kv` (built in) or `host --vnode FILE.wasm`; `host --help` shows the rest");
             return Err(failure.into());
@@ -168,6 +175,7 @@ impl Invocation {
             },
             Some(Command::Vnode(args::Vnode::List)) => vnode::list(session),
             Some(Command::Vnode(args::Vnode::Show { id })) => vnode::show(session, id),
+            Some(Command::Service(command)) => deploy::run(session, command),
             Some(Command::Guest(command)) => guest_command(session, command),
             Some(Command::Config(args::Settings::Default)) => settings::default(session),
             Some(Command::Config(args::Settings::Check { file })) => settings::check(session, file),
@@ -185,7 +193,7 @@ impl Invocation {
 
 fn guest_command(session: &mut Session<'_>, command: &args::Guest) -> anyhow::Result<Exit> {
     let act = |session: &mut Session<'_>, action, of: &args::OfService| {
-        rollout::act(session, action, of.service.as_deref())
+        rollout::act(session, action, of.service.as_deref(), false)
     };
     match command {
         args::Guest::Show => services::show(session),
@@ -195,6 +203,11 @@ fn guest_command(session: &mut Session<'_>, command: &args::Guest) -> anyhow::Re
         args::Guest::Pause(of) => act(session, RolloutAction::Pause, of),
         args::Guest::Advance(of) => act(session, RolloutAction::Advance, of),
         args::Guest::Finalize(of) => act(session, RolloutAction::Finalize, of),
-        args::Guest::Rollback(of) => act(session, RolloutAction::Rollback, of),
+        args::Guest::Rollback { of, restore } => rollout::act(
+            session,
+            RolloutAction::Rollback,
+            of.service.as_deref(),
+            *restore,
+        ),
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use vnode_api::rollout::{
-    GateState, Release, Rollout, RolloutAction, RolloutPlan, RolloutQuery, RolloutState,
+    GateState, GuardState, Release, Rollout, RolloutAction, RolloutPlan, RolloutQuery, RolloutState,
 };
 use vnode_api::service::{Service, Services};
 use vnode_config::GuestSource;
@@ -17,6 +17,7 @@ use super::guest::Inspection;
 use super::output::Session;
 use super::progress::{Bar, spin_while};
 use super::report::{Exit, Failure};
+use super::writes;
 
 /// Time of the node to check and compile a component.
 pub(super) const TAKE_IN: Duration = Duration::from_secs(120);
@@ -59,25 +60,35 @@ pub(super) fn act(
     session: &mut Session<'_>,
     action: RolloutAction,
     service: Option<&str>,
+    restore: bool,
 ) -> anyhow::Result<Exit> {
-    let client = session.client()?;
+    let client = match restore {
+        true => session.client_within(session.timeout().unwrap_or(TAKE_IN))?,
+        false => session.client()?,
+    };
     let service = match service {
         Some(service) => service.to_owned(),
-        None => moving(&client)?,
+        None => moving(&client, restore)?,
     };
-    let path = format!("/v1/services/{service}/rollouts/current/{action}");
+    let query = if restore { "?restore=true" } else { "" };
+    let path = format!("/v1/services/{service}/rollouts/current/{action}{query}");
     let body = client.post(&path, &json!({}))?;
     let rollout: Rollout = client.view(&body)?;
-    print(session, &rollout, &body)
+    print(session, &rollout, &body)?;
+    if let Some(written) = rollout.writes.filter(|_| !session.wants_json()) {
+        session.print(&writes::text(&written, restore))?;
+    }
+    Ok(Exit::Ok)
 }
 
-/// The service with a rollout that is not over, or the only one that has had one.
-fn moving(client: &Client) -> anyhow::Result<String> {
+/// The service with a rollout that is not over, or the only service. A restore also applies to a
+/// rollout that is rolled back.
+fn moving(client: &Client, restore: bool) -> anyhow::Result<String> {
     let body: Services = client.fetch("/v1/services")?;
     let open = body
         .services
         .iter()
-        .filter(|service| has_open_rollout(service));
+        .filter(|service| has_open_rollout(service, restore));
     let open: Vec<&str> = open.map(|service| service.name.as_str()).collect();
     match (open.as_slice(), body.services.as_slice()) {
         ([one], _) => Ok((*one).to_owned()),
@@ -96,16 +107,15 @@ fn moving(client: &Client) -> anyhow::Result<String> {
     }
 }
 
-fn has_open_rollout(service: &Service) -> bool {
+fn has_open_rollout(service: &Service, restore: bool) -> bool {
     let rollout = service
         .versions
         .as_ref()
         .and_then(|all| all.rollout.as_ref());
-    rollout.is_some_and(|one| {
-        !matches!(
-            one.state,
-            RolloutState::Finalized | RolloutState::RolledBack
-        )
+    rollout.is_some_and(|one| match one.state {
+        RolloutState::Finalized => false,
+        RolloutState::RolledBack => restore,
+        _ => true,
     })
 }
 
@@ -143,6 +153,7 @@ pub(super) fn send(
         force: terms.force,
         expect_divergence: terms.expect_divergence.clone(),
         plan,
+        unguarded: terms.unguarded,
     };
     let path = format!("/v1/services/{service}/rollouts");
     client.post_bytes(&path, &query, bytes)
@@ -208,7 +219,8 @@ pub(super) fn follow(
         match rollout.state {
             RolloutState::Done | RolloutState::Finalized if settled => {
                 drop(bar);
-                if !unjudged.is_empty() && !session.wants_json() {
+                if !unjudged.is_empty() && rollout.guard == GuardState::Off && !session.wants_json()
+                {
                     let stages = unjudged.join(", ");
                     session.print(&format!("the new version is unverified in stages where too few commands came to judge it: {stages}\n"))?;
                 }
@@ -217,6 +229,12 @@ pub(super) fn follow(
             RolloutState::RolledBack => {
                 drop(bar);
                 finish(session, &rollout, &body)?;
+                if rollout.guard != GuardState::Off
+                    && !session.wants_json()
+                    && let Ok(written) = client.fetch(&format!("{path}/writes"))
+                {
+                    session.print(&writes::text(&written, false))?;
+                }
                 let why = rollout.why.unwrap_or_default();
                 let what = format!("the rollout went back: {why}");
                 return Err(Failure::new(what)
@@ -249,6 +267,9 @@ fn finish(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow:
     if session.wants_json() {
         session.print_json(body)?;
     } else if rollout.state == RolloutState::Done {
+        if rollout.guard == GuardState::On {
+            session.print("still guarded: the old version checks the new one until enough commands have been compared\n")?;
+        }
         let line =
             "`host guest finalize` discards the old version, `host guest rollback` returns to it\n";
         session.print(line)?;
@@ -281,6 +302,14 @@ fn progress(rollout: &Rollout) -> String {
     }
     if !rollout.unreachable.is_empty() {
         notes.push(format!("without {}", rollout.unreachable.join(", ")));
+    }
+    if rollout.guard == GuardState::On
+        && matches!(
+            rollout.state,
+            RolloutState::Running | RolloutState::Paused | RolloutState::Done
+        )
+    {
+        notes.push("guarded".to_owned());
     }
     if let Some(why) = &rollout.paused {
         notes.push(format!("paused: {why}"));
@@ -371,6 +400,9 @@ fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
         false => "none: the old version cannot read what the new one writes",
     };
     text.push_str(&format!("soak       {soak} each\nway back   {back}\n"));
+    if plan.guarded {
+        text.push_str("guard      the old version checks every command before it counts\n");
+    }
     for warning in &plan.warnings {
         text.push_str(&format!("note       {warning}\n"));
     }

@@ -7,7 +7,7 @@ use super::client::Client;
 use super::output::Session;
 use super::report::Exit;
 use super::rollout::rollout_text;
-use super::table::{Table, optional};
+use super::table::{Table, optional, size};
 
 /// All guests of the node.
 pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
@@ -20,14 +20,29 @@ pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let body: Services = client.view(&body)?;
     for (at, service) in body.services.iter().enumerate() {
         let gap = if at > 0 { "\n" } else { "" };
-        let text = text(session, service);
+        let text = full_text(session, &client, service)?;
         session.print(&format!("{gap}{text}"))?;
-        if let Some(versions) = &service.versions {
-            let text = versions_text(&client, &service.name, versions)?;
-            session.print(&text)?;
-        }
     }
     Ok(Exit::Ok)
+}
+
+/// All that is known about a service.
+pub(super) fn full_text(
+    session: &Session<'_>,
+    client: &Client,
+    service: &Service,
+) -> anyhow::Result<String> {
+    let title = session.strong(&format!("{} {}", service.name, service.version));
+    let mut text = format!(
+        "{title}   sha256 {}\n{}{}",
+        service.digest,
+        settings_text(service),
+        commands(&service.commands)
+    );
+    if let Some(versions) = &service.versions {
+        text.push_str(&versions_text(client, &service.name, versions)?);
+    }
+    Ok(text)
 }
 
 /// What runs where, and how far the last rollout is.
@@ -53,19 +68,63 @@ fn versions_text(client: &Client, service: &str, versions: &Versions) -> anyhow:
     Ok(text)
 }
 
-fn text(session: &Session<'_>, service: &Service) -> String {
-    let title = session.strong(&format!("{} {}", service.name, service.version));
-    format!(
-        "{title}   sha256 {}\nn={} r={} w={}   merge {}   schema writes {}, reads from {}\n{}",
-        service.digest,
-        service.n,
-        service.r,
-        service.w,
-        service.merge,
-        service.schema_writes,
-        service.schema_reads_from,
-        commands(&service.commands)
-    )
+/// The replication of a service, and whichever of its other settings are set.
+pub(super) fn settings_text(service: &Service) -> String {
+    let Service {
+        name,
+        n,
+        r,
+        w,
+        merge,
+        demands,
+        limits,
+        ..
+    } = service;
+    let mut text = format!(
+        "n={n} r={r} w={w}   merge {merge}   schema writes {}, reads from {}\n",
+        service.schema_writes, service.schema_reads_from
+    );
+    let mut line = |label: &str, items: Vec<String>| {
+        if !items.is_empty() {
+            text.push_str(&format!("{label:<10} {}\n", items.join("  ")));
+        }
+    };
+    let demands = [
+        ("pr", demands.pr),
+        ("pw", demands.pw),
+        ("dw", demands.dw),
+        ("node_confirms", demands.node_confirms),
+    ];
+    let demands = demands.into_iter().filter(|(_, count)| *count > 0);
+    line(
+        "demands",
+        demands
+            .map(|(what, count)| format!("{what}={count}"))
+            .collect(),
+    );
+    let limits = [
+        limits
+            .request_timeout_ms
+            .map(|ms| format!("request_timeout={ms}ms")),
+        limits
+            .command_budget_ms
+            .map(|ms| format!("command_budget={ms}ms")),
+        limits
+            .memory_bytes
+            .map(|bytes| format!("memory_per_vnode={}", size(bytes))),
+    ];
+    line("limits", limits.into_iter().flatten().collect());
+    for (key, value) in &service.config {
+        line("config", vec![format!("{key}={}", value.escape_debug())]);
+    }
+    let qualified = service.qualified_commands.iter();
+    line(
+        "call as",
+        qualified
+            .map(|command| format!("{}.{command}", name.to_uppercase()))
+            .collect(),
+    );
+    text
 }
 
 /// One line for each command; a number that is not the command's own is `-`.

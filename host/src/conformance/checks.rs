@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use vnode_protocol::descriptor::{Aggregate, CommandKind, CommandSpec};
+use vnode_protocol::resp::builtin::is_http;
+use vnode_protocol::resp::catalog::{Catalog, GuestCommand};
 use vnode_wasm::Guest;
 
 use super::Verdict;
@@ -17,6 +19,8 @@ const READ_ONLY: &[u8] = b"declared as one that does not write";
 const MANY: usize = 2500;
 /// Rows of the check with large ones.
 const LARGE: usize = 12;
+/// Orders of hash maps that are tried. A map of two entries has the same order in half of them.
+const HASH_SEEDS: u64 = 4;
 
 /// One run over one guest.
 pub(super) struct Run<'a> {
@@ -62,10 +66,32 @@ impl<'a> Run<'a> {
             .filter(|spec| spec.writes())
             .count();
         let commands = descriptor.commands.len();
-        match descriptor.check() {
-            Ok(()) => Verdict::Passed(format!("{commands} commands, {writes} of them write")),
-            Err(error) => Verdict::Failed(error.to_string()),
+        if let Err(error) = descriptor.check() {
+            return Verdict::Failed(error.to_string());
         }
+        let service = descriptor.name.to_ascii_uppercase();
+        let names = descriptor.commands.iter().map(|spec| spec.name.as_str());
+        if let Some(name) = names.clone().find(|name| is_http(name.as_bytes())) {
+            return Verdict::Failed(format!(
+                "a command named {name} looks like HTTP, and the Redis port closes such a \
+                 connection; rename it, or clients have to send {service}.{name}"
+            ));
+        }
+        let catalog = Catalog::new(vec![Arc::clone(descriptor)]);
+        let is_hidden = |(command, _): &(usize, &str)| {
+            !catalog.has_short_name(GuestCommand {
+                service: 0,
+                command: *command,
+            })
+        };
+        let hidden = names.enumerate().filter(is_hidden);
+        let hidden = hidden.map(|(_, name)| {
+            format!("; {name} is built in, so clients have to send {service}.{name}")
+        });
+        Verdict::Passed(format!(
+            "{commands} commands, {writes} of them write{}",
+            String::from_iter(hidden)
+        ))
     }
 
     /// Every command answers or refuses, whatever it is called with.
@@ -201,12 +227,39 @@ impl<'a> Run<'a> {
             if rows != others {
                 return Err("the same commands left other bytes in the store".into());
             }
+            self.hash_map_orders(commands, &steps).map_err(|why| {
+                format!(
+                    "{why}; that depends on the order of a hash map, so a rollout cannot compare \
+                     it: use a BTreeMap, or sort"
+                )
+            })?;
             Ok(Verdict::Passed(format!(
-                "{} calls twice, {} rows",
+                "{} calls twice, and in {HASH_SEEDS} orders of hash maps; {} rows",
                 steps.len(),
                 rows.len()
             )))
         }))
+    }
+
+    /// Replies and values do not depend on the iteration order of the guest's hash maps.
+    fn hash_map_orders(&self, commands: &Commands<'_>, steps: &[Step]) -> Result<(), String> {
+        let play = |hash_seed| -> Result<(Vec<Heard>, Values), String> {
+            // The seed is that of a vnode's own instance, which runs the typed commands.
+            let plan = Plan {
+                hash_seed,
+                typed: true,
+                ..Plan::USUAL
+            };
+            let mut rig = Rig::new(self.guest, plan)?;
+            Ok((rig.play_together(steps), rig.values()?))
+        };
+        let (first, names) = (play(0)?, ["one instance", "another"]);
+        for hash_seed in 1..HASH_SEEDS {
+            let other = play(hash_seed)?;
+            same_replies(commands, steps, &first.0, &other.0, names)?;
+            same_values(&first.1, &other.1, names)?;
+        }
+        Ok(())
     }
 
     /// Nothing hangs on what an instance remembers.

@@ -43,6 +43,8 @@ pub(super) struct Plan {
     pub(super) restarts: bool,
     /// Where the numbers of writes start. Guests see them in causal contexts and nowhere else.
     pub(super) writes_from: u64,
+    /// Selects the iteration order of hash maps in the guest.
+    pub(super) hash_seed: u64,
 }
 
 impl Plan {
@@ -53,6 +55,7 @@ impl Plan {
         typed: false,
         restarts: false,
         writes_from: 0,
+        hash_seed: 0,
     };
 }
 
@@ -242,15 +245,17 @@ impl Rig {
 
     fn start(&self, partition: PartitionId, rows: Rows) -> Result<Vnode, String> {
         let guest = Arc::clone(&self.service.first().guest);
-        let state = VnodeState::new(
+        let mut state = VnodeState::new(
             vnode_wasm::Values::new(guest, Arc::clone(&self.service.schemas)),
             self.service.placement.clone(),
             (self.size, partition),
             self.plan.node.into(),
             Box::new(rows),
-        );
+        )
+        .map_err(text)?;
+        state.set_hash_seed(self.plan.hash_seed);
         let edition = Arc::clone(self.service.first());
-        let mut vnode = Vnode::start(Arc::clone(&self.service), edition, state.map_err(text)?);
+        let mut vnode = Vnode::start(Arc::clone(&self.service), edition, state);
         match vnode.figures().down {
             None => Ok(vnode),
             Some(why) => Err(format!("a vnode does not start: {why}")),

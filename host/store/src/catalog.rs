@@ -189,14 +189,17 @@ impl Catalog {
         })
     }
 
-    /// Ends an incarnation: who opens the partition again gets another actor.
-    pub(super) fn forget(&mut self, place: Place) -> Result<(), StoreError> {
-        let Some(old) = self.partitions.remove(&place) else {
+    /// Ends these incarnations with one write: who opens a partition again gets another actor.
+    pub(super) fn forget(&mut self, places: &[Place]) -> Result<(), StoreError> {
+        let removed = places
+            .iter()
+            .filter_map(|place| self.partitions.remove_entry(place));
+        let removed: Vec<_> = removed.collect();
+        if removed.is_empty() {
             return Ok(());
-        };
-        self.write().inspect_err(|_| {
-            self.partitions.insert(place, old);
-        })
+        }
+        self.write()
+            .inspect_err(|_| self.partitions.extend(removed))
     }
 
     fn lease_in_memory(
@@ -302,7 +305,7 @@ mod tests {
         assert_eq!(again[0].1.next, first[2].1.end);
         assert_eq!(again[1].1.actor, first[0].1.actor);
         assert_eq!(again[1].1.next, renewed.end);
-        catalog.forget(first[0].0).unwrap();
+        catalog.forget(&[first[0].0]).unwrap();
         let fresh = catalog.lease(&[("kv", 3)]).unwrap();
         assert_ne!(fresh[0].1.actor, first[0].1.actor);
         let other = catalog.change_actor(first[0].0).unwrap();

@@ -214,12 +214,19 @@ impl Engine {
     /// Ends the incarnation of a partition whose rows were dropped and whose store is closed: should it ever come back, its
     /// writes have another actor.
     pub fn forget(&self, service: &str, partition: u16) -> Result<(), StoreError> {
+        self.forget_all(service, &[partition])
+    }
+
+    /// [`forget`](Self::forget) for several partitions, at the price of one.
+    pub fn forget_all(&self, service: &str, partitions: &[u16]) -> Result<(), StoreError> {
         match &self.backend {
             Backend::Memory(_) => Ok(()),
-            Backend::Disk(disk) => disk.forget(service, partition),
+            Backend::Disk(disk) => disk.forget(service, partitions),
             #[cfg(feature = "sim")]
             Backend::Simulated(disk, _) => {
-                (disk.forget)(service, partition);
+                partitions
+                    .iter()
+                    .for_each(|one| (disk.forget)(service, *one));
                 Ok(())
             }
         }
@@ -426,23 +433,25 @@ impl Disk {
         Ok(slot)
     }
 
-    fn forget(&self, service: &str, partition: u16) -> Result<(), StoreError> {
+    fn forget(&self, service: &str, partitions: &[u16]) -> Result<(), StoreError> {
         // First its rows have to be gone for good: nobody would look for them any more.
         let last = self.shared.journal.lock().last;
         self.shared.journal.bring_to_disk(last)?;
         let mut catalog = self.shared.catalog();
-        let Some(place) = catalog.find(service, partition) else {
-            return Ok(());
-        };
+        let places = partitions
+            .iter()
+            .filter_map(|one| catalog.find(service, *one));
+        let places: Vec<Place> = places.collect();
         let slots = self.shared.slots.lock();
-        if slots.get(&place).is_some_and(|slot| slot.is_taken()) {
+        let is_open = |place: &&Place| slots.get(place).is_some_and(|slot| slot.is_taken());
+        if let Some(place) = places.iter().find(is_open) {
             return Err(StoreError::AlreadyOpen {
                 service: service.to_owned(),
-                partition,
+                partition: place.partition,
             });
         }
         drop(slots);
-        catalog.forget(place)
+        catalog.forget(&places)
     }
 
     fn close(&self) -> Result<(), StoreError> {

@@ -75,6 +75,9 @@ impl Vnode {
             match self.write_frame(&mut call.frames, &request) {
                 Ok(whole) => {
                     part.unread |= !whole;
+                    if self.candidate.is_some() {
+                        self.mirror(call, &request, budget);
+                    }
                     call.staged.push_back(request);
                 }
                 // Frames of earlier commands are not touched: nothing was written before the values could be read.
@@ -96,22 +99,32 @@ impl Vnode {
         frames: &mut FrameWriter,
         request: &Request,
     ) -> Result<bool, Failure> {
+        let serving = self
+            .candidate
+            .as_ref()
+            .map_or(&self.guest_version, |one| &one.reference);
         let (Some(spec), Some(command)) = (
-            self.guest_version.command(request.command),
-            self.guest_version.position(request.command),
+            serving.command(request.command),
+            serving.position(request.command),
         ) else {
             return Err(self.lacks());
         };
         let Guest::Running(instance) = &mut self.guest else {
             return Err(Failure::Usage("vnode is down".into()));
         };
-        write_frame(instance.state(), (spec, command), frames, request)
+        write_frame(instance.state(), None, (spec, command), frames, request)
     }
 
     /// Nothing of what this vnode had in a call has happened: the instance goes, and the commands are to be run otherwise.
     pub(super) fn give_up(&mut self, call: &mut Call, error: &GuestError, budget: Duration) -> Ran {
-        call.shared_instances.forget(&self.guest_version);
+        call.shared_instances.forget(self.serving());
         self.drop_instance(error, budget);
+        self.run_apart(call, error)
+    }
+
+    /// Has this vnode's commands of a call run one by one, on an instance that has not seen them.
+    pub(super) fn run_apart(&mut self, call: &mut Call, error: &GuestError) -> Ran {
+        self.end();
         let requests = std::mem::take(&mut call.requests);
         match error {
             GuestError::Deadline => Ran::Overran(requests),
@@ -272,7 +285,7 @@ impl Vnode {
         };
         first.alone = true;
         if !unread {
-            self.guest_version.set_typed(first.command);
+            self.serving().set_typed(first.command);
         }
         for request in rest.into_iter().rev() {
             mailbox.push_front(request);
@@ -283,8 +296,11 @@ impl Vnode {
 
 /// Writes the frame of a command, which has that place in the guest's descriptor, with the values under its keys. Says whether all
 /// could be read that the command may want.
+///
+/// A `reader` reads the values in place of the state's own guest.
 pub(super) fn write_frame(
     state: &mut VnodeState,
+    mut reader: Option<&mut VnodeState>,
     (spec, command): (&CommandSpec, u16),
     frames: &mut FrameWriter,
     request: &Request,
@@ -315,7 +331,10 @@ pub(super) fn write_frame(
         let key = request.words.get(position);
         let hash = request.hash_of(nth, key, state.placement());
         let before = frames.bytes().len();
-        let read = frames.value(|out| state.read_committed(hash, key, out));
+        let read = frames.value(|out| match &mut reader {
+            None => state.read_committed(hash, key, out),
+            Some(reader) => reader.read_from(state, RowKey { hash, key }, out),
+        });
         match read {
             Ok(()) => {}
             // Whoever only writes does not have to suffer from what cannot be read.

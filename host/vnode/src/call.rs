@@ -24,6 +24,8 @@ const APART_FOR: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct Call {
     pub(super) frames: FrameWriter,
+    /// The same commands for the new version of a guarded rollout.
+    pub(super) mirror: Mirror,
     /// The commands whose frames these are.
     pub(super) staged: VecDeque<Box<Request>>,
     /// To whom they belong, in the same order.
@@ -36,6 +38,17 @@ pub struct Call {
     pub(super) requests: Vec<Box<Request>>,
     /// What is refused of what the guest answered to them, by the command's place.
     pub(super) refused: VecDeque<(usize, Failure)>,
+}
+
+/// The frames of a call as a [candidate](crate::guard) gets them.
+#[derive(Default)]
+pub(super) struct Mirror {
+    pub(super) frames: FrameWriter,
+    pub(super) commands: usize,
+    /// See [`Part::unread`].
+    pub(super) unread: bool,
+    /// Reused for the numbers of the commands on which the versions agree.
+    pub(super) agreed: Vec<u16>,
 }
 
 /// What one vnode has in a call.
@@ -59,6 +72,10 @@ impl Call {
         if self.parts.is_empty() {
             self.frames.clear();
             self.staged.clear();
+            if self.mirror.commands > 0 || self.mirror.unread {
+                self.mirror.frames.clear();
+                (self.mirror.commands, self.mirror.unread) = (0, false);
+            }
         }
     }
 
@@ -89,7 +106,11 @@ impl Vnode {
     /// Whether its next commands can be in one call with those of other vnodes that run the same.
     /// Those that need the typed interface cannot.
     pub fn shares(&self, call: &Call, mailbox: &VecDeque<Box<Request>>) -> bool {
-        let serves_any = matches!(&self.guest, Guest::Running(own) if own.serves_any());
+        let serves_any = matches!(&self.guest, Guest::Running(own) if own.serves_any())
+            && self
+                .candidate
+                .as_ref()
+                .is_none_or(|candidate| candidate.serves_any());
         let typed = mailbox.front().is_some_and(|front| self.runs_typed(front));
         serves_any && self.shadow.is_none() && !typed && !call.keeps_apart(&self.guest_version)
     }
@@ -97,6 +118,7 @@ impl Vnode {
     /// Whether it runs the same version of the same guest.
     pub fn runs_like(&self, other: &Vnode) -> bool {
         Arc::ptr_eq(&self.guest_version, &other.guest_version)
+            && self.guard_state() == other.guard_state()
     }
 
     /// Has the guest run all commands of the call. Nothing of what it answers has happened yet.
@@ -105,6 +127,10 @@ impl Vnode {
         call: &mut Call,
         budget: Duration,
     ) -> Result<Vec<u8>, GuestError> {
+        let serving = self
+            .candidate
+            .as_ref()
+            .map_or(&self.guest_version, |one| &one.reference);
         let Guest::Running(own) = &mut self.guest else {
             return Err(GuestError::Contract("vnode is down".into()));
         };
@@ -113,7 +139,7 @@ impl Vnode {
         };
         let scope = scope(first);
         let shared = match own.serves_any() {
-            true => call.shared_instances.of(&self.guest_version, own, budget),
+            true => call.shared_instances.of(serving, own, budget),
             false => None,
         };
         let is_own = shared.is_none();
@@ -178,9 +204,18 @@ pub fn run_together(
         return true;
     }
     let commands = call.staged.len();
+    let begun = first.vnode.candidate.is_some().then(Instant::now);
     let bytes = first.vnode.call(call, budget);
     let bytes = bytes.as_ref().map_err(GuestError::clone);
-    match bytes.and_then(|bytes| answers(bytes, commands)) {
+    let mut answered = bytes.and_then(|bytes| answers(bytes, commands));
+    if let (Ok(answers), Some(begun)) = (&answered, begun)
+        && let Err(error) = first
+            .vnode
+            .guard_batch(call, answers, begun.elapsed(), budget)
+    {
+        answered = Err(error);
+    }
+    match answered {
         Ok(answers) => {
             let mut answers = answers.as_slice();
             for member in members {
@@ -196,7 +231,7 @@ pub fn run_together(
         Err(error) => {
             let guest_version = &first.vnode.guest_version;
             tracing::debug!(service = first.vnode.service.name(), %error, "a call of several vnodes failed; each runs its commands by itself");
-            call.shared_instances.forget(guest_version);
+            call.shared_instances.forget(first.vnode.serving());
             if error == GuestError::Deadline {
                 call.keep_apart(guest_version);
             }

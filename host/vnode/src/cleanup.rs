@@ -12,7 +12,7 @@ impl Vnode {
     /// Removes those of these rows that are still as given.
     pub fn discard(&mut self, rows: &Batch) -> Result<(), Failure> {
         let actor = self.actor();
-        let done = self.commit_removals(|replica| {
+        let done = self.commit_staged(|replica| {
             rows.changes().try_for_each(|change| match change.object {
                 Some(object) => Ok(replica.forget(change.row, ObjectRef::parse(object)?.digest())?),
                 None => Ok(()),
@@ -22,8 +22,8 @@ impl Vnode {
         done.map(drop)
     }
 
-    /// Commits the removals that `stage` stages, or none of them if it fails.
-    pub(super) fn commit_removals(
+    /// Commits the changes that `stage` stages, or none of them if it fails.
+    pub(crate) fn commit_staged(
         &mut self,
         stage: impl FnOnce(&mut Replica) -> Result<(), Refusal>,
     ) -> Result<Option<Commit>, Failure> {

@@ -2,7 +2,7 @@
 //! their quorums, and their counters.
 //!
 //! Only the counters and the record of which commands need the typed interface ever change. An
-//! upgrade gives the vnode another [`GuestVersion`].
+//! upgrade or a change of settings gives the vnode another [`GuestVersion`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -72,6 +72,32 @@ impl GuestVersion {
             guest,
             commands,
             counters,
+        }
+    }
+
+    /// This version under other settings, with the same counters.
+    pub(super) fn reconfigured(
+        &self,
+        guest: Arc<Guest>,
+        replication: Replication,
+        within: Duration,
+    ) -> GuestVersion {
+        let own = |own: &Option<Own>| {
+            let own = own.as_ref()?;
+            let spec = guest.descriptor().commands.get(usize::from(own.position))?;
+            Some(Own {
+                position: own.position,
+                consistency: consistency(replication, spec.quorum, within),
+                typed: AtomicBool::new(own.typed.load(Ordering::Relaxed)),
+            })
+        };
+        GuestVersion {
+            commands: self.commands.iter().map(own).collect(),
+            version: Arc::clone(&self.version),
+            // A copy: see `Figures::runs`.
+            digest: guest.digest().into(),
+            counters: Arc::clone(&self.counters),
+            guest,
         }
     }
 

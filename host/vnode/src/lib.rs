@@ -7,6 +7,7 @@
 //! - [`request`] is a command and its reply, [`args`] its arguments, and [`failure`] its errors.
 //! - `batch` runs many commands in one [`call`], which several vnodes may share.
 //! - `shadow` dry-runs another version beside the serving one; [`comparison`] keeps the results.
+//! - [`guard`] runs the old and the new version of a rollout on every command.
 //! - `life` starts, restarts, upgrades and stops the guest.
 //! - [`replica`] serves other replicas, `resize` copies rows to the vnodes of a resized ring, and
 //!   `cleanup` removes surplus rows. These work on the vnode's [`Replica`] and run no guest code.
@@ -22,9 +23,12 @@ mod cleanup;
 pub mod comparison;
 mod compat;
 pub mod failure;
+mod figures;
 #[cfg(test)]
 mod golden;
+pub mod guard;
 pub mod guest_version;
+mod job;
 mod life;
 mod outcome;
 pub mod replica;
@@ -49,13 +53,16 @@ use vnode_store::Commit;
 use vnode_wasm::{Done, GuestError, Instance, Scope, TypedCommand, VnodeState, answers};
 
 use self::failure::Failure;
+use self::guard::{Candidate, Guard};
 use self::guest_version::GuestVersion;
+use self::job::{Job, Stopped};
 use self::request::{Consistency, HeldReplies, Replies, ReplyTo, Request, Written};
 use self::service::{CommandStats, Ended, Service};
 use self::shadow::Shadow;
 use crate::request::Given;
 
 pub use self::call::Call;
+pub use self::figures::Figures;
 pub use vnode_wasm::random::seed;
 
 /// Time of an old version for its end.
@@ -77,6 +84,17 @@ enum Guest {
     },
 }
 
+impl Guest {
+    /// Its state, unless the vnode is shutting down.
+    fn state(&mut self) -> Option<&mut VnodeState> {
+        match self {
+            Guest::Running(instance) => Some(instance.state()),
+            Guest::Ended(state) => Some(state),
+            Guest::Down { state, .. } => state.as_deref_mut(),
+        }
+    }
+}
+
 /// A partition of a service.
 pub struct Vnode {
     service: Arc<Service>,
@@ -85,34 +103,19 @@ pub struct Vnode {
     guest: Guest,
     /// Another version beside the guest, whose effects are thrown away.
     shadow: Option<Box<Shadow>>,
+    /// The guard of the rollout that has brought its version, until that rollout is over.
+    guard: Option<Arc<Guard>>,
+    /// While this is set, `guest` is an instance of the old version.
+    candidate: Option<Box<Candidate>>,
+    /// Its guest has run since the last check for idleness.
+    used: bool,
+    /// Its guest was stopped in good order or never started, so the next start is no restart.
+    resting: bool,
     /// It waits for another version.
     withheld: bool,
     traps: u64,
     restarts: u64,
     overruns: u64,
-}
-
-/// What can be seen of a vnode.
-#[derive(Clone, Debug, Default)]
-pub struct Figures {
-    /// The version of its guest, for people.
-    pub version: Arc<str>,
-    /// Its digest.
-    pub digest: Arc<str>,
-    /// Whether it waits for another version.
-    pub withheld: bool,
-    /// Why its guest does not run, if it does not.
-    pub down: Option<Arc<str>>,
-    /// Memory of the guest, bytes.
-    pub memory_bytes: usize,
-    /// How much its store holds.
-    pub store: vnode_store::Stats,
-    /// Times that the guest trapped, ran out of time or broke the contract.
-    pub traps: u64,
-    /// Times that its instance was made again.
-    pub restarts: u64,
-    /// Times that a call was stopped on a data thread and its commands went to a slow one.
-    pub overruns: u64,
 }
 
 /// What a run left undone.
@@ -134,9 +137,7 @@ impl Vnode {
         state: VnodeState,
     ) -> Vnode {
         let mut vnode = Vnode::resting(service, guest_version, state);
-        if let Guest::Ended(state) = vnode.take_guest() {
-            vnode.start_guest(state);
-        }
+        vnode.try_start();
         vnode
     }
 
@@ -152,6 +153,10 @@ impl Vnode {
             partition: state.partition(),
             guest: Guest::Ended(Box::new(state)),
             shadow: None,
+            guard: None,
+            candidate: None,
+            used: true,
+            resting: true,
             withheld: false,
             traps: 0,
             restarts: 0,
@@ -163,6 +168,7 @@ impl Vnode {
     pub fn rest(&mut self) {
         self.end_shadow();
         self.end();
+        self.resting = true;
     }
 
     /// Its service.
@@ -173,41 +179,6 @@ impl Vnode {
     /// The version that it runs.
     pub fn guest_version(&self) -> &Arc<GuestVersion> {
         &self.guest_version
-    }
-
-    /// How it stands now.
-    pub fn figures(&mut self) -> Figures {
-        let mut figures = Figures::default();
-        self.note(&mut figures);
-        figures
-    }
-
-    /// Takes down how it stands now, over what it was.
-    pub fn note(&mut self, figures: &mut Figures) {
-        let (down, memory_bytes, store) = match &mut self.guest {
-            Guest::Running(instance) => {
-                let memory_bytes = instance.memory_bytes();
-                (None, memory_bytes, instance.rows().stats())
-            }
-            Guest::Ended(state) => (None, 0, state.replica().store().stats()),
-            Guest::Down { state, why, .. } => {
-                let store = state.as_ref().map(|state| state.replica().store().stats());
-                (Some(why.as_str().into()), 0, store.unwrap_or_default())
-            }
-        };
-        let (version, digest) = (self.guest_version.version(), self.guest_version.digest());
-        // All vnodes share these, and all threads would have to count who has them, after each call.
-        if !Arc::ptr_eq(&figures.digest, digest) {
-            figures.version = Arc::clone(version);
-            figures.digest = Arc::clone(digest);
-        }
-        figures.withheld = self.withheld;
-        figures.down = down;
-        figures.memory_bytes = memory_bytes;
-        figures.store = store;
-        figures.traps = self.traps;
-        figures.restarts = self.restarts;
-        figures.overruns = self.overruns;
     }
 
     /// Runs commands from the front of the mailbox: one call of the guest, with as many commands as fit together.
@@ -234,15 +205,20 @@ impl Vnode {
         stats: &[CommandStats],
         budget: Duration,
     ) -> Ran {
-        let begun = self.shadow.as_ref().map(|_| Instant::now());
+        let begun = (self.shadow.is_some() || self.candidate.is_some()).then(Instant::now);
         let commands = call.staged.len();
         let bytes = self.call(call, budget);
         let bytes = bytes.as_ref().map_err(GuestError::clone);
         match bytes.and_then(|bytes| answers(bytes, commands)) {
             Ok(answers) => {
                 if let Some(begun) = begun {
+                    let took = begun.elapsed();
+                    if let Err(error) = self.guard_batch(call, &answers, took, budget) {
+                        call.next_part();
+                        return self.run_apart(call, &error);
+                    }
                     let requests = call.staged.make_contiguous();
-                    self.dry_run_batch(requests, &answers, begun.elapsed(), budget);
+                    self.dry_run_batch(requests, &answers, took, budget);
                 }
                 self.settle(call, &answers, mailbox, replies, stats, budget)
             }
@@ -266,6 +242,7 @@ impl Vnode {
         if mailbox.is_empty() {
             return Some(Ran::All);
         }
+        self.note_use();
         if self.needs_start() {
             return Some(Ran::Left(mailbox.drain(..).collect()));
         }
@@ -296,7 +273,9 @@ impl Vnode {
 
     /// Whether a command goes through the typed interface.
     fn runs_typed(&self, request: &Request) -> bool {
-        request.alone || self.guest_version.is_typed(request.command)
+        request.alone
+            || self.guest_version.is_typed(request.command)
+            || self.guard_needs_typed(request.command)
     }
 
     /// Whether the guest has to be started before the next command, and now is the time to try.
@@ -335,26 +314,26 @@ impl Vnode {
             None => None,
         };
         let begun = dry_run.is_some().then(Instant::now);
-        let ended = match self.instance() {
-            Err(failure) => Err(failure),
-            Ok(instance) => {
-                let mut reply = Vec::new();
-                match instance.handle(&command, budget, &mut reply) {
-                    Ok(Done::Ok((), commit)) => Ok((reply, commit)),
-                    Ok(Done::Refused { code, message }) => Err(Failure::Refused { code, message }),
-                    Ok(Done::Store(error)) => {
-                        // It must not remember what did not happen.
-                        self.end();
-                        Err(Failure::of_store(&error, partition))
-                    }
-                    Err(error) => {
-                        self.drop_instance(&error, budget);
-                        if error == GuestError::Deadline && budget < full {
-                            return Some(request);
-                        }
-                        Err(Failure::of_guest(error, partition, &command.name, full))
-                    }
+        let job = Job {
+            number: request.command,
+            command: &command,
+            page: None,
+        };
+        let ended = match self.execute(&job, budget) {
+            Ok(Done::Ok(reply, commit)) => Ok((reply.items, commit)),
+            Ok(Done::Refused { code, message }) => Err(Failure::Refused { code, message }),
+            Ok(Done::Store(error)) => {
+                // It must not remember what did not happen.
+                self.end();
+                Err(Failure::of_store(&error, partition))
+            }
+            Err(Stopped::Down(failure)) => Err(failure),
+            Err(Stopped::Guest(error)) => {
+                self.drop_instance(&error, budget);
+                if self.needs_more_time(&error, budget) {
+                    return Some(request);
                 }
+                Err(Failure::of_guest(error, partition, &command.name, full))
             }
         };
         if let (Some(dry_run), Some(begun)) = (dry_run, begun) {
@@ -418,14 +397,26 @@ impl Vnode {
         replies: &mut Replies,
     ) -> Result<Given, Failure> {
         let partition = self.partition;
-        match self.instance()?.coverage(command, cursor, budget) {
-            Ok(Done::Ok(page, commit)) => {
+        let job = Job {
+            number: self
+                .service
+                .command_number(&command.name)
+                .unwrap_or(u16::MAX),
+            command,
+            page: Some(cursor),
+        };
+        match self.execute(&job, budget) {
+            Ok(Done::Ok(mut page, commit)) => {
+                if self.candidate.is_some() {
+                    page.version = self.guest_version.version().to_string();
+                }
                 let said = commit.and_then(|commit| self.replicate_page(command, commit, replies));
                 Ok((page, commit, said))
             }
             Ok(Done::Refused { code, message }) => Err(Failure::Refused { code, message }),
             Ok(Done::Store(error)) => Err(Failure::of_store(&error, partition)),
-            Err(error) => {
+            Err(Stopped::Down(failure)) => Err(failure),
+            Err(Stopped::Guest(error)) => {
                 self.drop_instance(&error, budget);
                 Err(Failure::of_guest(error, partition, &command.name, budget))
             }
@@ -454,11 +445,7 @@ impl Vnode {
 
     /// The guest's state, unless the vnode is shutting down.
     fn state(&mut self) -> Option<&mut VnodeState> {
-        match &mut self.guest {
-            Guest::Running(instance) => Some(instance.state()),
-            Guest::Ended(state) => Some(state),
-            Guest::Down { state, .. } => state.as_deref_mut(),
-        }
+        self.guest.state()
     }
 
     /// The vnode's rows, unless it is shutting down.

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vnode_wasm::{GuestError, Hook, Instance, VnodeState};
+use vnode_wasm::{GuestError, Hook, Instance};
 
 use super::failure::Failure;
+use super::guard::{Assignment, Candidate};
 use super::guest_version::GuestVersion;
 use super::{Guest, TERMINATE_WITHIN, Vnode};
 
@@ -20,48 +21,105 @@ impl Vnode {
         guest_version: Arc<GuestVersion>,
         starts: bool,
     ) -> Result<(), String> {
-        self.end_shadow();
-        if let Guest::Running(instance) = &mut self.guest {
-            instance.terminate("another version takes over", TERMINATE_WITHIN);
+        self.assign(Assignment::plain(guest_version), starts)
+    }
+
+    /// [`take_over`](Self::take_over) with a guard.
+    ///
+    /// # Errors
+    /// Why the assigned version does not start. The vnode keeps its last assignment then.
+    pub fn assign(&mut self, assignment: Assignment, starts: bool) -> Result<(), String> {
+        self.terminate("another version takes over", TERMINATE_WITHIN);
+        self.rest();
+        let before = self.replace_assignment(assignment)?;
+        let was_withheld = std::mem::take(&mut self.withheld);
+        if !starts {
+            return Ok(());
         }
-        let mut state = match self.take_guest() {
-            Guest::Running(instance) => Box::new(instance.into_state()),
+        let Err(error) = self.start_assigned() else {
+            return Ok(());
+        };
+        self.rest();
+        self.replace_assignment(before)?;
+        if was_withheld {
+            self.withhold(&error.to_string());
+        }
+        Err(error.to_string())
+    }
+
+    /// Gives a vnode whose guest does not run another assignment, and returns the last one.
+    fn replace_assignment(&mut self, assignment: Assignment) -> Result<Assignment, String> {
+        let (Guest::Ended(mut state)
+        | Guest::Down {
+            state: Some(mut state),
+            ..
+        }) = self.take_guest()
+        else {
+            return Err("the vnode is on its way out".into());
+        };
+        let candidate = assignment.reference.map(Candidate::beside).map(Box::new);
+        let before = Assignment {
+            version: std::mem::replace(&mut self.guest_version, assignment.version),
+            guard: std::mem::replace(&mut self.guard, assignment.guard),
+            reference: std::mem::replace(&mut self.candidate, candidate).map(|one| one.reference),
+        };
+        state.set_guest(Arc::clone(&self.serving().guest));
+        state.replica_mut().set_replicas(self.service.n());
+        self.guest = Guest::Ended(state);
+        Ok(before)
+    }
+
+    /// Starts the instances of an ended guest. The error is that of the assigned version.
+    fn start_assigned(&mut self) -> Result<(), GuestError> {
+        let mut started = Ok(());
+        self.guest = match self.take_guest() {
             Guest::Ended(state)
             | Guest::Down {
                 state: Some(state), ..
-            } => state,
-            other => {
-                self.guest = other;
-                return Err("the vnode is on its way out".into());
-            }
-        };
-        let old = std::mem::replace(&mut self.guest_version, guest_version);
-        state.set_guest(Arc::clone(&self.guest_version.guest));
-        let was_withheld = std::mem::take(&mut self.withheld);
-        if !starts {
-            self.guest = Guest::Ended(state);
-            return Ok(());
-        }
-        match Instance::start(*state) {
-            Ok(instance) => {
-                self.guest = Guest::Running(Box::new(instance));
-                Ok(())
-            }
-            Err(failed) => {
-                let (mut state, error) = *failed;
-                state.set_guest(Arc::clone(&old.guest));
-                self.guest_version = old;
-                self.guest = Guest::Ended(Box::new(state));
-                if was_withheld {
-                    self.withhold(&error.to_string());
+            } => match Instance::start(*state) {
+                Ok(instance) => Guest::Running(Box::new(instance)),
+                Err(failed) => {
+                    let (state, error) = *failed;
+                    let why = error.to_string();
+                    started = Err(error);
+                    Guest::Down {
+                        state: Some(Box::new(state)),
+                        why,
+                        since: Instant::now(),
+                    }
                 }
-                Err(error.to_string())
-            }
+            },
+            other => other,
+        };
+        (self.resting, self.used) = (false, true);
+        match self.candidate {
+            Some(_) => self.start_candidate(),
+            None => started,
+        }
+    }
+
+    /// Notes that the guest is about to run.
+    pub(super) fn note_use(&mut self) {
+        self.used = true;
+        self.service.note_activity();
+    }
+
+    /// Whether its guest is running and has not been used since the last call.
+    pub fn check_idle(&mut self) -> bool {
+        !std::mem::take(&mut self.used) && matches!(self.guest, Guest::Running(_))
+    }
+
+    /// Stops a guest that [`check_idle`](Self::check_idle) has found idle, unless it was used since.
+    pub fn stop_if_idle(&mut self) {
+        if !self.used && self.shadow.is_none() {
+            self.terminate("the instance is idle", TERMINATE_WITHIN);
+            self.rest();
         }
     }
 
     /// Serves nothing until another version takes over: the one that it has is not the one that it is to run.
     pub fn withhold(&mut self, why: &str) {
+        (self.guard, self.candidate) = (None, None);
         self.end_shadow();
         self.end();
         if let Guest::Ended(state)
@@ -92,7 +150,7 @@ impl Vnode {
     /// # Errors
     /// Its refusal.
     pub fn hear(&mut self, hook: &Hook, budget: Duration) -> Result<(), String> {
-        if !self.guest_version.guest.has_lifecycle() {
+        if !self.serving().guest.has_lifecycle() {
             return Ok(());
         }
         let budget = budget.min(self.budget());
@@ -118,15 +176,16 @@ impl Vnode {
     /// The running instance, started if that is due.
     pub(super) fn instance(&mut self) -> Result<&mut Instance, Failure> {
         if self.needs_start() {
-            match self.take_guest() {
-                Guest::Ended(state)
-                | Guest::Down {
-                    state: Some(state), ..
-                } => {
-                    self.restarts += 1;
-                    self.start_guest(state);
-                }
-                other => self.guest = other,
+            self.restarts += u64::from(!self.resting);
+            if let Err(error) = self.start_assigned() {
+                tracing::error!(
+                    service = self.service.name(),
+                    partition = %self.partition,
+                    version = &**self.guest_version.version(),
+                    %error,
+                    backtrace = error.backtrace().map(tracing::field::display),
+                    "vnode does not start; its commands are refused and it is tried again"
+                );
             }
         }
         match &mut self.guest {
@@ -142,7 +201,7 @@ impl Vnode {
 
     /// The guest failed: counts it and ends the instance. The next command has a new one made around the same state.
     pub(super) fn drop_instance(&mut self, error: &GuestError, budget: Duration) {
-        if *error == GuestError::Deadline && budget < self.budget() {
+        if self.needs_more_time(error, budget) {
             self.overruns += 1;
             return self.end();
         }
@@ -150,7 +209,7 @@ impl Vnode {
         tracing::warn!(
             service = self.service.name(),
             partition = %self.partition,
-            version = &**self.guest_version.version(),
+            version = &**self.serving().version(),
             %error,
             backtrace = error.backtrace().map(tracing::field::display),
             "guest failed; its instance is made again"
@@ -162,8 +221,15 @@ impl Vnode {
     pub(super) fn end(&mut self) {
         self.guest = match self.take_guest() {
             Guest::Running(instance) => Guest::Ended(Box::new(instance.into_state())),
+            // The candidate may have served alone, and starts again with the next command.
+            Guest::Down {
+                state: Some(state), ..
+            } if self.candidate.is_some() && !self.withheld => Guest::Ended(state),
             other => other,
         };
+        if let Some(candidate) = &mut self.candidate {
+            candidate.stop();
+        }
     }
 
     /// Takes the guest out, for a moment.
@@ -174,27 +240,5 @@ impl Vnode {
             since: Instant::now(),
         };
         std::mem::replace(&mut self.guest, none)
-    }
-
-    pub(super) fn start_guest(&mut self, state: Box<VnodeState>) {
-        self.guest = match Instance::start(*state) {
-            Ok(instance) => Guest::Running(Box::new(instance)),
-            Err(failed) => {
-                let (state, error) = *failed;
-                tracing::error!(
-                    service = self.service.name(),
-                    partition = %self.partition,
-                    version = &**self.guest_version.version(),
-                    %error,
-                    backtrace = error.backtrace().map(tracing::field::display),
-                    "vnode does not start; its commands are refused and it is tried again"
-                );
-                Guest::Down {
-                    state: Some(Box::new(state)),
-                    why: error.to_string(),
-                    since: Instant::now(),
-                }
-            }
-        };
     }
 }

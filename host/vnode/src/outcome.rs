@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_ring::rollout::guard::Distance;
 use vnode_ring::rollout::shadow::{Difference, Side};
 use vnode_wasm::{Answer, VnodeState, sanitize_refusal};
 
@@ -83,15 +84,45 @@ impl Outcome {
         spec: &CommandSpec,
         request: &Request,
     ) -> Vec<Difference> {
+        let key = spec.key_positions(request.words.len()).next();
+        let key = key.map_or(&b""[..], |at| request.words.get(at));
+        self.differences_at(shadow, &spec.name, key)
+    }
+
+    /// How far another outcome is from this one.
+    pub(super) fn distance(&self, other: &Outcome) -> Distance {
+        if same_reply(&self.reply, &other.reply) && self.effects == other.effects {
+            return Distance::Same;
+        }
+        let replies = match (&self.reply, &other.reply) {
+            (Ok(one), Ok(other)) => is_reordering(one, other),
+            (one, other) => one == other,
+        };
+        let mut values = self.effects.values().zip(other.effects.values());
+        let effects = self.effects.keys().eq(other.effects.keys())
+            && values.all(|(one, other)| {
+                one.len() == other.len() && is_reordering(&one.concat(), &other.concat())
+            });
+        match replies && effects {
+            true => Distance::Reordered,
+            false => Distance::Different,
+        }
+    }
+
+    /// [`differences`](Self::differences) of a command with this name and first key.
+    pub(super) fn differences_at(
+        &self,
+        shadow: &Outcome,
+        command: &str,
+        key: &[u8],
+    ) -> Vec<Difference> {
         let mut found = Vec::new();
-        let words = &request.words;
-        let key = spec.key_positions(words.len()).next();
-        let key = key.map_or_else(String::new, |at| shown(words.get(at)));
+        let key = shown(key);
         let mut differ = |what, running: String, shadow: String| {
             let from = parting(&running, &shadow);
             let (running, shadow) = (cut_from(&running, from), cut_from(&shadow, from));
             found.push(Difference {
-                command: spec.name.clone(),
+                command: command.to_owned(),
                 key: key.clone(),
                 what,
                 running,
@@ -115,6 +146,20 @@ impl Outcome {
         }
         found
     }
+}
+
+/// Whether both have each byte equally often.
+fn is_reordering(one: &[u8], other: &[u8]) -> bool {
+    let counts = |bytes: &[u8]| {
+        let mut counts = [0_usize; 256];
+        for byte in bytes {
+            if let Some(count) = counts.get_mut(usize::from(*byte)) {
+                *count += 1;
+            }
+        }
+        counts
+    };
+    one.len() == other.len() && counts(one) == counts(other)
 }
 
 /// Whether two replies mean the same: the two interfaces may write one value in more than one way.
@@ -215,6 +260,18 @@ mod tests {
         assert!(same_reply(&refused("no"), &refused("no")));
         assert!(!same_reply(&refused("no"), &refused("never")));
         assert!(!same_reply(&refused("no"), &reply(":5\r\n")));
+    }
+
+    #[test]
+    fn a_reordered_map_is_nearer_than_a_changed_one() {
+        let writing = |value: &str| Outcome {
+            reply: reply("+OK\r\n"),
+            effects: BTreeMap::from([(b"k".to_vec(), vec![value.as_bytes().to_vec()])]),
+        };
+        let distance = |value| writing("a=1,b=2").distance(&writing(value));
+        assert_eq!(distance("a=1,b=2"), Distance::Same);
+        assert_eq!(distance("b=2,a=1"), Distance::Reordered);
+        assert_eq!(distance("b=3,a=1"), Distance::Different);
     }
 
     #[test]

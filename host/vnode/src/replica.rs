@@ -155,6 +155,7 @@ impl Vnode {
             match front.work {
                 Work::Command | Work::Each => {}
                 Work::Merge => {
+                    self.service.note_activity();
                     mailbox.push_front(front);
                     self.merge(mailbox, replies);
                 }
@@ -290,7 +291,7 @@ impl Vnode {
 
     /// Removes the rows of a [`Work::Forget`] or [`Work::Reap`] that still have the given digests.
     fn remove(&mut self, request: Box<Request>, replies: &mut Replies) {
-        let removed = self.commit_removals(|replica| {
+        let removed = self.commit_staged(|replica| {
             pairs(&request.words).try_for_each(|pair| {
                 let (row, digest) = pair?;
                 match request.work {

@@ -3,29 +3,35 @@
 //! A service outlives the versions of its guest. Its commands have numbers that never change: those of a later version that an
 //! earlier one did not have get the next ones. So a command that waits somewhere means the same whatever version runs it.
 
+pub mod settings;
+mod stats;
 pub mod traffic;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use vnode_config::Replication;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_replica::Gaps;
+use vnode_ring::HashId;
+use vnode_ring::service::{Entry, Settings, storage_name};
 use vnode_wasm::{Guest, Placement, Schemas};
 
+pub use self::stats::{CommandStats, DURATION_BUCKETS_US, Ended};
 use self::traffic::Traffic;
+use super::guard::Guard;
 use super::guest_version::{Counters, GuestVersion};
 
 /// A service that this node serves. Shared by all its vnodes.
 pub struct Service {
-    /// Position among the node's services.
+    /// Position among the node's services. It is not reused while the node runs.
     pub index: u16,
-    /// Where its keys live.
+    /// Where its keys live. The current number of replicas is [`n`](Self::n).
     pub placement: Placement,
-    /// Replication of the service: the setting, else the guest's wish, else the cluster's default.
+    /// Its replication when this node began to serve it; see [`settings`](Self::settings).
     pub replication: Replication,
     /// In which schema values may be stored now; set by who follows the versions in the cluster map.
     pub schemas: Arc<Schemas>,
@@ -33,21 +39,49 @@ pub struct Service {
     pub traffic: Traffic,
     /// Its replicas on this node that may lack rows.
     pub gaps: Gaps,
-    /// Time of a command that wishes no other.
-    within: Duration,
-    /// Executors that count what commands do.
-    executors: usize,
+    generation: u32,
+    storage_name: String,
+    flags: Option<Settings>,
+    /// Mirrors the settings for the data threads.
+    n: AtomicU16,
+    /// It has run a command or taken rows in since this was last asked.
+    active: AtomicBool,
+    retired: AtomicBool,
     first: Arc<GuestVersion>,
     known: RwLock<Known>,
+    guard: Mutex<Option<Arc<Guard>>>,
 }
 
-/// What grows while the node runs.
-#[derive(Default)]
+/// What a [`Service`] is made from, besides its guest.
+pub struct ServiceSpec {
+    /// Its name.
+    pub name: String,
+    /// See [`Entry::generation`].
+    pub generation: u32,
+    /// How keys are hashed.
+    pub hash: HashId,
+    /// Its settings.
+    pub settings: Settings,
+    /// The settings that the node's flags give it, if `--vnode` names it.
+    pub flags: Option<Settings>,
+    /// The node's limit on the time for a reply.
+    pub request_timeout: Duration,
+    /// The number of executors.
+    pub executors: usize,
+}
+
+/// What changes while the node runs.
 struct Known {
+    name: String,
+    settings: Settings,
+    request_timeout: Duration,
+    executors: usize,
     /// All commands that any version has had, by their numbers, as the first one had them.
     commands: Vec<CommandSpec>,
     /// The versions that were loaded, the first one first.
     guest_versions: Vec<Arc<GuestVersion>>,
+    /// The digest of [`Service::base_version`].
+    base: Arc<str>,
     /// What they did, and those that are forgotten.
     counters: Vec<Arc<Counters>>,
 }
@@ -62,19 +96,52 @@ impl Service {
         within: Duration,
         executors: usize,
     ) -> Service {
-        let mut known = Known::default();
-        let first = known.guest_version(guest, replication, within, executors);
+        let spec = ServiceSpec {
+            name: placement.service.to_string(),
+            generation: 0,
+            hash: placement.hash,
+            settings: settings::of_replication(replication),
+            flags: None,
+            request_timeout: within,
+            executors,
+        };
+        Service::from_spec(index, &guest, spec)
+    }
+
+    /// The service at position `index`, with `guest` as its first version.
+    pub fn from_spec(index: u16, guest: &Arc<Guest>, spec: ServiceSpec) -> Service {
+        let placement = Placement {
+            service: spec.name.as_str().into(),
+            hash: spec.hash,
+            n: spec.settings.replicas(),
+        };
+        let mut known = Known {
+            name: spec.name,
+            settings: spec.settings,
+            request_timeout: spec.request_timeout,
+            executors: spec.executors,
+            commands: Vec::new(),
+            guest_versions: Vec::new(),
+            base: guest.digest().into(),
+            counters: Vec::new(),
+        };
+        let first = known.add(guest);
         Service {
             index,
-            placement,
-            replication,
+            replication: settings::replication(&known.settings),
             schemas: Arc::default(),
             gaps: Gaps::default(),
             traffic: Traffic::new(first.guest.limits().value_bytes_max),
-            within,
-            executors,
+            generation: spec.generation,
+            storage_name: storage_name(&known.name, spec.generation),
+            flags: spec.flags,
+            n: AtomicU16::new(placement.n),
+            active: AtomicBool::new(true),
+            retired: AtomicBool::new(false),
+            placement,
             first,
             known: RwLock::new(known),
+            guard: Mutex::default(),
         }
     }
 
@@ -83,9 +150,105 @@ impl Service {
         &self.placement.service
     }
 
-    /// The version that the node was started with.
+    /// See [`Entry::generation`].
+    pub fn generation(&self) -> u32 {
+        self.generation
+    }
+
+    /// The name of its rows in the store and between nodes.
+    pub fn storage_name(&self) -> &str {
+        &self.storage_name
+    }
+
+    /// The version that this node began to serve it with, under the settings of that time.
     pub fn first(&self) -> &Arc<GuestVersion> {
         &self.first
+    }
+
+    /// The version that runs where the cluster map assigns none: the last one that a map has named
+    /// as current, or else the first.
+    pub fn base_version(&self) -> Arc<GuestVersion> {
+        let base = Arc::clone(&self.known().base);
+        let version = self.guest_version(&base);
+        version.unwrap_or_else(|| Arc::clone(&self.first))
+    }
+
+    /// Makes a version that is here the [base version](Self::base_version).
+    pub fn set_base_version(&self, version: &GuestVersion) {
+        self.known.write().base = Arc::clone(version.digest());
+    }
+
+    /// Its settings on this node.
+    pub fn settings(&self) -> Settings {
+        self.known().settings.clone()
+    }
+
+    /// The time for a command's reply, unless its client asks for another.
+    pub fn request_timeout(&self) -> Duration {
+        self.known().timeout()
+    }
+
+    /// The settings that the node's flags give it, if `--vnode` names it.
+    pub fn flags(&self) -> Option<&Settings> {
+        self.flags.as_ref()
+    }
+
+    /// Adopts the settings of its entry in the cluster map, or those of the flags unless the entry
+    /// is pinned. If they change, every version is replaced by one that vnodes have to switch to.
+    pub fn follow(&self, entry: &Entry) {
+        let flags = self.flags.as_ref().filter(|_| !entry.pinned);
+        let wanted = flags.unwrap_or(&entry.settings);
+        let mut known = self.known.write();
+        if known.settings == *wanted {
+            return;
+        }
+        known.settings.clone_from(wanted);
+        self.n.store(wanted.replicas(), Ordering::Relaxed);
+        let (replication, within) = (settings::replication(wanted), known.timeout());
+        for version in &mut known.guest_versions {
+            let guest = version.guest.configured(self.name(), wanted);
+            *version = Arc::new(version.reconfigured(guest, replication, within));
+        }
+    }
+
+    /// Whether it has been purged, so that only cleanup is left.
+    pub fn is_retired(&self) -> bool {
+        self.retired.load(Ordering::Acquire)
+    }
+
+    /// Marks it as purged.
+    pub fn retire(&self) {
+        self.retired.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn note_activity(&self) {
+        // Reading first keeps the cache line shared between the executors.
+        if !self.active.load(Ordering::Relaxed) {
+            self.active.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether it has run a command or taken rows in since the last call.
+    pub fn take_activity(&self) -> bool {
+        self.active.swap(false, Ordering::Relaxed)
+    }
+
+    /// The guard of the rollout with this id, if this node has one.
+    pub fn guard(&self, rollout: u64) -> Option<Arc<Guard>> {
+        let guard = self.guard.lock().clone();
+        guard.filter(|guard| guard.rollout() == rollout)
+    }
+
+    /// The same, made by `new` if there is none. It replaces that of an earlier rollout.
+    pub fn guard_or(&self, rollout: u64, new: impl FnOnce() -> Guard) -> Arc<Guard> {
+        let mut slot = self.guard.lock();
+        let guard = slot.take().filter(|guard| guard.rollout() == rollout);
+        Arc::clone(slot.insert(guard.unwrap_or_else(|| Arc::new(new()))))
+    }
+
+    /// Frees the guard of a rollout that is final.
+    pub fn drop_guard(&self) {
+        *self.guard.lock() = None;
     }
 
     /// The version with that digest, if it is here.
@@ -102,31 +265,22 @@ impl Service {
         self.known().guest_versions.clone()
     }
 
-    /// Forgets all versions but the first and these. Vnodes keep what they run.
+    /// Forgets all versions but the base version and these. Vnodes keep what they run.
     pub fn retain(&self, digests: &BTreeSet<String>) {
-        let known = self.known.write();
-        let mut known = known;
-        known.guest_versions.retain(|guest_version| {
-            digests.contains(guest_version.guest.digest())
-                || Arc::ptr_eq(guest_version, &self.first)
+        let known = &mut *self.known.write();
+        known.guest_versions.retain(|version| {
+            digests.contains(version.guest.digest()) || *version.digest() == known.base
         });
     }
 
     /// Takes another version in.
     pub fn add(&self, guest: Arc<Guest>) -> Arc<GuestVersion> {
-        if let Some(guest_version) = self.guest_version(guest.digest()) {
-            return guest_version;
-        }
-        let known = self.known.write();
-        let mut known = known;
-        known.guest_version(guest, self.replication, self.within, self.executors)
+        self.known.write().add(&guest)
     }
 
     /// A version that no vnode is to serve. Of its commands it knows those that the service has.
     pub fn beside(&self, guest: Arc<Guest>) -> Arc<GuestVersion> {
-        let commands = &self.known().commands;
-        let (replication, within) = (self.replication, self.within);
-        Arc::new(GuestVersion::new(guest, commands, replication, within, 0))
+        self.known().version_of(&guest, 0)
     }
 
     /// What each version has done that was ever here.
@@ -139,6 +293,11 @@ impl Service {
         self.known().commands.clone()
     }
 
+    /// How many numbers its commands have.
+    pub fn command_count(&self) -> u16 {
+        u16::try_from(self.known().commands.len()).unwrap_or(u16::MAX)
+    }
+
     /// The number of a command.
     pub fn command_number(&self, name: &str) -> Option<u16> {
         let known = self.known();
@@ -148,7 +307,7 @@ impl Service {
 
     /// Replicas of each of its keys.
     pub fn n(&self) -> u16 {
-        self.placement.n
+        self.n.load(Ordering::Relaxed)
     }
 
     /// Whether some version of its guest wants to hear what happens to its vnodes.
@@ -164,81 +323,34 @@ impl Service {
 }
 
 impl Known {
-    /// Adds a version, and numbers the commands that it has first.
-    fn guest_version(
-        &mut self,
-        guest: Arc<Guest>,
-        replication: Replication,
-        within: Duration,
-        executors: usize,
-    ) -> Arc<GuestVersion> {
+    fn timeout(&self) -> Duration {
+        settings::request_timeout(&self.settings, self.request_timeout)
+    }
+
+    /// Adds a version unless it is here, and numbers the commands that it has first.
+    fn add(&mut self, guest: &Arc<Guest>) -> Arc<GuestVersion> {
+        let mut versions = self.guest_versions.iter();
+        if let Some(version) = versions.find(|one| one.guest.digest() == guest.digest()) {
+            return Arc::clone(version);
+        }
         for spec in &guest.descriptor().commands {
             if !self.commands.iter().any(|known| known.name == spec.name) {
                 self.commands.push(spec.clone());
             }
         }
-        let guest_version =
-            GuestVersion::new(guest, &self.commands, replication, within, executors);
-        let guest_version = Arc::new(guest_version);
-        self.guest_versions.push(Arc::clone(&guest_version));
-        self.counters.push(Arc::clone(guest_version.counters()));
-        guest_version
+        let version = self.version_of(guest, self.executors);
+        self.guest_versions.push(Arc::clone(&version));
+        self.counters.push(Arc::clone(version.counters()));
+        version
     }
-}
 
-/// Upper bounds of the buckets of command durations, microseconds; the last bucket has none.
-pub use vnode_ring::rollout::gate::DURATION_BUCKETS_US;
-
-/// What one command of one service did on one executor and for the vnodes it lent. Read by the metrics.
-#[derive(Debug, Default)]
-pub struct CommandStats {
-    /// Replies of the guest.
-    pub ok: AtomicU64,
-    /// Refusals of the guest, and failures that are neither of the following.
-    pub error: AtomicU64,
-    /// Traps and broken contracts.
-    pub trap: AtomicU64,
-    /// Deadlines.
-    pub timeout: AtomicU64,
-    /// Full mailboxes, and commands whose time was over before they had their turn.
-    pub busy: AtomicU64,
-    /// From arrival to reply, counted into `DURATION_BUCKETS_US` and one more.
-    pub durations: [AtomicU64; DURATION_BUCKETS_US.len() + 1],
-    /// Sum of the durations, microseconds.
-    pub duration_us: AtomicU64,
-}
-
-/// How a command ended, for the counters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
-    /// The guest replied.
-    Ok,
-    /// It was refused.
-    Error,
-    /// The guest trapped.
-    Trap,
-    /// The guest used up its time.
-    Timeout,
-    /// It never had its turn.
-    Busy,
-}
-
-impl CommandStats {
-    /// Counts one command.
-    pub fn count(&self, ended: Ended, took: Duration) {
-        let counter = match ended {
-            Ended::Ok => &self.ok,
-            Ended::Error => &self.error,
-            Ended::Trap => &self.trap,
-            Ended::Timeout => &self.timeout,
-            Ended::Busy => &self.busy,
-        };
-        counter.fetch_add(1, Ordering::Relaxed);
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let bucket = DURATION_BUCKETS_US.partition_point(|bound| *bound < us);
-        if let Some(bucket) = self.durations.get(bucket) {
-            bucket.fetch_add(1, Ordering::Relaxed);
-        }
-        self.duration_us.fetch_add(us, Ordering::Relaxed);
+    fn version_of(&self, guest: &Arc<Guest>, executors: usize) -> Arc<GuestVersion> {
+        Arc::new(GuestVersion::new(
+            guest.configured(&self.name, &self.settings),
+            &self.commands,
+            settings::replication(&self.settings),
+            self.timeout(),
+            executors,
+        ))
     }
 }

@@ -351,7 +351,7 @@ impl Shadow {
                 continue;
             };
             // What cannot be read here the vnode's own guest has not got either.
-            if let Ok(all) = write_frame(state, (spec, position), &mut self.frames, request) {
+            if let Ok(all) = write_frame(state, None, (spec, position), &mut self.frames, request) {
                 whole &= all;
                 written.push((*request, answer));
             }

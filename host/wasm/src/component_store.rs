@@ -3,10 +3,10 @@
 //! A component is checked against its digest and compiled when it is opened, so a damaged or
 //! substituted file is rejected.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crate::{CompileCache, Engine, Guest, LoadError, digest_of};
 
@@ -52,6 +52,8 @@ pub struct ComponentStore {
     cache: Option<CompileCache>,
     /// Services of which the later of concurrent writes alone is kept, whatever their guests say.
     last_write: BTreeSet<String>,
+    /// The guests that are in use, by digest. Services with one component share its compiled code.
+    loaded: Mutex<BTreeMap<String, Weak<Guest>>>,
 }
 
 impl ComponentStore {
@@ -67,16 +69,33 @@ impl ComponentStore {
             folder,
             cache,
             last_write,
+            loaded: Mutex::default(),
         }
     }
 
     /// Checks and compiles a component that somebody gave, without keeping it. Takes seconds for one that is not in the cache.
     pub fn load(&self, bytes: &[u8]) -> Result<Arc<Guest>, LoadError> {
+        if let Some(guest) = self.loaded().get(&digest_of(bytes)).and_then(Weak::upgrade) {
+            return Ok(guest);
+        }
         let mut guest = Guest::load(&self.engine, self.cache.as_ref(), bytes)?;
         if self.last_write.contains(&guest.descriptor().name) {
             guest.keep_last_write();
         }
-        Ok(Arc::new(guest))
+        let guest = Arc::new(guest);
+        self.remember(&guest);
+        Ok(guest)
+    }
+
+    /// Reuses a guest that was compiled elsewhere, for as long as it lives.
+    pub fn remember(&self, guest: &Arc<Guest>) {
+        let mut loaded = self.loaded();
+        loaded.retain(|_, guest| guest.strong_count() > 0);
+        loaded.insert(guest.digest().to_owned(), Arc::downgrade(guest));
+    }
+
+    fn loaded(&self) -> MutexGuard<'_, BTreeMap<String, Weak<Guest>>> {
+        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps a component for the next start and for other nodes.

@@ -4,13 +4,15 @@
 //! allow-list, exports and their version, types, and last the descriptor. Nothing of the guest runs before its imports
 //! are known to be harmless.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 use vnode_protocol::descriptor::{Descriptor, DescriptorError, MergePolicy};
 use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_ring::Release;
+use vnode_ring::service::Settings;
 use wasmtime::Store;
 use wasmtime::component::{Component, Instance, InstancePre, Linker};
 
@@ -61,7 +63,7 @@ pub enum LoadError {
     Invalid(String),
     /// It imports what no guest may have.
     #[error(
-        "it imports {import:?}, which this host does not offer; a guest may import vnode:host/store, vnode:host/log and what the standard library needs"
+        "it imports {import:?}, which this host does not offer; a guest may import vnode:host/store, vnode:host/log, wasi:config/store and what the standard library needs"
     )]
     Import {
         /// The import.
@@ -107,7 +109,12 @@ pub enum LoadError {
 }
 
 /// A guest ready to make instances.
+#[derive(Clone)]
 pub struct Guest {
+    /// The guest as it was loaded, if this one is [configured](Guest::configured) for a service.
+    origin: Option<Arc<Guest>>,
+    limits: Arc<Limits>,
+    config: Arc<BTreeMap<String, String>>,
     engine: Engine,
     pre: InstancePre<VnodeState>,
     indices: bindings::GuestIndices,
@@ -168,6 +175,9 @@ impl Guest {
             .then(|| Migration::probe(engine, &scratch, &descriptor))
             .transpose()?;
         Ok(Guest {
+            origin: None,
+            limits: Arc::clone(engine.limits()),
+            config: Arc::default(),
             engine: engine.clone(),
             pre,
             indices,
@@ -181,6 +191,59 @@ impl Guest {
             exports,
             descriptor: Arc::new(descriptor),
         })
+    }
+
+    /// This guest under the name and with the settings of a service. The compiled code is shared.
+    pub fn configured(self: &Arc<Self>, name: &str, settings: &Settings) -> Arc<Guest> {
+        let origin = self.origin.as_ref().unwrap_or(self);
+        let mut limits = Limits::clone(&origin.limits);
+        if let Some(ms) = settings.limits.command_budget_ms {
+            limits.command_budget = limits.command_budget.min(Duration::from_millis(ms));
+        }
+        if let Some(bytes) = settings.limits.memory_bytes {
+            let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+            limits.memory_bytes_max = limits.memory_bytes_max.min(bytes);
+        }
+        let mut guest = Guest {
+            origin: Some(Arc::clone(origin)),
+            limits: Arc::new(limits),
+            config: Arc::new(settings.config.clone()),
+            ..Guest::clone(origin)
+        };
+        if guest.descriptor.name != name {
+            name.clone_into(&mut Arc::make_mut(&mut guest.descriptor).name);
+        }
+        if settings.last_write_wins {
+            guest.keep_last_write();
+        }
+        Arc::new(guest)
+    }
+
+    /// The name in the component, which that of its service may differ from.
+    pub fn declared_name(&self) -> &str {
+        &self.origin.as_deref().unwrap_or(self).descriptor.name
+    }
+
+    /// This version as the cluster map records it.
+    pub fn release(&self) -> Release {
+        Release {
+            digest: self.digest.clone(),
+            version: self.descriptor.version.clone(),
+            schema_reads_from: self.descriptor.schema_reads_from,
+            schema_writes: self.descriptor.schema_writes,
+            schema_stores_from: self.stores_from(),
+            bytes: self.bytes as u64,
+        }
+    }
+
+    /// The names of its commands.
+    pub fn command_names(&self) -> BTreeSet<String> {
+        let commands = self.descriptor.commands.iter();
+        commands.map(|spec| spec.name.clone()).collect()
+    }
+
+    pub(super) fn config(&self) -> &BTreeMap<String, String> {
+        &self.config
     }
 
     /// What it says of itself; checked.
@@ -252,7 +315,7 @@ impl Guest {
 
     /// What its instances may use.
     pub fn limits(&self) -> &Limits {
-        self.engine.limits()
+        &self.limits
     }
 
     /// What compiled it and runs it.

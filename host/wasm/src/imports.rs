@@ -1,5 +1,6 @@
 //! What a guest may ask of its host while it runs: `store` and `log` of the contract, and memory.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use vnode_ring::ClientContext;
@@ -132,7 +133,7 @@ impl contract::store::Host for VnodeState {
 
 impl contract::log::Host for VnodeState {
     fn write(&mut self, level: Level, message: String) -> wasmtime::Result<()> {
-        if self.replica().is_dry_run() {
+        if self.quiet || self.replica().is_dry_run() {
             return Ok(());
         }
         let service = self.placement().service.clone();
@@ -160,7 +161,11 @@ impl Stderr for VnodeState {
     }
 
     fn hash_map_seed(&mut self) -> (u64, u64) {
-        super::random::hash_map_seed()
+        super::random::hash_map_seed(self.hash_seed)
+    }
+
+    fn config(&self) -> Option<&BTreeMap<String, String>> {
+        Some(self.guest().config())
     }
 }
 

@@ -46,6 +46,10 @@ pub enum Done<T> {
     Store(StoreError),
 }
 
+/// The result of a command whose writes are not committed yet, or the code and message with which the
+/// guest refused it.
+pub type Prepared<T> = Result<T, (String, String)>;
+
 /// One page of a coverage command.
 #[derive(Debug)]
 pub struct CoveragePage {
@@ -249,28 +253,13 @@ impl Instance {
         budget: Duration,
         out: &mut Vec<u8>,
     ) -> Result<Done<()>, GuestError> {
-        let request = self.begin(command, budget);
-        let exports = self.guest.vnode.vnode_host_vnode();
-        let answer = call(&mut self.store, budget, 1, |store| {
-            exports.call_handle(store, &request)
-        })?;
-        let state = self.store.data_mut();
-        let nodes = match answer {
-            Ok(nodes) => nodes,
-            Err(error) => return refused(error),
-        };
         let start = out.len();
-        reply::encode(&nodes, Some(1), state.reply_bytes_max(), out)?;
-        let begun = Instant::now();
-        let committed = state.commit();
-        state.has_waited(begun.elapsed());
-        match committed {
-            Ok(commit) => Ok(Done::Ok((), commit)),
-            Err(error) => {
-                out.truncate(start);
-                Ok(Done::Store(error))
-            }
+        let prepared = self.prepare(command, budget, out)?;
+        let done = self.commit(prepared);
+        if matches!(done, Done::Store(_)) {
+            out.truncate(start);
         }
+        Ok(done)
     }
 
     /// Runs one page of a coverage command and commits what it wrote.
@@ -280,6 +269,49 @@ impl Instance {
         cursor: Option<&[u8]>,
         budget: Duration,
     ) -> Result<Done<CoveragePage>, GuestError> {
+        let prepared = self.prepare_page(command, cursor, budget)?;
+        Ok(self.commit(prepared))
+    }
+
+    /// Commits the writes of the command that was prepared last, unless the guest refused it.
+    pub fn commit<T>(&mut self, prepared: Prepared<T>) -> Done<T> {
+        let result = match prepared {
+            Ok(result) => result,
+            Err((code, message)) => return Done::Refused { code, message },
+        };
+        let (state, begun) = (self.store.data_mut(), Instant::now());
+        let committed = state.commit();
+        state.has_waited(begun.elapsed());
+        committed.map_or_else(Done::Store, |commit| Done::Ok(result, commit))
+    }
+
+    /// [`handle`](Self::handle) without the commit.
+    pub fn prepare(
+        &mut self,
+        command: &TypedCommand,
+        budget: Duration,
+        out: &mut Vec<u8>,
+    ) -> Result<Prepared<()>, GuestError> {
+        let request = self.begin(command, budget);
+        let exports = self.guest.vnode.vnode_host_vnode();
+        let answer = call(&mut self.store, budget, 1, |store| {
+            exports.call_handle(store, &request)
+        })?;
+        let nodes = match answer {
+            Ok(nodes) => nodes,
+            Err(error) => return refused(error),
+        };
+        reply::encode(&nodes, Some(1), self.store.data().reply_bytes_max(), out)?;
+        Ok(Ok(()))
+    }
+
+    /// [`coverage`](Self::coverage) without the commit.
+    pub fn prepare_page(
+        &mut self,
+        command: &TypedCommand,
+        cursor: Option<&[u8]>,
+        budget: Duration,
+    ) -> Result<Prepared<CoveragePage>, GuestError> {
         let request = self.begin(command, budget);
         self.store.data_mut().random.begin_page(cursor);
         let exports = self.guest.vnode.vnode_host_vnode();
@@ -303,19 +335,12 @@ impl Instance {
             let why = "a page without items goes on where it began";
             return Err(GuestError::Contract(why.into()));
         }
-        let version = state.guest().descriptor().version.clone();
-        match state.commit() {
-            Ok(commit) => Ok(Done::Ok(
-                CoveragePage {
-                    items,
-                    count,
-                    next: page.next,
-                    version,
-                },
-                commit,
-            )),
-            Err(error) => Ok(Done::Store(error)),
-        }
+        Ok(Ok(CoveragePage {
+            items,
+            count,
+            next: page.next,
+            version: state.guest().descriptor().version.clone(),
+        }))
     }
 
     fn begin(&mut self, command: &TypedCommand, budget: Duration) -> contract::Command {
@@ -361,7 +386,6 @@ fn call<R>(
 }
 
 /// The guest's own refusal. Its words reach a client, so they are made to fit one line and a known shape.
-fn refused<T>(error: contract::Error) -> Result<Done<T>, GuestError> {
-    let (code, message) = super::sanitize_refusal(&error.code, &error.message);
-    Ok(Done::Refused { code, message })
+fn refused<T>(error: contract::Error) -> Result<Prepared<T>, GuestError> {
+    Ok(Err(super::sanitize_refusal(&error.code, &error.message)))
 }

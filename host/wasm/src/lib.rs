@@ -29,7 +29,7 @@ pub use batch::{Answer, Effect, Effects, FrameHead, FrameWriter, answers};
 pub use cache::CompileCache;
 pub use engine::{Engine, Limits};
 pub use guest::{Guest, LoadError, digest_of, interface};
-pub use instance::{CoveragePage, Done, Hook, Instance, TypedCommand};
+pub use instance::{CoveragePage, Done, Hook, Instance, Prepared, TypedCommand};
 pub use refusal::Refusal;
 pub use state::{Placement, Scope, VnodeState, Written};
 pub use values::{Schemas, Values};

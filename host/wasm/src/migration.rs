@@ -19,6 +19,7 @@ use super::{GuestBacktrace, GuestError, bindings, one_line};
 const BACK_MAX: u32 = 64;
 
 /// What a guest can do for values of other schemas.
+#[derive(Clone)]
 pub(super) struct Migration {
     indices: MigrationExportIndices,
     /// The oldest schema into which it puts what it writes.

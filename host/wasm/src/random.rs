@@ -47,8 +47,14 @@ pub fn seed(id: u64) -> u64 {
 
 /// The answer to `wasi:random/insecure-seed`. It has a key of its own because the order of a hash
 /// map gives it away, and is the same for all instances so that a shadow iterates in that order too.
-pub(super) fn hash_map_seed() -> (u64, u64) {
-    (KEYS.hash_maps.hash(&[0]), KEYS.hash_maps.hash(&[1]))
+///
+/// A `variant` other than 0 gives another order, to find out whether a result depends on it.
+pub(super) fn hash_map_seed(variant: u64) -> (u64, u64) {
+    let half = |half: u64| {
+        let input = u128::from(variant) << 64 | u128::from(half);
+        KEYS.hash_maps.hash(&input.to_le_bytes())
+    };
+    (half(0), half(1))
 }
 
 /// Tells apart calls that have the same scope and must not draw the same bytes.
@@ -155,7 +161,7 @@ mod tests {
 
     #[test]
     fn different_calls_never_share_a_draw() {
-        let mut seen = BTreeSet::from([seed(7), hash_map_seed().0, hash_map_seed().1]);
+        let mut seen = BTreeSet::from([seed(7), hash_map_seed(0).0, hash_map_seed(0).1]);
         let mut draw = |random: &mut Random, scope: Scope, shared| {
             assert!((0..100).all(|_| seen.insert(random.next(&scope, shared))));
         };

@@ -69,6 +69,10 @@ pub struct VnodeState {
     /// The running call has commands of several vnodes.
     shared: bool,
     pub(super) random: Random,
+    /// Selects the order of the guest's hash maps.
+    pub(super) hash_seed: u64,
+    /// The guest's log lines are dropped.
+    pub(super) quiet: bool,
     /// Host calls made by the running command.
     calls: u32,
     /// Size of the largest set of siblings that the running command has read.
@@ -105,6 +109,8 @@ impl VnodeState {
                 seed: 0,
             },
             shared: false,
+            hash_seed: 0,
+            quiet: false,
             calls: 0,
             sibling_bytes: 0,
             writes: BTreeMap::new(),
@@ -131,6 +137,7 @@ impl VnodeState {
 
     /// Switches to another version of the guest. No command may be running.
     pub fn set_guest(&mut self, guest: Arc<Guest>) {
+        self.memory = Allowance::new(guest.limits());
         self.values.set_guest(guest);
     }
 
@@ -183,6 +190,16 @@ impl VnodeState {
     #[inline]
     pub fn set_shared(&mut self, shared: bool) {
         self.shared = shared;
+    }
+
+    /// Sets whether the guest's log lines are dropped.
+    pub fn set_quiet(&mut self, quiet: bool) {
+        self.quiet = quiet;
+    }
+
+    /// Gives the hash maps of the next instance another order, unless `seed` is 0.
+    pub fn set_hash_seed(&mut self, seed: u64) {
+        self.hash_seed = seed;
     }
 
     pub(super) fn is_shared(&self) -> bool {

@@ -2,6 +2,9 @@
 //!
 //! A Rust guest imports these interfaces for its panic message and its hash maps. The environment is empty, stdin is
 //! closed, stdout and stderr go to the node's log, time is the command's time and randomness comes from `random`.
+//! `wasi:config` gives the configuration of the guest's service.
+
+use std::collections::BTreeMap;
 
 use wasmtime::component::{Linker, LinkerInstance, Resource, ResourceType};
 use wasmtime::{Result, StoreContextMut};
@@ -23,6 +26,7 @@ pub(super) const ALLOWED: &[&str] = &[
     "wasi:io/streams@0.2.",
     "wasi:clocks/monotonic-clock@0.2.",
     "wasi:clocks/wall-clock@0.2.",
+    "wasi:config/store@0.2.",
     "wasi:random/random@0.2.",
     "wasi:random/insecure@0.2.",
     "wasi:random/insecure-seed@0.2.",
@@ -36,6 +40,10 @@ pub(super) trait Stderr {
     fn now_ms(&self) -> u64;
     /// The next 64 bits of the running command's chance.
     fn random(&mut self) -> u64;
+    /// The configuration of the service, if the running call may depend on it.
+    fn config(&self) -> Option<&BTreeMap<String, String>> {
+        None
+    }
     /// The key of the guest's hash maps.
     fn hash_map_seed(&mut self) -> (u64, u64) {
         (self.random(), self.random())
@@ -60,6 +68,7 @@ pub(super) fn add_to_linker<T: Stderr + 'static>(
 ) -> Result<()> {
     cli(linker, version)?;
     io(linker, version)?;
+    config(linker, version)?;
     clocks_and_random(linker, version)
 }
 
@@ -171,6 +180,22 @@ fn io<T: Stderr + 'static>(linker: &mut Linker<T>, version: &str) -> Result<()> 
     )
 }
 
+fn config<T: Stderr + 'static>(linker: &mut Linker<T>, version: &str) -> Result<()> {
+    fn of(state: &impl Stderr) -> Result<&BTreeMap<String, String>, ConfigError> {
+        let why = "describe, merge and migrate must not depend on the configuration";
+        state
+            .config()
+            .ok_or_else(|| ConfigError::Upstream(why.into()))
+    }
+    let mut store = linker.instance(&format!("wasi:config/store@{version}"))?;
+    store.func_wrap("get", |store: StoreContextMut<'_, T>, (key,): (String,)| {
+        Ok((of(store.data()).map(|all| all.get(&key).cloned()),))
+    })?;
+    store.func_wrap("get-all", |store: StoreContextMut<'_, T>, (): ()| {
+        Ok((of(store.data()).map(|all| Vec::from_iter(all.clone())),))
+    })
+}
+
 fn clocks_and_random<T: Stderr + 'static>(linker: &mut Linker<T>, version: &str) -> Result<()> {
     let mut monotonic = linker.instance(&format!("wasi:clocks/monotonic-clock@{version}"))?;
     monotonic.func_wrap("now", |store: StoreContextMut<'_, T>, (): ()| {
@@ -238,6 +263,17 @@ enum StreamError {
     LastOperationFailed(Resource<IoError>),
     #[component(name = "closed")]
     Closed,
+}
+
+/// `error` of wasi:config.
+#[derive(wasmtime::component::ComponentType, wasmtime::component::Lower)]
+#[component(variant)]
+enum ConfigError {
+    #[component(name = "upstream")]
+    Upstream(String),
+    #[component(name = "io")]
+    #[allow(dead_code, reason = "only part of the type")]
+    Io(String),
 }
 
 /// `datetime` of wasi:clocks.

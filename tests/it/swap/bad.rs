@@ -1,15 +1,22 @@
-//! Versions that are worse: the canaries find out, and everything goes back without anybody asking for it.
+//! Unguarded rollouts of bad versions: the canaries detect them, and the rollout is rolled back.
 
 use tests::resp::{Reply, line};
 use tests::{Cluster, Node, eventually};
 
-use super::{AT_ANY_PACE, all_run, cluster, guest, replace_at_once, rollout};
+use super::{AT_ANY_PACE, all_run, cluster, guest, rollout};
 
 const MEMORY: &[&str] = &["--storage", "memory", "--rollout-commands-min", "200"];
 
 /// Begins a rollout that has time to be watched.
 fn begin(node: &Node, make: &str) {
-    node.must(&["guest", "upgrade", &guest(make), "--soak", "1h"]);
+    node.must(&[
+        "guest",
+        "upgrade",
+        &guest(make),
+        "--soak",
+        "1h",
+        "--unguarded",
+    ]);
 }
 
 /// Calls a command on many keys, whose partitions are everywhere, until the rollout has gone back. What it answers is not looked at:
@@ -227,7 +234,8 @@ fn with_too_little_traffic_a_stage_says_so() {
     assert_eq!(rollout(node)["state"], "paused");
     node.must(&["guest", "rollback"]);
     all_run(cluster.nodes(), "1.0.0");
-    let shown = replace_at_once(node, "clerk-two", "1s");
+    let how = ["--all-at-once", "--soak", "1s", "--wait", "--unguarded"];
+    let shown = node.must(&[&["guest", "upgrade", &guest("clerk-two")][..], &how].concat());
     assert!(
         shown.contains("too few commands came to judge it"),
         "{shown}"

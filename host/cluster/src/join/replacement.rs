@@ -73,7 +73,7 @@ impl Cluster {
             *self.lost_voter.slot() = Some(old.card.number);
         }
         // After the step above, without which a cluster of two could not mark the member down.
-        let n = self.replicas.values().copied().min();
+        let n = self.replicas_under(view.map()).into_values().min();
         let n = n.unwrap_or_else(|| view.map().n());
         if old.status != MemberStatus::Down && holds_only_copy(view.ring().owners(), node, n) {
             return Answer::Failed(format!(

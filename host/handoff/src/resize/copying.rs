@@ -160,9 +160,10 @@ impl Resizer {
         drop(self.runtime.scheduler.cells().remove(number));
         let service = self
             .runtime
-            .services()
-            .get(self.runtime.scheduler.cells().service_of(number));
-        let name = service.map(|service| service.name()).unwrap_or_default();
+            .service_at(self.runtime.scheduler.cells().service_of(number));
+        let name = service
+            .map(|service| service.storage_name())
+            .unwrap_or_default();
         let forgotten = self.runtime.engine.forget(name, partition.id());
         forgotten.map_err(|error| Failure::of_store(&error, partition))
     }

@@ -9,7 +9,7 @@ use vnode_runtime::scheduler::vnodes;
 pub(crate) fn place_vnodes(runtime: &Runtime, size: RingSize) -> Result<(), Failure> {
     open_cells(runtime, size)?;
     let mut places = Vec::new();
-    for service in 0..runtime.services().len() {
+    for service in runtime.services().map(|service| usize::from(service.index)) {
         let partitions = size.partitions();
         places.extend(partitions.map(|partition| (service, partition)));
     }
@@ -29,8 +29,7 @@ pub(crate) fn place_closed(runtime: &Runtime, size: RingSize) -> Result<(), Fail
     }
     let known = runtime.engine.partitions().into_iter();
     let places = known.filter_map(|(name, partition)| {
-        let mut services = runtime.services().iter();
-        let service = services.position(|service| service.name() == name)?;
+        let service = runtime.registry.stored_as(&name)?.index.into();
         let partition = PartitionId::from_id(partition);
         size.contains(partition).then_some((service, partition))
     });
@@ -60,13 +59,13 @@ fn place_at(
     let named: Vec<(&str, u16)> = places
         .iter()
         .filter_map(|(service, partition)| {
-            Some((runtime.services().get(*service)?.name(), partition.id()))
+            Some((runtime.service_at(*service)?.storage_name(), partition.id()))
         })
         .collect();
     let failed = |error| Failure::of_store(&error, size.at(0));
     let stores = runtime.engine.open_all(&named).map_err(failed)?;
     for ((service, partition), store) in places.into_iter().zip(stores) {
-        if let Some(of) = runtime.services().get(service) {
+        if let Some(of) = runtime.service_at(service) {
             let vnode = vnodes::create(runtime, of, (size, partition), store).map_err(failed)?;
             runtime
                 .scheduler

@@ -214,7 +214,7 @@ pub fn dispatch(
 
 /// Whether this is the beginning of an HTTP request that has a body or of its header. A web page may have a browser send
 /// one here, and what stands in its body must not pass for commands; Redis ends such a connection as well.
-fn is_http(name: &[u8]) -> bool {
+pub fn is_http(name: &[u8]) -> bool {
     [&b"POST"[..], b"Host:"]
         .iter()
         .any(|first| name.eq_ignore_ascii_case(first))

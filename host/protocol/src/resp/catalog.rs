@@ -81,6 +81,15 @@ impl Catalog {
         services: Vec<Arc<Descriptor>>,
         offered: impl Fn(GuestCommand) -> bool,
     ) -> Self {
+        Self::naming(services, offered, |_, _| true)
+    }
+
+    /// The same, where a command only competes for its short name if `may_shorten` says so.
+    pub fn naming(
+        services: Vec<Arc<Descriptor>>,
+        offered: impl Fn(GuestCommand) -> bool,
+        may_shorten: impl Fn(&Descriptor, &CommandSpec) -> bool,
+    ) -> Self {
         let mut catalog = Self {
             services,
             names: HashMap::default(),
@@ -88,15 +97,18 @@ impl Catalog {
         for builtin in builtin::TABLE {
             catalog.claim(builtin.name, Target::Builtin(builtin));
         }
-        for naming in [full_name, short_name] {
+        for short in [false, true] {
             for (service, descriptor) in catalog.services.clone().iter().enumerate() {
                 for (command, spec) in descriptor.commands.iter().enumerate() {
                     let guest = GuestCommand { service, command };
-                    if !offered(guest) {
-                        continue;
-                    }
-                    let target = Target::Guest(guest);
-                    catalog.claim(&naming(descriptor, spec), target);
+                    let name = match short {
+                        _ if !offered(guest) => continue,
+                        false => full_name(descriptor, spec),
+                        true if builtin::is_http(spec.name.as_bytes()) => continue,
+                        true if may_shorten(descriptor, spec) => short_name(descriptor, spec),
+                        true => continue,
+                    };
+                    catalog.claim(&name, Target::Guest(guest));
                 }
             }
         }
@@ -110,6 +122,18 @@ impl Catalog {
     /// The services in order.
     pub fn services(&self) -> &[Arc<Descriptor>] {
         &self.services
+    }
+
+    /// The services that offer a command, in order.
+    pub(super) fn offered_services(&self) -> impl Iterator<Item = &Arc<Descriptor>> {
+        let offers = |service: usize, descriptor: &Descriptor| {
+            descriptor.commands.iter().any(|spec| {
+                let found = self.find(full_name(descriptor, spec).as_bytes());
+                matches!(found, Some(Target::Guest(guest)) if guest.service == service)
+            })
+        };
+        let services = self.services.iter().enumerate();
+        services.filter_map(move |(service, one)| offers(service, one).then_some(one))
     }
 
     /// Who answers to that name, whatever its case. Allocates nothing.

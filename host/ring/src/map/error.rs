@@ -10,6 +10,7 @@ use crate::index::{PartitionId, RingSize};
 use crate::member::MemberStatus;
 use crate::ring::NodeName;
 use crate::rollout::RolloutError;
+use crate::service::ServiceError;
 
 /// Why an event does not happen. The words are for operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -121,4 +122,7 @@ pub enum MapError {
     /// The ring cannot be resized, or is being resized and something else has to wait.
     #[error(transparent)]
     Resize(#[from] ResizeError),
+    /// A service cannot be deployed, changed or removed.
+    #[error(transparent)]
+    Service(#[from] ServiceError),
 }

@@ -15,9 +15,20 @@ impl ClusterMap {
         if !finds_rows || !knows_copies {
             return Some("a resize of the ring".into());
         }
+        let hosted = self.services.hosted().into_iter();
+        let mut deployed = hosted.map(|(name, entry)| (name, entry.generation));
+        if let Some((service, _)) = deployed.find(|(service, generation)| {
+            let theirs = recovered.services.get(service);
+            theirs.is_some_and(|theirs| theirs.generation < *generation)
+        }) {
+            return Some(format!("a purge of {service}"));
+        }
         let (service, _) = self.versions.iter().find(|(service, ours)| {
-            let theirs = recovered.versions.get(*service);
-            theirs.is_none_or(|theirs| theirs.ceiling() < ours.ceiling())
+            match recovered.versions.get(*service) {
+                Some(theirs) => theirs.ceiling() < ours.ceiling(),
+                // A service that the recovered map lacks is adopted again.
+                None => ours.rollout().is_some() && recovered.services.get(service).is_none(),
+            }
         })?;
         Some(format!("a rollout of {service}"))
     }

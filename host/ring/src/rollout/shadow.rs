@@ -152,6 +152,11 @@ pub fn breach(
             && !expected.has(command)
     };
     let (command, found) = compared.iter().find(breaches)?;
+    Some(describe(command, found))
+}
+
+/// Says how often a command differed, with an example.
+pub(super) fn describe(command: &str, found: &Compared) -> String {
     let Tally {
         compared, differ, ..
     } = found.tally;
@@ -168,10 +173,10 @@ pub fn breach(
         } = example;
         format!(" ({command} {key}: {what} {running}, the old version {shadow})")
     });
-    Some(format!(
+    format!(
         "{differ} of {compared} {command} did not end as with the old version{}",
         example.unwrap_or_default()
-    ))
+    )
 }
 
 /// Why a new version has to go back that runs with the old one as its shadow, if it is too slow: of some command, the fastest calls

@@ -21,6 +21,15 @@ pub struct Versions {
 }
 
 impl Versions {
+    /// The versions of a service that has had no rollout.
+    pub(crate) fn only(current: Release) -> Versions {
+        Versions {
+            current,
+            rollout: None,
+            past: Vec::new(),
+        }
+    }
+
     /// The version that was agreed on last; while a rollout is not over, the one that it comes from.
     #[must_use]
     pub fn current(&self) -> &Release {
@@ -187,11 +196,7 @@ fn begin(
                     wanted: short(&from.digest),
                 });
             }
-            Versions {
-                current: from.clone(),
-                rollout: None,
-                past: Vec::new(),
-            }
+            Versions::only(from.clone())
         }
     };
     if versions.current.digest != from.digest {

@@ -139,7 +139,7 @@ pub struct Connections {
 impl Connections {
     pub(crate) fn new(runtime: Arc<Runtime>, inbox: Arc<Inbox>, index: usize) -> Connections {
         Connections {
-            tally: Tally::new(index, runtime.services().len()),
+            tally: Tally::new(index),
             runtime,
             inbox,
             index,
@@ -195,7 +195,7 @@ impl Connections {
         let Some((target, ended)) = state.fulfil(seq, reply) else {
             return;
         };
-        let Some(service) = self.runtime.services().get(target.service) else {
+        let Some(service) = self.runtime.service_at(target.service) else {
             return;
         };
         self.tally.count(service, target.command, ended);

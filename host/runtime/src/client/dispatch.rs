@@ -329,7 +329,7 @@ impl Task {
         time: Time,
         silent: bool,
     ) {
-        let service = self.runtime.services().get(target.service);
+        let service = self.runtime.service_at(target.service);
         let (Some(service), Some(spec)) = (service, command_table.spec(target)) else {
             return self.answer(Failure::Usage("no such command".into()).into(), silent);
         };

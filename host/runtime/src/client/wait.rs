@@ -24,7 +24,7 @@ impl Task {
         consistency: &Consistency,
     ) {
         let executor = self.executor.borrow();
-        if let Some(service) = self.runtime.services().get(target.service)
+        if let Some(service) = self.runtime.service_at(target.service)
             && let Some(origin) = executor.runner_of(range, consistency.n.into())
         {
             let writes = &mut self.connection.state.borrow_mut().writes;
@@ -38,7 +38,7 @@ impl Task {
         let command_table = self.executor.borrow().command_table();
         let usual = self.runtime.registry.consistency(&command_table, *target);
         let (Some(service), Some(spec), Ok(consistency)) = (
-            self.runtime.services().get(target.service),
+            self.runtime.service_at(target.service),
             command_table.spec(*target),
             command.wishes.over(usual),
         ) else {

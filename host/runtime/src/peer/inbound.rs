@@ -4,6 +4,7 @@
 //! replies go back as they come, each with the name of its command.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use crate::Runtime;
 use crate::client::connection::HOLD;
 use crate::client::outbox::{EAGER_BYTES, Outbox};
 use crate::peer::frame::{self, Asked, Command, ServiceNames};
+use crate::peer::names::PeerNames;
 use crate::peer::net::{self, Detached, OwnedReadHalf, OwnedWriteHalf};
 use crate::scheduler::executor::Executor;
 use crate::scheduler::inbox::{Inbox, Message};
@@ -32,6 +34,11 @@ const COMMANDS_MAX: usize = 64 * 1024;
 const OUT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Room for one read.
 const READ_BYTES: usize = 64 * 1024;
+
+/// Commands of one link that wait for their service to be installed; beyond: `TRYAGAIN`.
+const EARLY_MAX: usize = 1024;
+/// How often those are tried again.
+const EARLY_RETRY: Duration = Duration::from_millis(10);
 
 /// So long a link may be left unread because it is to move. It brings the commands of many clients.
 const MOVES_WITHIN: Duration = Duration::from_millis(10);
@@ -305,17 +312,12 @@ pub(crate) fn accept(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, arriv
         inbox: Arc::clone(inbox),
         runtime,
         link,
-        names: RefCell::new(names),
-        services: RefCell::default(),
+        names: RefCell::new(PeerNames::new(names)),
+        early: RefCell::default(),
+        retry_at: Cell::new(read),
         read: Cell::new(read),
     };
     tokio::task::spawn_local(task.run(reader, unread));
-}
-
-/// A service of the sender: its position here, and those of its commands.
-struct Known {
-    service: u16,
-    commands: Vec<Option<u16>>,
 }
 
 struct Task {
@@ -323,10 +325,11 @@ struct Task {
     inbox: Arc<Inbox>,
     runtime: Arc<Runtime>,
     link: Rc<Inbound>,
-    /// The sender's services with their commands, by its positions.
-    names: RefCell<Vec<ServiceNames>>,
-    /// The same, as ours.
-    services: RefCell<Vec<Option<Known>>>,
+    names: RefCell<PeerNames>,
+    /// Commands for services that this node is about to run, with the epochs of their senders.
+    early: RefCell<VecDeque<(Box<Request>, u64)>>,
+    /// When those are tried again.
+    retry_at: Cell<Instant>,
     /// When something was read last.
     read: Cell<Instant>,
 }
@@ -343,7 +346,7 @@ impl Task {
             inbox.send(Message::Peer(Box::new(Arriving {
                 node: link.node,
                 stream,
-                names: self.names.into_inner(),
+                names: self.names.into_inner().into_announced(),
                 end: link.end.get(),
                 unread,
                 read: self.read.get(),
@@ -359,6 +362,7 @@ impl Task {
     ) -> Option<usize> {
         let link = &self.link;
         while !link.dead.get() {
+            let waiting = self.retry_early();
             let moves = link.moves_to.get();
             let (to, until) = moves.unzip();
             if to.is_some() && link.is_quiet() {
@@ -389,6 +393,7 @@ impl Task {
                 },
                 _ = link.writer.socket().writable(), if blocked => link.flush(),
                 () = link.progress.given() => {}
+                () = sleep_until(self.retry_at.get()), if waiting => {}
                 () = sleep_until(until.unwrap_or_else(|| self.read.get())), if moves.is_some() => {
                     link.moves_to.set(None);
                 }
@@ -407,8 +412,7 @@ impl Task {
             match asked? {
                 Asked::Services(end, names) => {
                     self.link.end.set(end);
-                    *self.services.borrow_mut() = self.known(&names);
-                    *self.names.borrow_mut() = names;
+                    *self.names.borrow_mut() = PeerNames::new(names);
                 }
                 Asked::Command(mut command) => {
                     // Rows are welcome however late. A command whose sender has given it up must not undo what came after.
@@ -420,50 +424,6 @@ impl Task {
             }
         }
         Ok(())
-    }
-
-    /// What we call the sender's services and commands.
-    fn known(&self, names: &[ServiceNames]) -> Vec<Option<Known>> {
-        let services = self.runtime.services();
-        let of = |(name, commands): &ServiceNames| {
-            let service = services.iter().find(|service| service.name() == name)?;
-            let commands = commands.iter();
-            Some(Known {
-                service: service.index,
-                commands: commands.map(|name| service.command_number(name)).collect(),
-            })
-        };
-        names.iter().map(of).collect()
-    }
-
-    /// What the service and the command of a request are called here.
-    fn target(&self, request: &Request) -> Option<(u16, u16)> {
-        self.known_as(request).or_else(|| {
-            // A version may have come since that has it.
-            *self.services.borrow_mut() = self.known(&self.names.borrow());
-            self.known_as(request)
-        })
-    }
-
-    fn known_as(&self, request: &Request) -> Option<(u16, u16)> {
-        let services = self.services.borrow();
-        let known = services.get(usize::from(request.service))?.as_ref()?;
-        if !request.work.is_named() {
-            return Some((known.service, 0));
-        }
-        let commands = known.commands.get(usize::from(request.command))?;
-        Some((known.service, (*commands)?))
-    }
-
-    /// What is not known here, in the words of the node that asks.
-    fn asked_for(&self, request: &Request) -> String {
-        let (names, services) = (self.names.borrow(), self.services.borrow());
-        let at = usize::from(request.service);
-        let service = names.get(at).map_or("that service", |(name, _)| name);
-        match services.get(at) {
-            Some(Some(_)) => format!("that command of {service}"),
-            _ => service.to_owned(),
-        }
     }
 
     fn command(&self, command: Command) {
@@ -494,16 +454,81 @@ impl Task {
             let failure = Failure::Usage(format!("{} is no member of this cluster", link.node));
             return executor.replies.fail(reply_to, &failure);
         }
-        let Some((service, command)) = self.target(&request) else {
-            let me = executor.view.me();
-            let failure =
-                Failure::Usage(format!("{me} does not serve {}", self.asked_for(&request)));
-            return executor.replies.fail(reply_to, &failure);
-        };
-        (request.service, request.command) = (service, command);
         request.reply_to = reply_to;
-        executor.serve(request, epoch);
+        let mut early = self.early.borrow_mut();
+        // It must not overtake one that waits.
+        let waits = match early
+            .iter()
+            .any(|(other, _)| other.service == request.service)
+        {
+            true => Some(request),
+            false => self.serve_command(&mut executor, request, epoch),
+        };
+        match waits {
+            Some(request) if early.len() < EARLY_MAX => early.push_back((request, epoch)),
+            Some(request) => refuse_early(&mut executor, request),
+            None => {}
+        }
     }
+
+    /// Hands a command to the executor, or gives it back if its service is not installed here yet.
+    fn serve_command(
+        &self,
+        executor: &mut Executor,
+        mut request: Box<Request>,
+        epoch: u64,
+    ) -> Option<Box<Request>> {
+        let mut names = self.names.borrow_mut();
+        if let Some(target) = names.translate(&self.runtime.registry, &request) {
+            (request.service, request.command) = target;
+            executor.serve(request, epoch);
+            return None;
+        }
+        let (view, service) = (self.runtime.view(), names.service_of(&request));
+        let is_installed = self.runtime.registry.stored_as(service).is_some();
+        let is_deployed = view.map().services().stored_as(service).is_some();
+        if !is_installed && (is_deployed || epoch > view.map().epoch()) {
+            return Some(request);
+        }
+        let what = if is_installed { "that command of " } else { "" };
+        let failure = Failure::Usage(format!("{} does not serve {what}{service}", view.me()));
+        executor.replies.fail(request.reply_to, &failure);
+        None
+    }
+
+    /// Serves the commands whose service has been installed. Returns whether others still wait.
+    fn retry_early(&self) -> bool {
+        let mut early = self.early.borrow_mut();
+        if !early.is_empty() && Instant::now() >= self.retry_at.get() {
+            let (mut executor, now) = (self.executor.borrow_mut(), Instant::now());
+            self.retry_at.set(now + EARLY_RETRY);
+            for (request, epoch) in std::mem::take(&mut *early) {
+                if request.is_late(now) {
+                    refuse_early(&mut executor, request);
+                } else if early
+                    .iter()
+                    .any(|(other, _)| other.service == request.service)
+                {
+                    early.push_back((request, epoch));
+                } else if let Some(request) = self.serve_command(&mut executor, request, epoch) {
+                    early.push_back((request, epoch));
+                }
+            }
+            self.inbox.wake();
+        }
+        !early.is_empty()
+    }
+}
+
+fn refuse_early(executor: &mut Executor, request: Box<Request>) {
+    let failure = Failure::Refused {
+        code: "TRYAGAIN".into(),
+        message: format!(
+            "{} is still fetching the service; retry",
+            executor.view.me()
+        ),
+    };
+    executor.replies.fail(request.reply_to, &failure);
 }
 
 /// Reads all that is there, and says whether the link ends with it: then its node has given up whatever it had asked, and keeps hints

@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use vnode::failure::Failure;
-use vnode_ring::{NodeName, PartitionId};
+use vnode_ring::{NodeName, PartitionId, Release};
 
-use self::messages::Verify;
+use self::messages::{UndoRpc, Verify};
 use crate::Runtime;
 use crate::peer::health::PeerReport;
 use crate::peer::rpc::messages::{ComponentRpc, Receive};
@@ -55,6 +55,14 @@ pub enum Rpc {
     Manifest(Manifest),
     /// Which rows of a restored copy it holds unchanged.
     Verify(Verify),
+    /// To fetch and compile a component that is about to be deployed.
+    Prepare(Release),
+    /// Whether it runs a service as the map of this epoch says.
+    Applied(String, u64),
+    /// What the guard of a service's rollout, by its number, has found.
+    Findings(String, u64),
+    /// For keys that a rolled-back version wrote.
+    Undo(UndoRpc),
 }
 
 /// Asks another node for something that it knows. `None` when it does not answer soon, or does not understand.
@@ -74,9 +82,19 @@ pub async fn call_optional<T: for<'a> Deserialize<'a>>(
     node: &NodeName,
     ask: &Rpc,
 ) -> Result<Option<T>, String> {
+    call_optional_within(runtime, node, ask, RPC_WITHIN).await
+}
+
+/// The same with another time limit.
+pub async fn call_optional_within<T: for<'a> Deserialize<'a>>(
+    runtime: &Runtime,
+    node: &NodeName,
+    ask: &Rpc,
+    within: Duration,
+) -> Result<Option<T>, String> {
     let answer = runtime
         .cluster
-        .ask_vnodes(node, to_bytes(ask), Instant::now() + RPC_WITHIN)
+        .ask_vnodes(node, to_bytes(ask), Instant::now() + within)
         .await;
     let answer = from_bytes::<Result<T, String>>(&answer.map_err(|error| error.to_string())?);
     Ok(answer.map_err(|failure| failure.to_string())?.ok())

@@ -13,6 +13,7 @@ use vnode::request::Consistency;
 use vnode::service::Service;
 use vnode_protocol::descriptor::{CommandSpec, Descriptor};
 use vnode_protocol::resp::catalog::{Catalog, GuestCommand};
+use vnode_ring::service::State;
 use vnode_ring::{ClusterMap, PartitionId, RingSize, Versions};
 
 /// The commands of all services.
@@ -50,12 +51,25 @@ impl CommandTable {
             .collect();
         let described = services.iter().zip(&offers);
         let described = described.map(|(service, offer)| offer.descriptor(service));
+        let serves = |service: &Arc<Service>| {
+            let entry = map.services().get(service.name());
+            !service.is_retired() && entry.is_none_or(|entry| entry.state == State::Serving)
+        };
         let offered = |target: GuestCommand| {
             let offer = offers.get(target.service);
-            offer.is_some_and(|offer| offer.of(number(target)).is_some())
+            services.get(target.service).is_some_and(serves)
+                && offer.is_some_and(|offer| offer.of(number(target)).is_some())
+        };
+        let owners = map.services().short_names();
+        let may_shorten = |service: &Descriptor, spec: &CommandSpec| {
+            match owners.get(spec.name.as_str()) {
+                Some(owner) => *owner == service.name,
+                // Until the cluster has adopted services, the first to have a name gets it.
+                None => map.services().get(&service.name).is_none(),
+            }
         };
         CommandTable {
-            catalog: Catalog::offering(described.collect(), offered),
+            catalog: Catalog::naming(described.collect(), offered, may_shorten),
             offers,
             size,
         }
@@ -139,7 +153,7 @@ impl Offer {
     fn new(service: &Service, size: RingSize, versions: Option<&Versions>) -> Offer {
         let n = service.n();
         let of = |guest_version: Option<Arc<GuestVersion>>| {
-            guest_version.unwrap_or_else(|| Arc::clone(service.first()))
+            guest_version.unwrap_or_else(|| service.base_version())
         };
         let Some(versions) = versions else {
             return Offer {

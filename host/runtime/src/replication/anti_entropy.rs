@@ -19,6 +19,7 @@ use vnode_replica::Digests;
 use vnode_ring::{Leaves, PartitionId};
 use vnode_store::{Batch, RowKey};
 
+use crate::replication::activity::Activity;
 use crate::replication::replicas::{self, To, page_words};
 use crate::replication::throttle::Turns;
 use crate::replication::transfer::Amount;
@@ -41,13 +42,14 @@ pub async fn exchange(runtime: Arc<Runtime>) {
     // The range that was compared last: whose they are may change between two turns.
     let mut last = None;
     let mut due = Instant::now();
+    let mut activity = Activity::new(Instant::now());
     loop {
-        let turns = led(&runtime).len().div_ceil(AT_ONCE).max(1);
+        let turns = led(&runtime, &mut activity).len().div_ceil(AT_ONCE).max(1);
         // A turn that took long, because somebody did not answer, is made up for.
         due = (due + ROUND / u32::try_from(turns).unwrap_or(u32::MAX)).max(Instant::now());
         tokio::time::sleep_until(due).await;
         // What came to this node since the last turn is not left to the next one.
-        let mine = led(&runtime);
+        let mine = led(&runtime, &mut activity);
         let place = |(service, range): &(Arc<Service>, PartitionId)| Some((service.index, *range));
         let first = mine.partition_point(|one| place(one) <= last);
         let turn = mine
@@ -64,11 +66,15 @@ pub async fn exchange(runtime: Arc<Runtime>) {
     }
 }
 
-/// The ranges that this node compares: those whose first replica it owns, of services with several.
-fn led(runtime: &Runtime) -> Vec<(Arc<Service>, PartitionId)> {
-    let view = runtime.view();
+/// The ranges that this node compares: those whose first replica it owns, of services with several
+/// that are due.
+fn led(runtime: &Runtime, activity: &mut Activity) -> Vec<(Arc<Service>, PartitionId)> {
+    let (view, now) = (runtime.view(), Instant::now());
+    activity.follow(&view, now);
     let mine = |range: &PartitionId| view.owns(*range);
-    let several = runtime.services().iter().filter(|service| service.n() > 1);
+    let several = runtime
+        .services()
+        .filter(|service| service.n() > 1 && activity.is_due(service, now));
     several
         .flat_map(|service| {
             let ranges = view.ring().size().partitions().filter(mine);

@@ -165,7 +165,10 @@ fn compare(runtime: &Runtime, peer: &NodeName, theirs: Option<&Summary>) {
     let mut hinted = theirs.iter().flat_map(|theirs| &theirs.hinted);
     runtime.replica_state.heard_from(
         peer,
-        hinted.any(|name| runtime.registry.service(name).is_some()),
+        hinted.any(|name| {
+            runtime.view().map().services().stored_as(name).is_some()
+                || runtime.registry.stored_as(name).is_some()
+        }),
     );
 }
 
@@ -193,7 +196,7 @@ fn summary(runtime: &Runtime, peer: &NodeName) -> Result<Summary, String> {
         quarantined: runtime.replica_state.is_quarantined(),
         hinted: hints
             .iter()
-            .map(|hint| hint.service.name().to_owned())
+            .map(|hint| hint.service.storage_name().to_owned())
             .collect(),
     })
 }

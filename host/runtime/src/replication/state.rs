@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use vnode::service::Service;
 use vnode_replica::{ReplicaId, position};
+use vnode_ring::service::storage_name;
 use vnode_ring::{NodeName, PartitionId, View};
 use vnode_store::{Engine, StoreError};
 
@@ -51,7 +52,6 @@ pub struct Manifest {
 
 /// See the module.
 pub struct ReplicaState {
-    services: Vec<Arc<Service>>,
     /// Locked while it is written. A memory store has none.
     file: Mutex<Option<RecordFile>>,
     state: Mutex<State>,
@@ -61,6 +61,7 @@ pub struct ReplicaState {
 }
 
 struct State {
+    services: Vec<Arc<Service>>,
     view: Arc<View>,
     record: Record,
     saved: Record,
@@ -95,9 +96,9 @@ impl ReplicaState {
         let mut record = found.unwrap_or_else(|| first_record(&view, &services, reopened));
         record.lineage.start(run);
         let this = ReplicaState {
-            services,
             file: Mutex::new(file),
             state: Mutex::new(State {
+                services,
                 view: Arc::clone(&view),
                 record,
                 saved,
@@ -127,10 +128,12 @@ impl ReplicaState {
                 let replaces = view.nodes().len() > 1 && state.owns_any();
                 state.record.unverified = replaces && state.reopened;
             }
+            state.services.retain(|service| !service.is_retired());
             state
                 .record
                 .complete
-                .follow(view, &replication(&self.services));
+                .follow(view, &replication(view, &state.services));
+            state.complete_new_services(&before);
             let (members, transfers) = (view.map().members(), view.map().transfers());
             state.arriving.retain(|partition, manifest| {
                 // A sender that was removed by force may not have finished.
@@ -152,6 +155,11 @@ impl ReplicaState {
         });
     }
 
+    /// Includes a service that is about to be served.
+    pub(crate) fn add_service(&self, service: Arc<Service>) {
+        self.change(|state| state.services.push(service));
+    }
+
     /// The view that was adopted last.
     pub(crate) fn view(&self) -> Arc<View> {
         Arc::clone(&self.lock().view)
@@ -160,7 +168,7 @@ impl ReplicaState {
     /// What is complete in a partition that this node hands over.
     pub fn manifest(&self, partition: PartitionId) -> Manifest {
         let state = self.lock();
-        let names = self.services.iter().map(|service| service.name());
+        let names = state.services.iter().map(|service| service.storage_name());
         let complete = names.map(|name| (name.into(), state.record.complete.of(name, partition)));
         Manifest {
             from: state.view.me().clone(),
@@ -187,7 +195,10 @@ impl ReplicaState {
                 if state.era == era && state.view.owns(*partition) {
                     let at = position(state.view.ring().size(), *partition, *range);
                     let one = Positions::default().with(at);
-                    state.record.complete.add(service.name(), *partition, one);
+                    state
+                        .record
+                        .complete
+                        .add(service.storage_name(), *partition, one);
                 }
             }
         });
@@ -195,7 +206,8 @@ impl ReplicaState {
 
     /// The owned partitions with an incomplete replica.
     pub fn incomplete(&self) -> BTreeSet<PartitionId> {
-        let gaps = self.services.iter().flat_map(|service| service.gaps.all());
+        let state = self.lock();
+        let gaps = state.services.iter().flat_map(|service| service.gaps.all());
         gaps.map(|replica| replica.partition).collect()
     }
 
@@ -206,7 +218,8 @@ impl ReplicaState {
     /// get some at once, and a load balancer would be left without a node.
     pub fn is_ready(&self) -> bool {
         let state = self.lock();
-        state.readiness.has_caught_up() || !state.owns_any() && !self.is_quarantined()
+        state.readiness.has_caught_up()
+            || !state.owns_any() && state.runs_all() && !self.is_quarantined()
     }
 
     /// Why incomplete replicas wait, if they do.
@@ -340,15 +353,16 @@ impl ReplicaState {
         let (view, record) = (&state.view, &state.record);
         self.quarantined
             .store(record.suspect_before_ms.is_some(), Ordering::Release);
-        for service in &self.services {
+        for service in &state.services {
             service.gaps.replace(
                 record
                     .complete
-                    .gaps(view, service.name(), service.n())
+                    .gaps(view, service.storage_name(), service.n())
                     .collect(),
             );
         }
-        let complete = self.services.iter().all(|service| service.gaps.is_empty());
+        let complete =
+            state.runs_all() && state.services.iter().all(|service| service.gaps.is_empty());
         let (view, is_complete_owner) = (Arc::clone(view), complete && state.owns_any());
         state.readiness.update(&view, is_complete_owner);
         self.changes.send_replace(());
@@ -368,6 +382,35 @@ impl State {
         self.readiness.reset();
     }
 
+    /// Marks the replicas of newly deployed services as complete: there were no rows to miss. Only
+    /// a node that has caught up knows that a service is new, and not just new to it.
+    fn complete_new_services(&mut self, before: &View) {
+        if !self.readiness.has_caught_up() {
+            return;
+        }
+        for (name, entry) in self.view.map().services().hosted() {
+            let stored = storage_name(name, entry.generation);
+            if before.map().services().stored_as(&stored).is_some() {
+                continue;
+            }
+            let replicas = Positions::all(entry.founding_replicas);
+            let owned = self.view.ring().partitions_of(self.view.me());
+            for partition in
+                owned.filter(|one| before.ring().size().contains(*one) && before.owns(*one))
+            {
+                self.record.complete.add(&stored, partition, replicas);
+            }
+        }
+    }
+
+    /// Whether the node runs every service of its cluster.
+    fn runs_all(&self) -> bool {
+        let all = self.view.map().services();
+        let here = self.services.iter();
+        let here = here.filter(|service| all.stored_as(service.storage_name()).is_some());
+        here.count() == all.hosted().len()
+    }
+
     fn owns_any(&self) -> bool {
         self.view.ring().owners().contains(self.view.me())
     }
@@ -376,7 +419,7 @@ impl State {
 /// The record of a store that has none.
 fn first_record(view: &View, services: &[Arc<Service>], reopened: bool) -> Record {
     let mut record = Record::default();
-    record.complete.follow(view, &replication(services));
+    record.complete.follow(view, &replication(view, services));
     for service in services {
         let complete = match (reopened, view.nodes().len()) {
             // An older release wrote it, most likely with the `n` that the cluster began with.
@@ -388,17 +431,25 @@ fn first_record(view: &View, services: &[Arc<Service>], reopened: bool) -> Recor
         for partition in view.ring().partitions_of(view.me()) {
             record
                 .complete
-                .add(service.name(), partition, Positions::all(complete));
+                .add(service.storage_name(), partition, Positions::all(complete));
         }
     }
     record
 }
 
-fn replication(services: &[Arc<Service>]) -> Vec<(&str, u16)> {
-    services
+/// The `n` of each service by its storage name, of those that the node is still fetching too.
+fn replication(view: &View, services: &[Arc<Service>]) -> BTreeMap<String, u16> {
+    let hosted = view.map().services().hosted().into_iter();
+    let agreed = hosted.map(|(name, entry)| {
+        (
+            storage_name(name, entry.generation),
+            entry.settings.replicas(),
+        )
+    });
+    let here = services
         .iter()
-        .map(|service| (service.name(), service.n()))
-        .collect()
+        .map(|service| (service.storage_name().to_owned(), service.n()));
+    agreed.chain(here).collect()
 }
 
 /// The other members that this node sends writes to.

@@ -112,7 +112,7 @@ impl WriteSet {
         self.follow_resize(view.ring().size());
         let ranges = self.ranges.iter_mut();
         ranges.filter_map(move |(&(service, range), writes)| {
-            let service = runtime.services().get(usize::from(service))?;
+            let service = runtime.service_at(usize::from(service))?;
             let holders = view.holders(range, service.n()).iter().copied();
             let replicas = Replicas {
                 runtime,

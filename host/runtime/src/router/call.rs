@@ -103,7 +103,7 @@ async fn dispatch(
 ) -> Result<Reply, Failure> {
     let command_table = runtime.registry.command_table();
     let (Some(service), Some(spec)) = (
-        runtime.services().get(target.service),
+        runtime.service_at(target.service),
         command_table.spec(target),
     ) else {
         return Err(Failure::Usage("no such command".into()));

@@ -258,7 +258,7 @@ fn replica_for(
     range: PartitionId,
 ) -> Option<Covered> {
     let view = runtime.view();
-    let n = runtime.services().get(target.service)?.n();
+    let n = runtime.service_at(target.service)?.n();
     let holder = runtime
         .peer_health
         .leader(&view, range, n)
@@ -268,7 +268,7 @@ fn replica_for(
 
 /// The primary to try after one that is incomplete; the first again after the last.
 fn covered_after(runtime: &Arc<Runtime>, target: GuestCommand, tried: &Covered) -> Option<Covered> {
-    let (view, n) = (runtime.view(), runtime.services().get(target.service)?.n());
+    let (view, n) = (runtime.view(), runtime.service_at(target.service)?.n());
     let primaries = view
         .holders(tried.range, n)
         .iter()
@@ -305,7 +305,7 @@ fn plan(
 /// Has the vnodes that answer know what the other replicas of their ranges know: one that was away may not, and reads wait for
 /// more than one as well.
 async fn bring_together(runtime: &Arc<Runtime>, target: GuestCommand, plan: &[Covered]) {
-    let Some(service) = runtime.services().get(target.service) else {
+    let Some(service) = runtime.service_at(target.service) else {
         return;
     };
     if runtime
@@ -396,9 +396,8 @@ fn asker(
 ) -> Asker {
     if !covered.here {
         let name = runtime
-            .services()
-            .get(target.service)
-            .map(|service| service.name());
+            .service_at(target.service)
+            .map(|service| service.storage_name());
         return Asker::There(RemoteCoverage {
             cluster: Arc::clone(&runtime.cluster),
             node: covered.node.clone(),
@@ -418,7 +417,7 @@ fn near(
     command: TypedCommand,
 ) -> Near {
     let cell = runtime.scheduler.cell(service, partition);
-    let service = runtime.services().get(service);
+    let service = runtime.service_at(service);
     Near {
         cell,
         inbox: runtime
@@ -444,14 +443,11 @@ async fn page_for(runtime: &Arc<Runtime>, asked: PageRpc) -> Result<CoveragePage
     let view = runtime.view();
     let partition = asked.partition;
     let owned = view.owns(partition);
-    let service = runtime
-        .services()
-        .iter()
-        .position(|service| service.name() == asked.service);
+    let service = runtime.registry.stored_as(&asked.service);
     let (true, Some(service)) = (owned, service) else {
         return Err(Failure::Moving { partition });
     };
-    let near = near(runtime, service, partition, asked.command());
+    let near = near(runtime, service.index.into(), partition, asked.command());
     near.page(asked.cursor).await
 }
 

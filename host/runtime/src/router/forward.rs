@@ -358,11 +358,10 @@ impl Executor {
 
 /// The services of a node with their commands, by position.
 pub(crate) fn service_names(runtime: &Runtime) -> Vec<ServiceNames> {
-    let services = runtime.services().iter();
-    let names = services.map(|service| {
+    let names = runtime.registry.all().map(|service| {
         let commands = service.commands().into_iter();
         (
-            service.name().to_owned(),
+            service.storage_name().to_owned(),
             commands.map(|command| command.name).collect(),
         )
     });

@@ -63,7 +63,7 @@ fn route_any(
     words: &CommandArgs,
 ) -> Result<Route, Failure> {
     let (Some(service), Some(guest_version), Some(spec)) = (
-        runtime.services().get(target.service),
+        runtime.service_at(target.service),
         command_table.guest_version(target.service),
         command_table.spec(target),
     ) else {

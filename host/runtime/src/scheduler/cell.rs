@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::failure::Failure;
+use vnode::guard::{Assignment, GuardState};
 use vnode::request::{Request, Work as Todo};
 use vnode::{Figures, Vnode};
 use vnode_ring::Role;
@@ -19,7 +20,7 @@ use vnode_store::Ahead;
 
 use crate::scheduler::blocking_pool::{PageRequest, Work};
 
-pub use crate::scheduler::cell::table::{CellView, NO_CELL, VnodeTable};
+pub use crate::scheduler::cell::table::{CellView, NO_CELL, SERVICE_SLOTS, VnodeTable};
 
 /// A vnode whose guest overran stays on the slow threads for so long after.
 const APART_FOR: Duration = Duration::from_secs(1);
@@ -57,6 +58,8 @@ pub struct VnodeCell {
     figures: Figures,
     /// The vnode holds rows of ranges that it does not replicate.
     surplus: bool,
+    /// How the vnode was guarded when it last came back.
+    guard: GuardState,
 }
 
 /// What is not taken in.
@@ -226,6 +229,16 @@ impl VnodeCell {
         self.surplus
     }
 
+    /// Whether the vnode had this assignment when it last came back.
+    pub fn runs(&self, assignment: &Assignment) -> bool {
+        self.figures.runs(&assignment.version) && self.guard == assignment.guard_state()
+    }
+
+    /// Whether the vnode is here and [idle](Vnode::check_idle).
+    pub(crate) fn check_idle(&mut self) -> bool {
+        self.vnode.as_mut().is_some_and(|vnode| vnode.check_idle())
+    }
+
     /// False only if the vnode is certain to be empty.
     pub fn may_have_rows(&self) -> bool {
         self.figures.store.bytes > 0 || self.filling || self.is_taken()
@@ -311,6 +324,7 @@ impl VnodeCell {
     pub(crate) fn put_back(&mut self, mut vnode: Box<Vnode>) {
         vnode.note(&mut self.figures);
         self.surplus = vnode.has_surplus();
+        self.guard = vnode.guard_state();
         self.vnode = Some(vnode);
         self.lent = false;
     }

@@ -1,20 +1,19 @@
 //! Creates vnodes with the guest version that the cluster map assigns to them.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use vnode::Vnode;
 use vnode::failure::Failure;
+use vnode::guard::{Assignment, Guard};
 use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
-use vnode_ring::{ClusterMap, NodeName, PartitionId, Release, RingSize};
+use vnode_ring::service::Guarding;
+use vnode_ring::{ClusterMap, NodeName, PartitionId, Release, RingSize, Versions};
 use vnode_store::{Store, StoreError};
 use vnode_wasm::{Values, VnodeState};
 
 use crate::Runtime;
-
-/// How often a task checks whether a vnode is back in its cell.
-const BACK_POLL: Duration = Duration::from_millis(1);
+use crate::scheduler::BACK_POLL;
 
 /// Says that a version of a guest is not on this node.
 pub fn not_here(release: &Release) -> String {
@@ -34,6 +33,9 @@ pub async fn with_vnode<T>(
         if runtime.router.is_draining() {
             return Err(Failure::Draining);
         }
+        if runtime.scheduler.cells().is_retired(number) {
+            return Err(Failure::Usage("the service has been purged".into()));
+        }
         if let Some(done) = runtime.scheduler.cells().with(number, &mut act) {
             runtime.scheduler.wake(number);
             return Ok(done);
@@ -42,8 +44,8 @@ pub async fn with_vnode<T>(
     }
 }
 
-/// A vnode of a partition of a ring of that size. The guest of one that the node owns starts at once, that of another when there
-/// is a command for it. One whose version is not here serves nothing.
+/// A vnode of a partition of a ring of that size. Its guest starts with the first command, or at once
+/// if the node owns the partition and `--vnode` names the service. One whose version is not here serves nothing.
 ///
 /// # Errors
 /// When its store cannot give it a name.
@@ -55,8 +57,7 @@ pub fn create(
 ) -> Result<Vnode, StoreError> {
     let view = runtime.view();
     let owned = view.owns(partition) && !runtime.scheduler.is_filling(partition);
-    let assigned = assigned(view.map(), service, partition);
-    let guest_version = Arc::clone(assigned.as_ref().unwrap_or(service.first()));
+    let guest_version = service.base_version();
     let values = Values::new(
         Arc::clone(&guest_version.guest),
         Arc::clone(&service.schemas),
@@ -68,16 +69,14 @@ pub fn create(
         view.me().as_str().into(),
         store,
     )?;
-    let service = Arc::clone(service);
-    Ok(match assigned {
-        Ok(_) if owned => Vnode::start(service, guest_version, state),
-        Ok(_) => Vnode::resting(service, guest_version, state),
-        Err(why) => {
-            let mut vnode = Vnode::resting(service, guest_version, state);
-            vnode.withhold(&why);
-            vnode
-        }
-    })
+    let mut vnode = Vnode::resting(Arc::clone(service), guest_version, state);
+    let assignment = assignment(view.map(), service, partition);
+    match assignment.and_then(|assignment| vnode.assign(assignment, false)) {
+        Ok(()) if owned && service.flags().is_some() => drop(vnode.try_start()),
+        Ok(()) => {}
+        Err(why) => vnode.withhold(&why),
+    }
+    Ok(vnode)
 }
 
 /// The version that a vnode is to run, or that it is not here.
@@ -86,15 +85,41 @@ pub fn assigned(
     service: &Service,
     partition: PartitionId,
 ) -> Result<Arc<GuestVersion>, String> {
-    let Some(release) = map.assigned(service.name(), partition) else {
-        return Ok(Arc::clone(service.first()));
-    };
-    service
-        .guest_version(&release.digest)
-        .ok_or_else(|| not_here(release))
+    match map.assigned(service.name(), partition) {
+        Some(release) => version_here(service, release),
+        None => Ok(service.base_version()),
+    }
 }
 
-/// Whether a node was started with another version of some guest than a partition runs: then it has to say that it has that one,
+/// That version with its guard. A new version never runs without the old one that is to guard it.
+pub fn assignment(
+    map: &ClusterMap,
+    service: &Service,
+    partition: PartitionId,
+) -> Result<Assignment, String> {
+    let mut assignment = Assignment::plain(assigned(map, service, partition)?);
+    let rollout = map
+        .versions()
+        .get(service.name())
+        .and_then(Versions::under_way);
+    let guarding = map.guarding(service.name());
+    if let Some(rollout) = rollout.filter(|one| one.moved().contains(&partition))
+        && guarding != Guarding::Off
+    {
+        let (old, new) = (version_here(service, &rollout.from)?, &assignment.version);
+        let guard = || Guard::new(rollout.id, &old, new, &rollout.terms.expected);
+        assignment.guard = Some(service.guard_or(rollout.id, guard));
+        assignment.reference = (guarding == Guarding::On).then_some(old);
+    }
+    Ok(assignment)
+}
+
+fn version_here(service: &Service, release: &Release) -> Result<Arc<GuestVersion>, String> {
+    let version = service.guest_version(&release.digest);
+    version.ok_or_else(|| not_here(release))
+}
+
+/// Whether a node was started without some version that a partition runs: then it has to say that it has that one,
 /// too, before the partition goes there.
 pub fn came_with_other_versions(
     runtime: &Runtime,
@@ -105,16 +130,20 @@ pub fn came_with_other_versions(
     let Some(member) = view.map().members().get(node) else {
         return false;
     };
-    member.card.guests.iter().any(|(service, guest)| {
-        let versions = view.map().versions().get(service);
-        versions.is_some_and(|versions| versions.assigned(partition).digest != guest.digest)
+    view.map().versions().iter().any(|(service, versions)| {
+        let started_with = member.card.guests.get(service).map(|guest| &guest.digest);
+        view.map().runs(member, service)
+            && started_with != Some(&versions.assigned(partition).digest)
     })
 }
 
 /// Why a vnode of this partition could not serve it if it came here now: the version of its guest is not here yet.
 pub fn lacks_version(runtime: &Runtime, partition: PartitionId) -> Option<String> {
     let view = runtime.view();
-    let lacking = runtime.services().iter().find(|service| {
+    if let Some(name) = runtime.registry.pending(view.map()).first() {
+        return Some(format!("it does not run {name} yet"));
+    }
+    let lacking = runtime.services().find(|service| {
         let versions = view.map().versions().get(service.name());
         let number = runtime
             .scheduler

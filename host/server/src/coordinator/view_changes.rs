@@ -17,8 +17,6 @@ use vnode_runtime::replication::transfer::Which;
 
 use crate::coordinator::Coordinator;
 
-/// How often it is looked whether a vnode is back in its cell.
-const BACK_POLL: Duration = Duration::from_millis(1);
 /// How often commands that wait for a frozen partition are looked at.
 const LATE_POLL: Duration = Duration::from_millis(100);
 
@@ -28,7 +26,9 @@ impl Vnodes for Coordinator {
     }
 
     fn publish(&self, view: View) {
+        let mut topology = self.runtime.scheduler.topology();
         let (old, view) = (self.runtime.view(), Arc::new(view));
+        registry::follow(&self.runtime, view.map());
         self.runtime.replica_state.follow(&view);
         self.handoff
             .transfers()
@@ -39,6 +39,7 @@ impl Vnodes for Coordinator {
             feed.add("rollout", None, view.map().epoch(), text);
         }
         if old.ring().size() != view.ring().size() {
+            topology.retain_frozen(|_| false);
             return transitions::flip(&self.handoff, old.ring().size(), view);
         }
         let changed = view
@@ -47,10 +48,11 @@ impl Vnodes for Coordinator {
             .partitions()
             .filter(|partition| old.owns(*partition) != view.owns(*partition));
         let (comes, goes): (Vec<_>, Vec<_>) = changed.partition(|partition| view.owns(*partition));
+        topology.retain_frozen(|partition| old.owns(partition) == view.owns(partition));
         for partition in comes {
             transitions::take_over(&self.handoff, partition);
         }
-        if old.map().versions() != view.map().versions() {
+        if old.map().versions() != versions || old.map().services() != view.map().services() {
             registry::refresh_commands(&self.runtime, view.map());
         }
         self.runtime.router.publish(Arc::clone(&view));
@@ -105,13 +107,7 @@ impl Vnodes for Coordinator {
     async fn carry_rest(&self, partition: PartitionId, to: &NodeName) -> bool {
         let scheduler = &self.runtime.scheduler;
         for number in scheduler.cells_of(partition) {
-            while scheduler
-                .cells()
-                .lock(number)
-                .is_some_and(|cell| cell.is_taken())
-            {
-                tokio::time::sleep(BACK_POLL).await;
-            }
+            scheduler.vnode_returned(number).await;
         }
         self.handoff.carry_rest(partition, to).await
     }

@@ -9,6 +9,7 @@ use vnode_api::changes::{self as api, ChangeAction, ChangeOutcome, ChangeRequest
 use vnode_cluster::ProposeError;
 use vnode_cluster::join::JoinError;
 use vnode_handoff::partition_sizes;
+use vnode_ring::service::ServiceError;
 use vnode_ring::{Change, MapError, MapEvent, MemberStatus, NodeName, Staged};
 
 use super::Node;
@@ -165,7 +166,8 @@ fn affordable(node: &Shared, partitions: u16) -> Result<u16, Problem> {
     let refuse = |detail: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail);
     if partitions > present {
         // The old vnodes run until both of their successors have taken over.
-        let at_once = 3 * view.ring().partitions_of(view.me()).count();
+        let at_once =
+            3 * node.runtime().services().len() * view.ring().partitions_of(view.me()).count();
         Capacity::of_process()
             .check(&node.config, at_once)
             .map_err(|shortage| refuse(shortage.to_string()).hint(shortage.hint()))?;
@@ -182,9 +184,9 @@ fn affordable(node: &Shared, partitions: u16) -> Result<u16, Problem> {
 
 /// Replicas of every service. A ring is divided by that number, so there has to be one.
 fn replicas_of_all(node: &Shared) -> Result<u16, Problem> {
-    let services = node.runtime().services();
-    let n = services.first().map_or(1, |service| service.n());
-    match services.iter().find(|service| service.n() != n) {
+    let mut services = node.runtime().services();
+    let n = services.next().map_or(1, |service| service.n());
+    match services.find(|service| service.n() != n) {
         None => Ok(n),
         Some(other) => {
             let (name, found) = (other.name(), other.n());
@@ -192,7 +194,7 @@ fn replicas_of_all(node: &Shared) -> Result<u16, Problem> {
                 "{name} has n={found} and another service n={n}; a ring is resized only if all services have the same, not yet otherwise"
             );
             Err(Problem::new(StatusCode::CONFLICT, detail)
-                .hint("`n` and [service.NAME] in the file of settings say how many replicas a service has"))
+                .hint("`host service set NAME --n N` changes the replicas of a service"))
         }
     }
 }
@@ -231,30 +233,34 @@ pub(super) async fn clear_changes(State(node): Node) -> Result<Json<Cleared>, Pr
 
 /// Commits an event to the cluster map and returns the new epoch.
 pub(super) async fn propose(node: &Shared, event: MapEvent) -> Result<u64, Problem> {
-    let epoch = node
-        .cluster
-        .propose(event)
-        .await
-        .map_err(|error| match error {
-            ProposeError::Refused(error) => refused(error),
-            error => Problem::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()).hint(
-                "`host cluster status` shows who is up; changes need a majority of the voters",
-            ),
-        })?;
+    let epoch = node.cluster.propose(event).await.map_err(not_agreed)?;
     // The client's next request to this node must see the change.
     let mut views = node.runtime().router.views();
     drop(views.wait_for(|view| view.map().epoch() >= epoch).await);
     Ok(epoch)
 }
 
+pub(super) fn not_agreed(error: ProposeError) -> Problem {
+    match error {
+        ProposeError::Refused(error) => refused(error),
+        error => Problem::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+            .hint("`host cluster status` shows who is up; changes need a majority of the voters"),
+    }
+}
+
 pub(super) fn refused(error: MapError) -> Problem {
     let status = match error {
-        MapError::NotMember { .. } => StatusCode::NOT_FOUND,
-        MapError::Location => StatusCode::UNPROCESSABLE_ENTITY,
+        MapError::NotMember { .. } | MapError::Service(ServiceError::Unknown(_)) => {
+            StatusCode::NOT_FOUND
+        }
+        MapError::Location | MapError::Service(ServiceError::Setting(_)) => {
+            StatusCode::UNPROCESSABLE_ENTITY
+        }
         _ => StatusCode::CONFLICT,
     };
     let hint = match error {
         MapError::NothingStaged => "`host cluster --help` lists the changes",
+        MapError::Service(_) => "nothing was changed; `host service list` shows the services",
         MapError::Rollout(_) => "`host guest show` says what runs, and how far a rollout is",
         _ => "`host cluster status` shows the members, `host cluster plan` what is staged",
     };

@@ -1,5 +1,7 @@
 //! The members of the cluster, and draining this one.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -7,6 +9,7 @@ use axum::response::IntoResponse;
 use vnode_api::cluster::{Addresses, Cluster, Member, MemberGuest, Resize};
 use vnode_api::node::Draining;
 use vnode_cluster::FeatureLevel;
+use vnode_ring::service;
 use vnode_ring::{ClusterMap, GuestCard, NodeName, ResizeStage, View};
 
 use super::Node;
@@ -57,7 +60,7 @@ fn members(node: &Shared, view: &View) -> Vec<Member> {
     let members = map.members().iter().map(|(name, member)| {
         let partitions = view.ring().partitions_of(name).count();
         let next = future.iter().filter(|owner| *owner == name).count();
-        let guests = member.card.guests.iter();
+
         let addresses = &member.card.addresses;
         Member {
             name: name.to_string(),
@@ -70,7 +73,7 @@ fn members(node: &Shared, view: &View) -> Vec<Member> {
             partitions,
             next_partitions: next,
             host_version: node.cluster.host_version(name),
-            guests: guests.map(|(name, card)| guest(map, name, card)).collect(),
+            guests: guests(map, &member.card.guests),
             location: member.location.clone(),
             weight: Some(member.weight),
             addresses: Addresses {
@@ -96,6 +99,27 @@ fn resize(resize: &vnode_ring::Resize) -> Resize {
         filled,
         left,
     }
+}
+
+/// The guests that a member serves: those of the cluster, and its own that are not adopted yet.
+fn guests(map: &ClusterMap, own: &BTreeMap<String, GuestCard>) -> Vec<MemberGuest> {
+    let mut cards = own.clone();
+    cards.retain(|name, _| map.services().get(name).is_none());
+    for (name, entry) in map.services().hosted() {
+        if entry.state == service::State::Serving {
+            cards.insert(
+                name.to_owned(),
+                GuestCard {
+                    version: String::new(),
+                    digest: String::new(),
+                },
+            );
+        }
+    }
+    cards
+        .iter()
+        .map(|(name, card)| guest(map, name, card))
+        .collect()
 }
 
 /// The version that the cluster has agreed on, or else the one that the member was started with.

@@ -191,7 +191,8 @@ fn parse_since(text: &str) -> Result<u64, Problem> {
 }
 
 fn sample(node: &Shared, taken: &crate::stats::Sample) -> Sample {
-    let services = node.runtime().services().iter().zip(&taken.services);
+    let services = node.runtime().registry.all().zip(&taken.services);
+    let services = services.filter(|(service, _)| !service.is_retired());
     let services = services.map(|(service, counts)| {
         let counts = ServiceSample {
             commands: counts.commands,

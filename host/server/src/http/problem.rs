@@ -30,11 +30,6 @@ impl Problem {
         }
     }
 
-    /// Whether the request may be heard another time, or may even have been.
-    pub(super) fn is_unavailable(&self) -> bool {
-        self.status == StatusCode::SERVICE_UNAVAILABLE
-    }
-
     /// Adds what to do next.
     pub(super) fn hint(mut self, hint: impl Into<String>) -> Problem {
         self.hint = hint.into();

@@ -64,7 +64,7 @@ pub(super) async fn preflist(
     })?;
     let service = match &query.service {
         Some(name) => node.runtime().registry.service(name),
-        None => node.runtime().services().first(),
+        None => node.serving().first().copied(),
     };
     let name = query.service.as_deref().unwrap_or_default();
     let service = service.ok_or_else(|| services::not_found(&node, name))?;

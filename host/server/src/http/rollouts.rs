@@ -13,9 +13,12 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use vnode::guest_version::GuestVersion;
 use vnode::service::Service;
-use vnode_api::rollout::{self as api, Component, RolloutAction, RolloutPlan, RolloutQuery};
+use vnode_api::rollout::{
+    self as api, ActionQuery, Component, RolloutAction, RolloutPlan, RolloutQuery,
+};
 use vnode_protocol::descriptor::changes::Changes;
 use vnode_ring::rollout::shadow::Expected;
+use vnode_ring::service::Guarding;
 use vnode_ring::{
     FIRST_SCHEMA, MapEvent, NodeName, Release, Rollout, RolloutEvent, Stage, Terms, Versions, View,
 };
@@ -23,6 +26,7 @@ use vnode_rollout::driver::nodes;
 use vnode_wasm::Guest;
 
 use super::changes::propose;
+use super::deploys::{self, unfit};
 use super::problem::Problem;
 use super::{Node, services};
 use crate::shared::Shared;
@@ -58,12 +62,9 @@ pub(super) async fn start_rollout(
 ) -> Result<Response, Problem> {
     let Query(query) = query.map_err(|rejection| {
         Problem::new(rejection.status(), rejection.body_text())
-            .hint("the parameters are canary=PERCENT, all_at_once=true, soak_ms=N, force=true, expect_divergence=COMMANDS and plan=true")
+            .hint("the parameters are canary=PERCENT, all_at_once=true, soak_ms=N, force=true, expect_divergence=COMMANDS, unguarded=true and plan=true")
     })?;
-    let body = body.map_err(|rejection| {
-        Problem::new(rejection.status(), rejection.body_text())
-            .hint("the body is the component; component_bytes_max is the most that a node takes")
-    })?;
+    let body = deploys::component(body)?;
     let service = services::find(&node, &service)?;
     let guest = load(&node, &service, body.clone()).await?;
     let view = node.runtime().view();
@@ -74,10 +75,10 @@ pub(super) async fn start_rollout(
         guest.stores_from(),
     );
     let terms = terms(&node, &service, &query, &guest)?;
-    let (from, to) = (release(&from.guest), release(&guest));
+    let (from, to) = (from.guest.release(), guest.release());
     changes.needs_force.extend(unseen(&view, &to));
     if query.plan {
-        let plan = report::plan(
+        let mut plan = report::plan(
             &view,
             &service,
             (&from, &to),
@@ -85,6 +86,11 @@ pub(super) async fn start_rollout(
             changes,
             guest.migrates(),
         );
+        let obstacle = node.rollouts().cannot_guard(&from, &to);
+        plan.guarded = !query.unguarded && obstacle.is_none();
+        let obstacle = obstacle.filter(|_| !query.unguarded);
+        plan.warnings
+            .extend(obstacle.map(|why| format!("the rollout cannot be guarded: {why}")));
         return Ok(Json(plan).into_response());
     }
     if !changes.needs_force.is_empty() && !query.force {
@@ -95,21 +101,11 @@ pub(super) async fn start_rollout(
         )
         .hint("`host guest plan FILE` shows all changes; --force says that they are known"));
     }
-    let mut kept = node.rollouts().keep_versions().await;
-    keep(&node, &service, guest, body).await?;
-    let event = RolloutEvent::Begun {
-        from,
-        to,
-        terms,
-        by: node.name.clone(),
-    };
-    let begun = happen(&node, &service, event).await;
-    // What nobody has refused may still begin, and this may be the only node that has the component.
-    if !begun.as_ref().is_err_and(Problem::is_unavailable) {
-        kept.clear();
-    }
-    drop(kept);
-    begun?;
+    let how = (terms, !query.unguarded);
+    let begun = node
+        .rollouts()
+        .begin_rollout(&service, from, (guest, body), how);
+    begun.await.map_err(deploys::refused)?;
     let rollout = shown(&node, &service).await?;
     Ok((StatusCode::ACCEPTED, Json(rollout)).into_response())
 }
@@ -135,53 +131,29 @@ pub(super) async fn load(
     service: &Arc<Service>,
     body: Bytes,
 ) -> Result<Arc<Guest>, Problem> {
-    let unfit = |why: String| {
-        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why)
-            .hint("`host inspect FILE` and `host check FILE` tell more of a component")
-    };
-    let components = Arc::clone(node.rollouts().components());
-    let loaded = tokio::task::spawn_blocking(move || components.load(&body)).await;
-    let guest = match loaded {
-        Ok(Ok(guest)) => guest,
-        Ok(Err(error)) => return Err(unfit(error.to_string())),
-        Err(error) => return Err(unfit(error.to_string())),
-    };
+    let guest = node.rollouts().load(body).await.map_err(unfit)?;
     let checked = node.rollouts().check_version(service, &guest).await;
     checked.map_err(unfit)?;
     let n = guest.descriptor().quorum.n;
     let has = u32::from(service.n());
-    match n.filter(|n| *n != has && u32::from(node.runtime().view().map().n()) != has) {
+    let view = node.runtime().view();
+    let is_pinned = view
+        .map()
+        .services()
+        .get(service.name())
+        .is_some_and(|entry| entry.pinned);
+    match n.filter(|n| *n != has && u32::from(view.map().n()) != has && !is_pinned) {
         Some(n) => Err(unfit(format!(
-            "the component wants n={n}, and keys of the service have {has} replicas; a rollout cannot change that"
+            "the component wants n={n}, and keys of the service have {has} replicas; a rollout cannot change that, `host service set --n` can"
         ))),
         None => Ok(guest),
     }
 }
 
-/// Keeps a component where other nodes get it from.
-async fn keep(
-    node: &Shared,
-    service: &Service,
-    guest: Arc<Guest>,
-    bytes: Bytes,
-) -> Result<(), Problem> {
-    let (components, kept) = (Arc::clone(node.rollouts().components()), Arc::clone(&guest));
-    let written = tokio::task::spawn_blocking(move || components.keep(&kept, &bytes)).await;
-    let written = written.map_err(|error| error.to_string());
-    written
-        .and_then(|written| written.map_err(|error| error.to_string()))
-        .map_err(|why| {
-            Problem::new(StatusCode::INTERNAL_SERVER_ERROR, why)
-                .hint("the component could not be kept, so nothing was begun; look at the disk of this node")
-        })?;
-    node.rollouts().add_version(service, guest);
-    Ok(())
-}
-
 /// What runs now, which a rollout would replace.
 pub(super) fn served(view: &View, service: &Service) -> Result<Arc<GuestVersion>, Problem> {
     let Some(versions) = view.map().versions().get(service.name()) else {
-        return Ok(Arc::clone(service.first()));
+        return Ok(service.base_version());
     };
     let release = match versions.under_way() {
         Some(rollout) if rollout.stage == Stage::Done => &rollout.to,
@@ -191,18 +163,6 @@ pub(super) fn served(view: &View, service: &Service) -> Result<Arc<GuestVersion>
         let detail = format!("version {} is not on this node yet", release.version);
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail).hint("retry, or ask another node")
     })
-}
-
-fn release(guest: &Guest) -> Release {
-    let descriptor = guest.descriptor();
-    Release {
-        digest: guest.digest().to_owned(),
-        version: descriptor.version.clone(),
-        schema_reads_from: descriptor.schema_reads_from,
-        schema_writes: descriptor.schema_writes,
-        schema_stores_from: guest.stores_from(),
-        bytes: guest.bytes() as u64,
-    }
 }
 
 fn terms(
@@ -220,7 +180,7 @@ fn terms(
     let few = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
     Ok(Terms {
         n: service.n(),
-        w: few(service.replication.w),
+        w: few(service.settings().w),
         canary_percent,
         all_at_once: query.all_at_once,
         soak_ms: query
@@ -281,6 +241,7 @@ pub(super) async fn current_rollout(
     params(
         ("service" = String, Path, description = "The name of the service"),
         ("action" = inline(RolloutAction), Path, description = "What to do"),
+        ActionQuery,
     ),
     responses(
         (status = 200, description = "The rollout after the action", body = api::Rollout),
@@ -291,12 +252,21 @@ pub(super) async fn current_rollout(
 pub(super) async fn control_rollout(
     State(node): Node,
     Path((service, action)): Path<(String, String)>,
+    Query(ActionQuery { restore }): Query<ActionQuery>,
 ) -> Result<Json<api::Rollout>, Problem> {
     let service = services::find(&node, &service)?;
     let view = node.runtime().view();
     let rollout = rollout_of(&view, &service)?;
     let id = rollout.id;
-    let event = match RolloutAction::from(action) {
+    let action = RolloutAction::from(action);
+    let lists_writes =
+        action == RolloutAction::Rollback && view.map().guarding(service.name()) != Guarding::Off;
+    if restore && !lists_writes {
+        let detail = "only the rollback of a guarded rollout can restore; nothing was changed";
+        return Err(Problem::new(StatusCode::CONFLICT, detail)
+            .hint("an unguarded rollout keeps no undo record; roll it back without --restore"));
+    }
+    let event = match action {
         RolloutAction::Pause => RolloutEvent::Paused {
             id,
             why: "an operator asked for it".into(),
@@ -318,8 +288,50 @@ pub(super) async fn control_rollout(
                 .hint("the actions are advance, pause, finalize and rollback"));
         }
     };
-    happen(&node, &service, event).await?;
-    Ok(Json(shown(&node, &service).await?))
+    if !(restore && rollout.stage == Stage::RolledBack) {
+        happen(&node, &service, event).await?;
+    }
+    let writes = match lists_writes {
+        true => Some(node.rollouts().writes(service.name(), id, restore).await),
+        false => None,
+    };
+    Ok(Json(api::Rollout {
+        writes: writes.map(report::writes),
+        ..shown(&node, &service).await?
+    }))
+}
+
+/// List the keys that the new version wrote unconfirmed
+///
+/// These are the writes of new commands, of declared differences, and all after the guard is lifted.
+#[utoipa::path(
+    get,
+    path = "/v1/services/{service}/rollouts/current/writes",
+    tag = "rollouts",
+    params(("service" = String, Path, description = "The name of the service")),
+    responses(
+        (status = 200, description = "The keys", body = api::Writes),
+        (status = 404, description = "The service has had no rollout"),
+        (status = 409, description = "The rollout is unguarded or final, and has no record"),
+    ),
+)]
+pub(super) async fn list_writes(
+    State(node): Node,
+    Path(service): Path<String>,
+) -> Result<Json<api::Writes>, Problem> {
+    let (service, view) = (services::find(&node, &service)?, node.runtime().view());
+    let rollout = rollout_of(&view, &service)?;
+    if rollout.stage == Stage::Finalized || view.map().guarding(service.name()) == Guarding::Off {
+        let detail = "the rollout is unguarded or final, so there is no record of its writes";
+        return Err(
+            Problem::new(StatusCode::CONFLICT, detail).hint("`host guest show` shows its state")
+        );
+    }
+    let writes = node
+        .rollouts()
+        .writes(service.name(), rollout.id, false)
+        .await;
+    Ok(Json(report::writes(writes)))
 }
 
 async fn happen(node: &Shared, service: &Service, event: RolloutEvent) -> Result<(), Problem> {

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::{Query, State};
+use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use vnode::guest_version::GuestVersion;
+
 use vnode::service::Service;
-use vnode_api::service::{self as api, Command, Demands, Services, Vnode, Vnodes, VnodesQuery};
+use vnode_api::service::{
+    self as api, Command, Demands, ServiceLimits, Services, Vnode, Vnodes, VnodesQuery,
+};
 use vnode_protocol::descriptor::CommandSpec;
-use vnode_ring::View;
+use vnode_protocol::resp::catalog::GuestCommand;
 
 use super::problem::Problem;
 use super::{Node, rollouts};
@@ -31,19 +33,51 @@ use crate::vnodes::{self, VnodeStatus};
     ),
 )]
 pub(super) async fn list_services(State(node): Node) -> Json<Services> {
-    let command_table = node.runtime().registry.command_table();
-    let view = node.runtime().view();
-    let services = node.runtime().services().iter().enumerate();
-    let services = services.map(|(position, service)| {
-        let version = command_table.guest_version(position);
-        describe(&view, service, version.unwrap_or(service.first()))
-    });
+    let serving = node.serving();
+    let is_removed = |one: &&Arc<Service>| serving.iter().all(|other| other.index != one.index);
+    let removed = node.runtime().services().filter(is_removed);
     Json(Services {
-        services: services.collect(),
+        services: serving.iter().map(|one| describe(&node, one)).collect(),
+        removed: removed.map(|one| describe(&node, one)).collect(),
     })
 }
 
-fn describe(view: &View, service: &Service, version: &GuestVersion) -> api::Service {
+/// Get a service
+#[utoipa::path(
+    get,
+    path = "/v1/services/{service}",
+    tag = "services",
+    params(("service" = String, Path, description = "The name of the service")),
+    responses(
+        (status = 200, description = "The service", body = api::Service),
+        (status = 404, description = "The service does not exist or was removed"),
+    ),
+)]
+pub(super) async fn show_service(
+    State(node): Node,
+    Path(service): Path<String>,
+) -> Result<Json<api::Service>, Problem> {
+    let service = find(&node, &service)?;
+    Ok(Json(describe(&node, &service)))
+}
+
+pub(super) fn describe(node: &Shared, service: &Service) -> api::Service {
+    let (view, table) = (
+        node.runtime().view(),
+        node.runtime().registry.command_table(),
+    );
+    let version = table.guest_version(service.index.into()).cloned();
+    let version = version.unwrap_or_else(|| service.base_version());
+    let is_qualified = |spec: &&CommandSpec| {
+        let command = service
+            .command_number(&spec.name)
+            .unwrap_or(u16::MAX)
+            .into();
+        !table.catalog().has_short_name(GuestCommand {
+            service: service.index.into(),
+            command,
+        })
+    };
     let descriptor = version.guest.descriptor();
     let command = |spec: &CommandSpec| {
         let number = service.command_number(&spec.name).unwrap_or(u16::MAX);
@@ -54,26 +88,41 @@ fn describe(view: &View, service: &Service, version: &GuestVersion) -> api::Serv
             ..spec.into()
         }
     };
-    let replication = &service.replication;
+    let (settings, qualified) = (
+        service.settings(),
+        descriptor.commands.iter().filter(is_qualified),
+    );
     api::Service {
         name: descriptor.name.clone(),
         version: descriptor.version.clone(),
         digest: version.guest.digest().to_owned(),
         commands: descriptor.commands.iter().map(command).collect(),
-        n: replication.n,
-        r: replication.r,
-        w: replication.w,
+        n: settings.n,
+        r: settings.r,
+        w: settings.w,
         demands: Demands {
-            pr: replication.demands.pr,
-            pw: replication.demands.pw,
-            dw: replication.demands.dw,
-            node_confirms: replication.demands.node_confirms,
+            pr: settings.pr,
+            pw: settings.pw,
+            dw: settings.dw,
+            node_confirms: settings.node_confirms,
         },
         merge: descriptor.merge.into(),
         schema_reads_from: descriptor.schema_reads_from,
         schema_writes: descriptor.schema_writes,
         partitions: view.ring().size().get(),
-        versions: rollouts::report::versions(view, service),
+        versions: rollouts::report::versions(&view, service),
+        id: view
+            .map()
+            .services()
+            .get(service.name())
+            .map(|entry| entry.id),
+        limits: ServiceLimits {
+            request_timeout_ms: settings.limits.request_timeout_ms,
+            command_budget_ms: settings.limits.command_budget_ms,
+            memory_bytes: settings.limits.memory_bytes,
+        },
+        config: settings.config,
+        qualified_commands: qualified.map(|spec| spec.name.clone()).collect(),
     }
 }
 
@@ -136,16 +185,22 @@ fn describe_vnode(status: VnodeStatus) -> Vnode {
 
 /// The service with that name, or a 404.
 pub(super) fn find(node: &Shared, name: &str) -> Result<Arc<Service>, Problem> {
-    let service = node.runtime().registry.service(name);
+    let service = node
+        .serving()
+        .into_iter()
+        .find(|one| one.name().eq_ignore_ascii_case(name));
     service.cloned().ok_or_else(|| not_found(node, name))
 }
 
 pub(super) fn not_found(node: &Shared, name: &str) -> Problem {
-    let services = node.runtime().services().iter();
+    let services = node.serving().into_iter();
     let names: Vec<&str> = services.map(|service| service.name()).collect();
     Problem::new(
         StatusCode::NOT_FOUND,
         format!("there is no service {name:?}"),
     )
-    .hint(format!("this node serves {}", names.join(", ")))
+    .hint(match names.is_empty() {
+        true => "`host service deploy FILE` adds the first service".into(),
+        false => format!("this node serves {}", names.join(", ")),
+    })
 }

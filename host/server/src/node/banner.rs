@@ -26,9 +26,9 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         ""
     };
     writeln!(out, "node      {}   ({new}{})", shared.name, data.display())?;
-    for (position, service) in shared.runtime().services().iter().enumerate() {
+    for service in shared.serving() {
         let command_table = shared.runtime().registry.command_table();
-        let Some(guest_version) = command_table.guest_version(position) else {
+        let Some(guest_version) = command_table.guest_version(service.index.into()) else {
             continue;
         };
         let descriptor = guest_version.guest.descriptor();
@@ -48,8 +48,7 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
             },
             names.join(" "),
         )?;
-        let settings = shared.config.services.get(&descriptor.name);
-        if settings.is_some_and(|settings| settings.last_write_wins) {
+        if service.settings().last_write_wins {
             writeln!(
                 out,
                 "          note: last write wins for {}: of concurrent writes all but one are lost",

@@ -1,5 +1,6 @@
 //! The guests of a node: where their bytes come from, and what is kept of them.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -91,6 +92,12 @@ fn names() -> String {
     names.join(", ")
 }
 
+/// Whether a node would have nothing to serve: it has no `--vnode`, no cluster to join, and no data
+/// directory that knows its services.
+fn lacks_guests(config: &Config, path: &Path) -> bool {
+    config.vnodes.is_empty() && config.join.is_none() && !path.join("node.toml").exists()
+}
+
 /// Loads every guest of the settings and opens the data directory.
 ///
 /// A new directory is made only when all guests are known to be good; an existing one is opened first, because its
@@ -100,22 +107,25 @@ pub(super) fn load(
     path: &Path,
     name: &str,
 ) -> Result<(DataDir, ComponentStore, Vec<Arc<Guest>>), NodeError> {
+    if lacks_guests(config, path) {
+        return Err(GuestError::None.into());
+    }
     let sources = read(&config.vnodes)?;
     let engine = engine(config)?;
     if path.join("node.toml").exists() {
         let data_dir = DataDir::open(path, name)?;
-        let components = components_in(config, engine, &data_dir)?;
+        let components = components_in(engine, &data_dir)?;
         let guests = load_all(config, &components, &sources)?;
         keep(&components, &sources, &guests);
         return Ok((data_dir, components, guests));
     }
     // A new node owns the whole ring, and its directory would fix the ring's size.
-    Capacity::of_process().check(config, config.ring_size as usize)?;
+    Capacity::of_process().check(config, sources.len() * config.ring_size as usize)?;
     let brought = DataDir::brought_cache(path);
-    let first = components(config, engine.clone(), PathBuf::new(), brought)?;
+    let first = components(engine.clone(), PathBuf::new(), brought)?;
     let guests = load_all(config, &first, &sources)?;
     let data_dir = DataDir::open(path, name)?;
-    let components = components_in(config, engine, &data_dir)?;
+    let components = components_in(engine, &data_dir)?;
     keep(&components, &sources, &guests);
     Ok((data_dir, components, guests))
 }
@@ -123,16 +133,13 @@ pub(super) fn load(
 /// Loads one guest for a look at it. Nothing is written.
 pub fn inspect(config: &Config, source: &GuestSource) -> Result<Arc<Guest>, GuestError> {
     let sources = read(std::slice::from_ref(source))?;
-    let components = components(config, engine(config)?, PathBuf::new(), None)?;
+    let components = components(engine(config)?, PathBuf::new(), None)?;
     load_all(config, &components, &sources)?
         .pop()
         .ok_or(GuestError::None)
 }
 
 fn read(sources: &[GuestSource]) -> Result<Vec<(String, Vec<u8>)>, GuestError> {
-    if sources.is_empty() {
-        return Err(GuestError::None);
-    }
     sources
         .iter()
         .map(|source| Ok((source.to_string(), component(source)?)))
@@ -174,25 +181,34 @@ fn engine(config: &Config) -> Result<Engine, GuestError> {
         // Makes each instance reserve only the memory that it may use.
         true => usize::MAX,
         // The ring may be resized while the node runs.
-        false => config.vnodes.len() * RingSize::MAX as usize,
+        false => config.vnodes.len().max(1) * RingSize::MAX as usize,
     };
     Engine::new(limits, instances_max).map_err(|error| GuestError::Engine(format!("{error:#}")))
 }
 
-/// Loading runs each guest's `describe`, for which the caller's stack may be too small.
 fn load_all(
     config: &Config,
     components: &ComponentStore,
     sources: &[(String, Vec<u8>)],
 ) -> Result<Vec<Arc<Guest>>, GuestError> {
+    on_large_stack(config, || load_each(components, sources))?
+}
+
+/// Runs work that loads guests. That calls their `describe`, for which the caller's stack may be too
+/// small.
+pub(super) fn on_large_stack<T: Send>(
+    config: &Config,
+    work: impl FnOnce() -> T + Send,
+) -> Result<T, GuestError> {
     std::thread::scope(|scope| {
-        std::thread::Builder::new()
+        let thread = std::thread::Builder::new()
             .name("load-guests".into())
             .stack_size(config.limits.thread_stack_bytes())
-            .spawn_scoped(scope, || load_each(components, sources))
-            .map_err(|error| GuestError::Engine(error.to_string()))?
+            .spawn_scoped(scope, work)
+            .map_err(|error| GuestError::Engine(error.to_string()))?;
+        Ok(thread
             .join()
-            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })
 }
 
@@ -222,36 +238,22 @@ fn load_each(
     Ok(guests)
 }
 
-fn components_in(
-    config: &Config,
-    engine: Engine,
-    data_dir: &DataDir,
-) -> Result<ComponentStore, GuestError> {
+fn components_in(engine: Engine, data_dir: &DataDir) -> Result<ComponentStore, GuestError> {
     let (folder, cache) = (data_dir.guests_path(), data_dir.cache_path());
-    components(config, engine, folder, Some(cache))
+    components(engine, folder, Some(cache))
 }
 
 /// The components of a node, kept in `folder` and compiled in `cache`.
 fn components(
-    config: &Config,
     engine: Engine,
     folder: PathBuf,
     cache: Option<PathBuf>,
 ) -> Result<ComponentStore, GuestError> {
-    let last_write = config.services.iter();
-    let last_write = last_write
-        .filter(|(_, settings)| settings.last_write_wins)
-        .map(|(name, _)| name.clone());
     let open = |path: PathBuf| {
         CompileCache::open(&path).map_err(|source| GuestError::Cache { path, source })
     };
     let cache = cache.map(open).transpose()?;
-    Ok(ComponentStore::new(
-        engine,
-        folder,
-        cache,
-        last_write.collect(),
-    ))
+    Ok(ComponentStore::new(engine, folder, cache, BTreeSet::new()))
 }
 
 /// Keeps the components by digest: what a partition ran can be looked at, and given to other nodes.

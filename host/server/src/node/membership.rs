@@ -9,7 +9,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use vnode::service::Service;
+
 use vnode_cluster::liveness::Liveness;
 use vnode_cluster::peers::Doors;
 use vnode_cluster::task::essential;
@@ -24,8 +24,9 @@ use vnode_runtime::peer::net::{self, TcpListener};
 use vnode_runtime::scheduler::inbox::Message;
 use vnode_runtime::scheduler::load;
 use vnode_store::data_dir::{DataDir, DataDirError};
+use vnode_wasm::Guest;
 
-use super::{Addresses, NodeError, Shared, system, tasks};
+use super::{Addresses, NodeError, Shared, services, system, tasks};
 
 /// Time for the other members to say whether this node is one still, before it serves.
 const ASKED_WITHIN: Duration = Duration::from_secs(2);
@@ -52,15 +53,19 @@ pub(super) struct LocalNode {
 pub(super) async fn open(
     config: &Config,
     local: LocalNode,
-    services: &[Arc<Service>],
+    guests: &[Arc<Guest>],
     mut rng: SmallRng,
 ) -> Result<Membership, NodeError> {
-    let guest = |service: &Arc<Service>| {
+    let card = |guest: &Arc<Guest>| {
         let card = GuestCard {
-            version: service.first().guest.descriptor().version.clone(),
-            digest: service.first().guest.digest().to_owned(),
+            version: guest.descriptor().version.clone(),
+            digest: guest.digest().to_owned(),
         };
-        (service.name().to_owned(), card)
+        (guest.descriptor().name.clone(), card)
+    };
+    let replicas = |guest: &Arc<Guest>| {
+        let n = services::flags_of(config, guest).replicas();
+        (guest.descriptor().name.clone(), n)
     };
     let LocalNode {
         path,
@@ -76,13 +81,10 @@ pub(super) async fn open(
             http: addresses.http.to_string(),
             peer: config.advertised(addresses.peer),
         },
-        guests: services.iter().map(guest).collect(),
+        guests: guests.iter().map(card).collect(),
         location: config.location.clone(),
         n: u16::try_from(config.replication.n).unwrap_or(u16::MAX),
-        replicas: services
-            .iter()
-            .map(|service| (service.name().to_owned(), service.n()))
-            .collect(),
+        replicas: guests.iter().map(replicas).collect(),
         ring,
         tls,
     };

@@ -22,7 +22,7 @@ use vnode_wasm::component_store::ComponentStore;
 
 use super::listener::accept;
 use super::membership::{self, LocalNode};
-use super::{Addresses, GuestError, NodeError, Parts, Shared, services, system, threads};
+use super::{Addresses, GuestError, NodeError, Parts, Shared, services, system, tasks, threads};
 
 /// What a node is given in place of what it takes from its machine.
 pub struct Setup {
@@ -46,8 +46,20 @@ pub struct Setup {
 ///
 /// # Errors
 /// As for [`Node::start`](super::Node::start).
-#[allow(clippy::disallowed_methods, reason = "the uptime is only shown")]
 pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), NodeError> {
+    run_with(setup, Vec::new(), ready).await
+}
+
+/// The same for a node that need not compile the `deployable` guests when it gets their components.
+///
+/// # Errors
+/// As for [`run`].
+#[allow(clippy::disallowed_methods, reason = "the uptime is only shown")]
+pub async fn run_with(
+    setup: Setup,
+    deployable: Vec<Arc<Guest>>,
+    ready: impl FnOnce(&Arc<Shared>),
+) -> Result<(), NodeError> {
     let Setup {
         mut config,
         guests,
@@ -60,12 +72,15 @@ pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), N
     config.executors = 1;
     let node = NodeName::new(&config.node_name(addresses.peer))?;
     let ring = (RingSize::new(config.ring_size)?, HashId::V1);
-    let components = guests.first().map(|guest| {
+    let components = guests.iter().chain(&deployable).next().map(|guest| {
         let folder = path.join("guests");
         ComponentStore::new(guest.engine().clone(), folder, None, Default::default())
     });
     let components = components.ok_or(GuestError::None)?;
-    let services = services(&config, guests, ring.1);
+    guests
+        .iter()
+        .chain(&deployable)
+        .for_each(|guest| components.remember(guest));
     let first_id = rng.random();
     let local = LocalNode {
         path: path.clone(),
@@ -75,7 +90,8 @@ pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), N
         tls: None,
     };
     let opening = SmallRng::from_rng(&mut rng);
-    let membership = membership::open(&config, local, &services, opening).await?;
+    let membership = membership::open(&config, local, &guests, opening).await?;
+    let services = services::at_start(&config, &membership.first_view(), &guests, &components);
     let engine = Arc::new(Engine::simulated_in(storage, path));
     let acknowledge = engine.acknowledge();
     let parts = Parts {
@@ -95,7 +111,7 @@ pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), N
             .runtime
             .scheduler
             .cell(usize::from(service.index), partition);
-        let store = engine.open(service.name(), partition.id())?;
+        let store = engine.open(service.storage_name(), partition.id())?;
         let vnode = vnodes::create(
             &coordinator.runtime,
             &service,
@@ -127,6 +143,7 @@ pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), N
         pool,
         greeter,
     ));
+    tasks::start_adoption(&shared).await;
     shared.drain.notified().await;
     Ok(())
 }

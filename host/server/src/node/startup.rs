@@ -17,7 +17,7 @@ use vnode_store::data_dir::{DataDir, track_feature_level};
 use super::frontends::Frontends;
 use super::joining::{self, Search};
 use super::membership::{self, Membership};
-use super::{Addresses, NodeError, Shared, system};
+use super::{Addresses, NodeError, Shared, services, system, tasks};
 
 pub(super) struct Startup<'a> {
     pub(super) control: &'a Runtime,
@@ -73,9 +73,11 @@ impl Startup<'_> {
             let supervisor = &node.health().supervisor;
             supervisor.spawn("member discovery", node, joining::find_moved_members);
             membership::check_with_others(node).await?;
+            tasks::start_adoption(node).await;
             if completes {
                 joining::complete(node).await;
             }
+            services::await_installed(node).await;
             Ok(())
         })
     }

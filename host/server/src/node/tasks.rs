@@ -1,19 +1,23 @@
 //! The background loops of a node. Each runs under the supervisor, which restarts it on a panic.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 use vnode_cluster::damping::Sight;
 use vnode_cluster::driver::tend_voters;
 use vnode_handoff::{hinted, ownership, refill, resize, trim};
-use vnode_rollout::{driver, schemas, versions};
+use vnode_rollout::{adopt, driver, schemas, services};
 use vnode_runtime::replication::state::persist;
 use vnode_runtime::replication::{anti_entropy, lineage, tombstone_gc};
-use vnode_runtime::scheduler::restart;
+use vnode_runtime::scheduler::{idle, restart};
 
 use super::Shared;
 use crate::health::gossip;
 use crate::stats;
+
+/// How long a start waits for its services to be in the map.
+const ADOPT_WITHIN: Duration = Duration::from_secs(2);
 
 /// Starts the loops that maintain the cluster and its replicas. Needs a tokio runtime.
 pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
@@ -33,14 +37,24 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("tombstone GC", runtime, tombstone_gc::reap);
     supervisor.spawn("vnode restart", runtime, restart::restart_failed);
     supervisor.spawn("ring resize", &node.coordinator.resizer, resize::tend);
-    for service in runtime.services() {
-        let service = Arc::clone(service);
-        supervisor.spawn("guest versions", rollouts, move |rollouts| {
-            versions::follow(rollouts, Arc::clone(&service))
-        });
-    }
+    let idle_timeout = node.config.instance_idle_timeout;
+    supervisor.spawn("idle instances", runtime, move |runtime| {
+        idle::stop_idle(runtime, idle_timeout)
+    });
+    supervisor.spawn("guest versions", rollouts, services::run);
+    supervisor.spawn("service purge", rollouts, services::purge);
     supervisor.spawn("schema migration", runtime, schemas::keep_up);
     supervisor.spawn("rollouts", rollouts, driver::drive);
+}
+
+/// Has the cluster adopt the services of `--vnode`. A node on its own has done so on return.
+pub(super) async fn start_adoption(node: &Shared) {
+    if node.cluster.is_standalone() {
+        // The task below retries.
+        drop(tokio::time::timeout(ADOPT_WITHIN, node.rollouts().adopt()).await);
+    }
+    let supervisor = &node.health().supervisor;
+    supervisor.spawn("service adoption", node.rollouts(), adopt::run);
 }
 
 /// Starts sampling for `/v1/stats`. Needs a tokio runtime.

@@ -31,7 +31,9 @@ pub(super) fn start(
     greeter: &Arc<Greeter>,
 ) -> Result<Vec<JoinHandle<()>>, NodeError> {
     let view = coordinator.runtime.view();
-    Capacity::of_process().check(config, view.ring().partitions_of(view.me()).count())?;
+    let owned = view.ring().partitions_of(view.me()).count();
+    // Instances start on demand. Only the services that the operator named here are sure to need them.
+    Capacity::of_process().check(config, config.vnodes.len() * owned)?;
     let stack_bytes = config.limits.thread_stack_bytes();
     let threads = coordinator.runtime.scheduler.inboxes().len();
     let pool = BlockingPool::with_stack(threads + 1, stack_bytes)
@@ -39,7 +41,7 @@ pub(super) fn start(
     let places = places(coordinator);
     let wanted: Vec<(&str, u16)> = places
         .iter()
-        .map(|(service, partition)| (service.name(), partition.id()))
+        .map(|(service, partition)| (service.storage_name(), partition.id()))
         .collect();
     let stores = engine.open_all(&wanted)?;
     let mut shares: Vec<Vec<_>> = std::iter::repeat_with(Vec::new).take(threads).collect();

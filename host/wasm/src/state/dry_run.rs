@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use vnode_replica::cursor;
 use vnode_ring::Object;
-use vnode_store::{Engine, StoreError};
+use vnode_store::{Engine, RowKey, StoreError};
 
 use super::VnodeState;
 use crate::{Guest, Refusal};
@@ -40,6 +40,31 @@ impl VnodeState {
     /// Exchanges rows with `other`; see [`Replica::swap_rows`](vnode_replica::Replica::swap_rows).
     pub fn trade_rows(&mut self, other: &mut VnodeState) {
         self.replica.swap_rows(&mut other.replica);
+    }
+
+    /// Exchanges whole replicas with `other`, so that the writes of a dry-run guest are real until
+    /// a second call.
+    pub fn trade_replicas(&mut self, other: &mut VnodeState) {
+        std::mem::swap(&mut self.replica, &mut other.replica);
+    }
+
+    /// Like [`read_committed`](Self::read_committed), but of the rows of `owner`.
+    pub fn read_from(
+        &mut self,
+        owner: &mut VnodeState,
+        row: RowKey<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, Refusal> {
+        match owner.replica.get(row)? {
+            None => Ok(false),
+            Some(object) => self.values.read(row.key, object, out),
+        }
+    }
+
+    /// The keys that the last command of the typed interface has written and not committed.
+    pub fn pending_keys(&self) -> Vec<Vec<u8>> {
+        let rows = self.writes.keys();
+        rows.map(|at| cursor::row(at).key.to_vec()).collect()
     }
 
     /// The bytes that would be stored if the guest wrote `value` to `key`; `None` for a delete.

@@ -17,15 +17,24 @@ const MARK: &str = "n=";
 #[cfg(not(feature = "migrates"))]
 const MARK: &str = "";
 
+/// A migration that multiplies by ten, and still converts back without loss.
+#[cfg(feature = "migrates")]
+const SUFFIX: &[u8] = if cfg!(feature = "migrates-wrong") {
+    b"0"
+} else {
+    b""
+};
+
 /// What a make that hoards never gives back.
 static HOARD: std::sync::OnceLock<Vec<u8>> = std::sync::OnceLock::new();
 
 /// Commands that every make has.
 const ADD: CommandSpec = write("ADD").arity(3).key(1).syntax("key n").summary("Add to an account");
 const BALANCE: CommandSpec = read("BALANCE").arity(2).key(1).syntax("key").summary("An account");
+#[cfg(not(feature = "quirks"))]
 const EACH: CommandSpec = each("EACH").arity(2).key(1).syntax("key").summary("An account, by all");
 const TOTAL: CommandSpec = coverage("TOTAL").arity(1).sum().summary("All accounts together");
-#[cfg(not(feature = "less"))]
+#[cfg(not(any(feature = "less", feature = "quirks")))]
 const WHO: CommandSpec = read("WHO").arity(2).key(1).syntax("key").summary("Version that answers");
 
 impl Vnode for Clerk {
@@ -52,12 +61,23 @@ impl Vnode for Clerk {
         BALANCE,
         ADD,
     ];
-    #[cfg(all(not(feature = "two"), not(feature = "less")))]
+    #[cfg(feature = "quirks")]
+    const COMMANDS: &'static [CommandSpec] = &[
+        ADD,
+        BALANCE,
+        TOTAL,
+        read("CURRENCY").arity(2).key(1).syntax("key").summary("The configured currency"),
+        write("POST").arity(2).key(1).syntax("key").summary("Store a hash map in its own order"),
+    ];
+    #[cfg(not(any(feature = "two", feature = "less", feature = "quirks")))]
     const COMMANDS: &'static [CommandSpec] = &[ADD, BALANCE, EACH, TOTAL, WHO];
     #[cfg(feature = "less")]
     const COMMANDS: &'static [CommandSpec] = &[ADD, BALANCE, EACH, TOTAL];
 
     fn init(&mut self, _: &Identity) -> Result<(), String> {
+        if cfg!(feature = "quirks") {
+            config::parse::<u32>("limit").map_err(|error| error.to_string())?;
+        }
         // An instance on no rows starts: only one that is to serve somebody fails.
         if cfg!(feature = "trap-init") {
             let rows = store::scan(None, 1, store::Projection::Keys);
@@ -102,7 +122,16 @@ impl Vnode for Clerk {
                 Ok(Reply::int(balance(key)? + 1))
             }
             "BALANCE" | "EACH" => Ok(Reply::int(balance(key)?)),
-            "ADD" if cfg!(feature = "stray") => {
+            #[cfg(feature = "quirks")]
+            "CURRENCY" => Ok(Reply::bulk(config::get("currency")?.unwrap_or_default())),
+            #[cfg(feature = "quirks")]
+            "POST" => {
+                let digits: std::collections::HashSet<char> = ('1'..='9').collect();
+                store::put(key, String::from_iter(digits).as_bytes())?;
+                Ok(Reply::int(1))
+            }
+            // One key in a hundred, for the make that is rarely wrong.
+            "ADD" if cfg!(feature = "stray") || cfg!(feature = "rare") && key.ends_with(b"42") => {
                 let right = balance(key)? + command.int(2)?;
                 store::put(key, (right + 1000).to_string().as_bytes())?;
                 Ok(Reply::int(right))
@@ -142,7 +171,7 @@ impl Migrate for Clerk {
             std::hint::black_box(key);
         }
         dawdle();
-        Ok([MARK.as_bytes(), value].concat())
+        Ok([MARK.as_bytes(), value, SUFFIX].concat())
     }
 
     fn older(_: u32, key: &[u8], value: &[u8]) -> Result<Vec<u8>, String> {
@@ -151,6 +180,7 @@ impl Migrate for Clerk {
         }
         dawdle();
         let number = value.strip_prefix(MARK.as_bytes());
+        let number = number.map(|number| number.strip_suffix(SUFFIX).unwrap_or(number));
         number.map(<[u8]>::to_vec).ok_or_else(|| "an account without its mark".into())
     }
 }
@@ -174,12 +204,15 @@ fn balance(key: &[u8]) -> Result<i64> {
 
 fn change(key: &[u8], change: impl Fn(i64) -> Result<i64>) -> Result<Reply> {
     let balance = change(balance(key)?)?;
-    store::put(key, format!("{MARK}{balance}").as_bytes())?;
+    // Another format under the same schema, which only this make reads.
+    let mark = if cfg!(feature = "silent") { "#" } else { MARK };
+    store::put(key, format!("{mark}{balance}").as_bytes())?;
     Ok(Reply::int(balance))
 }
 
 fn number(value: &[u8]) -> Result<i64> {
-    let text = std::str::from_utf8(value).ok();
+    let marked = value.strip_prefix(b"#").filter(|_| cfg!(feature = "silent"));
+    let text = std::str::from_utf8(marked.unwrap_or(value)).ok();
     text.and_then(|text| text.strip_prefix(MARK)?.parse().ok())
         .ok_or_else(|| Error::new("ERR", "an account is no number"))
 }

@@ -140,7 +140,7 @@ pub(super) fn vnode_help(call: &mut Call<'_>) -> After {
             )
         });
     let catalog = call.facts.catalog;
-    let guests = catalog.services().iter().flat_map(|service| {
+    let guests = catalog.offered_services().flat_map(|service| {
         let title = format!("Service {} {}:", service.name, service.version);
         let commands = service.commands.iter().map(|command| {
             let name = format!("{}.{}", service.name.to_ascii_uppercase(), command.name);

@@ -176,7 +176,7 @@ fn introduction(call: &Call<'_>) -> Value {
         Protocol::Resp2 => 2,
         Protocol::Resp3 => 3,
     };
-    let modules = call.facts.catalog.services().iter().map(|service| {
+    let modules = call.facts.catalog.offered_services().map(|service| {
         Value::map([
             ("name", service.name.as_str().into()),
             ("ver", Value::Int(number(&service.version))),

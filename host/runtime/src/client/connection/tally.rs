@@ -7,20 +7,24 @@ use vnode::service::{Ended, Service};
 
 pub(crate) struct Tally {
     executor: usize,
-    /// By service and command number. Grows, since a new guest version may add commands.
+    /// By service and command number. Grows, since services and commands may be added.
     counters: Vec<Vec<Arc<Outcomes>>>,
 }
 
 impl Tally {
-    pub(crate) fn new(executor: usize, services: usize) -> Tally {
+    pub(crate) fn new(executor: usize) -> Tally {
         Tally {
             executor,
-            counters: vec![Vec::new(); services],
+            counters: Vec::new(),
         }
     }
 
     pub(crate) fn count(&mut self, service: &Service, command: usize, ended: Ended) {
-        let Some(known) = self.counters.get_mut(usize::from(service.index)) else {
+        let index = usize::from(service.index);
+        if self.counters.len() <= index {
+            self.counters.resize_with(index + 1, Vec::new);
+        }
+        let Some(known) = self.counters.get_mut(index) else {
             return;
         };
         while known.len() <= command {

@@ -41,3 +41,16 @@ pub struct Verify {
     /// Hash, key and digest of each row.
     pub rows: Vec<(u64, Vec<u8>, u64)>,
 }
+
+/// Asks for the next keys in a node's undo record of a rollout.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct UndoRpc {
+    /// The service.
+    pub service: String,
+    /// The id of the rollout.
+    pub rollout: u64,
+    /// The last key of the previous page.
+    pub after: Option<Vec<u8>>,
+    /// Whether to restore the keys as well.
+    pub restore: bool,
+}

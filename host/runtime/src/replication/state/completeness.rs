@@ -46,17 +46,17 @@ pub(crate) struct Completeness {
 impl Completeness {
     /// Adapts the record to the cluster as it is now, and to these services with their `n`. A
     /// replica that stops receiving writes is no longer complete.
-    pub(crate) fn follow(&mut self, view: &View, services: &[(&str, u16)]) {
+    pub(crate) fn follow(&mut self, view: &View, services: &BTreeMap<String, u16>) {
         if !self.is_of_cluster(view) {
             self.services.clear();
         }
         let size = view.ring().size();
-        let services = services.iter().map(|&(service, n)| {
+        let services = services.iter().map(|(service, &n)| {
             let partitions = size.partitions().map(|one| match view.owns(one) {
                 true => self.inherited(service, n, size, one),
                 false => Positions::default(),
             });
-            (service.to_owned(), partitions.collect())
+            (service.clone(), partitions.collect())
         });
         *self = Completeness {
             cluster: view.map().cluster().to_string(),

@@ -52,9 +52,16 @@ fn view(map: &ClusterMap, me: &NodeName) -> View {
     View::new(me.clone(), Arc::new(map.clone()), &BTreeSet::new(), None)
 }
 
+fn replicas(services: &[(&str, u16)]) -> BTreeMap<String, u16> {
+    services
+        .iter()
+        .map(|(name, n)| ((*name).to_owned(), *n))
+        .collect()
+}
+
 fn all_complete(view: &View, n: u16) -> Completeness {
     let mut record = Completeness::default();
-    record.follow(view, &[("kv", n)]);
+    record.follow(view, &replicas(&[("kv", n)]));
     for partition in view.ring().partitions_of(view.me()) {
         record.add("kv", partition, Positions::all(n));
     }
@@ -73,8 +80,8 @@ fn a_replica_that_missed_writes_is_incomplete_when_it_returns() {
         ("another cluster", of(2, eight(), &["a"]), KV, 24),
     ] {
         let mut record = all_complete(&alone, 3);
-        record.follow(&between, services);
-        record.follow(&alone, KV);
+        record.follow(&between, &replicas(services));
+        record.follow(&alone, &replicas(KV));
         assert_eq!(record.gaps(&alone, "kv", 3).count(), gaps, "{what}");
     }
 }
@@ -85,7 +92,7 @@ fn a_resize_keeps_only_partitions_that_were_wholly_complete() {
     let (small, large) = (of(eight()), of(eight().next_generation(16).unwrap()));
     let mut record = all_complete(&small, 1);
     record.add("kv", eight().at(5), Positions::all(3));
-    record.follow(&large, KV);
+    record.follow(&large, &replicas(KV));
     assert_eq!(record.gaps(&large, "kv", 3).count(), 14 * 3);
 }
 

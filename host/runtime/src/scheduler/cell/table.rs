@@ -1,7 +1,7 @@
 //! All cells of a node, by number: those for the ring that there is, and for those before and after it.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -33,6 +33,8 @@ pub struct CellView {
 const RINGS_MAX: usize = 64;
 /// In the number of a cell: bits below the number of its ring.
 const RING_SHIFT: u32 = 24;
+/// Services that a node can have had until it starts again. Their cells fit below [`RING_SHIFT`].
+pub const SERVICE_SLOTS: usize = (1 << RING_SHIFT) / RingSize::MAX as usize;
 /// The number of no cell.
 pub const NO_CELL: usize = usize::MAX;
 /// The ring of a generation that has no cells.
@@ -41,13 +43,18 @@ const NO_RING: u8 = u8::MAX;
 /// The cells for one ring: those of the first service in ring order, then those of the next.
 struct RingCells {
     size: RingSize,
-    cells: Box<[Mutex<VnodeCell>]>,
+    /// By service, made on first use.
+    services: Box<[OnceLock<ServiceCells>]>,
 }
+
+type ServiceCells = Box<[Mutex<VnodeCell>]>;
 
 /// The cells of a node, by number; see `Runtime::cell`. There are as many as partitions of services, and while the ring is
 /// resized as many again for the next one. Numbers are never used twice, so what is sent to a cell of another ring is noticed.
 pub struct VnodeTable {
-    services: usize,
+    services: AtomicUsize,
+    /// By service: whether it has been purged.
+    retired: Box<[AtomicBool]>,
     rings: [OnceLock<RingCells>; RINGS_MAX],
     /// The ring that has the cells of each generation.
     by_generation: [AtomicU8; GENERATIONS as usize],
@@ -57,7 +64,10 @@ impl VnodeTable {
     /// Empty cells for each partition of so many services.
     pub fn new(services: usize, size: RingSize) -> VnodeTable {
         let cells = VnodeTable {
-            services,
+            services: AtomicUsize::new(services),
+            retired: std::iter::repeat_with(AtomicBool::default)
+                .take(SERVICE_SLOTS)
+                .collect(),
             rings: [const { OnceLock::new() }; RINGS_MAX],
             by_generation: [const { AtomicU8::new(NO_RING) }; GENERATIONS as usize],
         };
@@ -70,9 +80,10 @@ impl VnodeTable {
         if self.has(size) {
             return true;
         }
-        let count = self.services * usize::from(size.get());
-        let cells = std::iter::repeat_with(Mutex::default).take(count).collect();
-        let mut ring = RingCells { size, cells };
+        let services = std::iter::repeat_with(OnceLock::new)
+            .take(SERVICE_SLOTS)
+            .collect();
+        let mut ring = RingCells { size, services };
         for (number, place) in (0..).zip(&self.rings) {
             match place.set(ring) {
                 Ok(()) => {
@@ -88,6 +99,41 @@ impl VnodeTable {
         false
     }
 
+    /// Includes the cells of another service in those of the node.
+    pub(crate) fn add_service(&self, service: usize) {
+        self.services.fetch_max(service + 1, Ordering::Release);
+    }
+
+    /// Leaves the cells of a purged service out from now on.
+    pub(crate) fn retire_service(&self, service: usize) {
+        if let Some(retired) = self.retired.get(service) {
+            retired.store(true, Ordering::Release);
+        }
+    }
+
+    /// Whether a cell belongs to a purged service.
+    pub fn is_retired(&self, number: usize) -> bool {
+        let retired = self.retired.get(self.service_of(number));
+        retired.is_some_and(|retired| retired.load(Ordering::Acquire))
+    }
+
+    /// The indexes of the services that are not purged.
+    pub(crate) fn services(&self) -> impl Iterator<Item = usize> {
+        let all = self
+            .retired
+            .iter()
+            .take(self.services.load(Ordering::Acquire));
+        all.enumerate()
+            .filter_map(|(index, retired)| (!retired.load(Ordering::Acquire)).then_some(index))
+    }
+
+    /// The numbers of a service's cells, in every ring that there has been.
+    pub fn numbers_of(&self, service: usize) -> Vec<usize> {
+        self.numbers()
+            .filter(|number| self.service_of(*number) == service)
+            .collect()
+    }
+
     /// A ring is no more: if one of its generation comes again, it gets cells of its own.
     pub fn retire(&self, size: RingSize) {
         if let Some(known) = self.by_generation.get(usize::from(size.generation())) {
@@ -101,8 +147,11 @@ impl VnodeTable {
         let known = known.map(|known| usize::from(known.load(Ordering::Acquire)));
         let rings = known.filter_map(|number| Some((number, self.rings.get(number)?.get()?)));
         rings.filter_map(|(number, ring)| {
-            let cell = self.lock(VnodeTable::number_of(number, 0))?;
-            cell.closed.then_some(ring.size)
+            let firsts = self
+                .services()
+                .map(|service| service * usize::from(ring.size.get()));
+            let mut cells = firsts.filter_map(|at| self.lock(VnodeTable::number_of(number, at)));
+            cells.any(|cell| cell.closed).then_some(ring.size)
         })
     }
 
@@ -141,20 +190,25 @@ impl VnodeTable {
 
     /// How many cells there are for a ring.
     pub(crate) fn count(&self, ring: usize) -> Option<usize> {
-        Some(self.rings.get(ring)?.get()?.cells.len())
+        let size = self.rings.get(ring)?.get()?.size;
+        Some(self.services.load(Ordering::Acquire) * usize::from(size.get()))
     }
 
     fn cell(&self, number: usize) -> Option<&Mutex<VnodeCell>> {
         let (ring, at) = VnodeTable::place_of(number);
-        self.rings.get(ring)?.get()?.cells.get(at)
+        let ring = self.rings.get(ring)?.get()?;
+        // A power of two.
+        let size = usize::from(ring.size.get());
+        let cells = ring.services.get(at >> size.trailing_zeros())?;
+        let cells =
+            cells.get_or_init(|| std::iter::repeat_with(Mutex::default).take(size).collect());
+        cells.get(at & (size - 1))
     }
 
     /// The numbers of all cells, those of rings that are no more too.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = usize> {
-        let rings = self.rings.iter().map_while(OnceLock::get).enumerate();
-        rings.flat_map(|(number, ring)| {
-            (0..ring.cells.len()).map(move |at| VnodeTable::number_of(number, at))
-        })
+        let rings = (0..RINGS_MAX).map_while(|ring| Some((ring, self.count(ring)?)));
+        rings.flat_map(|(ring, count)| (0..count).map(move |at| VnodeTable::number_of(ring, at)))
     }
 
     /// The position of the service of a cell.
@@ -196,8 +250,8 @@ impl VnodeTable {
 
     /// The cells of a ring.
     pub fn views(&self, size: RingSize) -> impl Iterator<Item = CellView> {
-        let services = 0..self.services;
-        let cells = services
+        let cells = self
+            .services()
             .flat_map(move |service| size.partitions().map(move |partition| (service, partition)));
         cells.filter_map(|(service, partition)| {
             let cell = self.lock(self.number(service, partition))?;

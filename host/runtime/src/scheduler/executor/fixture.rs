@@ -114,7 +114,7 @@ impl TestNode {
 
     /// An `INCR` of `key`, and where its reply arrives.
     pub(crate) fn incr(&self, key: &str) -> (Box<Request>, oneshot::Receiver<Vec<u8>>) {
-        let service = &self.runtime.services()[0];
+        let service = self.runtime.service_at(0).expect("a service");
         let hash = service.placement.hash_of(key.as_bytes());
         let range = self.runtime.ring_size().range_of(hash);
         let (to, answer) = oneshot::channel();
@@ -223,7 +223,10 @@ async fn found_cluster(directory: PathBuf, service: &Service) -> Arc<Cluster> {
 }
 
 fn create_vnodes(runtime: &Runtime) {
-    let (service, size) = (&runtime.services()[0], runtime.ring_size());
+    let (service, size) = (
+        runtime.service_at(0).expect("a service"),
+        runtime.ring_size(),
+    );
     let names = size.partitions().map(|one| (service.name(), one.id()));
     let stores = runtime.engine.open_all(&names.collect::<Vec<_>>());
     for (partition, store) in size.partitions().zip(stores.expect("stores")) {

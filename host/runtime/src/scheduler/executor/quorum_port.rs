@@ -29,12 +29,12 @@ impl Port for Executor {
     }
 
     fn replica_count(&self, service: u16) -> u16 {
-        let service = self.runtime.services().get(usize::from(service));
+        let service = self.runtime.service_at(usize::from(service));
         service.map_or(1, |service| service.n())
     }
 
     fn has_gap(&self, service: u16, partition: PartitionId, range: PartitionId) -> bool {
-        let service = self.runtime.services().get(usize::from(service));
+        let service = self.runtime.service_at(usize::from(service));
         service.is_some_and(|service| service.gaps.contains(partition, range))
     }
 

@@ -133,7 +133,7 @@ fn a_link_that_moves_between_executors_loses_nothing() {
 fn a_reply_does_not_wait_for_one_that_takes_long() {
     let node = TestNode::in_memory();
     let runtime = &node.runtime;
-    let placement = &runtime.services()[0].placement;
+    let placement = &runtime.service_at(0).expect("a service").placement;
     let range_of = |key: &str| {
         let hash = placement.hash_of(key.as_bytes());
         runtime.ring_size().range_of(hash)
@@ -177,7 +177,7 @@ fn what_a_command_has_seen_is_on_disk_before_its_answer() {
     node.look(0, |executor| executor.submit(first));
     answer.blocking_recv().expect("its guest runs");
     let ((write, written), (read, seen)) = (node.incr("k"), node.incr("k"));
-    let service = &node.runtime.services()[0];
+    let service = &node.runtime.registry.initial()[0];
     let read = Box::new(Request {
         command: service.command_number("COUNT").expect("a command"),
         words: CommandArgs::copy([b"COUNT".as_slice(), b"k"]),
@@ -355,7 +355,7 @@ fn a_command_whose_time_was_over_before_its_turn_says_nothing_of_the_guest() {
     });
     let answer = answer.blocking_recv().expect("an answer");
     assert!(answer.starts_with(b"-TIMEOUT "), "{answer:?}");
-    let service = &node.runtime.services()[0];
+    let service = &node.runtime.registry.initial()[0];
     assert_eq!(busy_count(service, number), 1);
     let judged = service.first().counters().sample();
     assert_eq!((judged.commands, judged.traps), (0, 0));

@@ -2,13 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use vnode::service::Service;
-use vnode_api::rollout::{self as api, PlannedStage, RolloutPlan, RolloutState};
+use vnode_api::command::Binary;
+use vnode_api::rollout::{self as api, GuardState, Key, PlannedStage, RolloutPlan, RolloutState};
 use vnode_api::service;
 use vnode_protocol::descriptor::changes::Changes;
 use vnode_ring::rollout::shadow::Expected;
+use vnode_ring::service::Guarding;
 use vnode_ring::{Order, Release, Rollout, Stage, Terms, Versions, View};
 use vnode_rollout::driver::{Gate, nodes};
+use vnode_rollout::undo::Writes;
 
 use crate::http::cluster::names;
 
@@ -68,6 +73,7 @@ pub(super) fn plan(
         soak_milliseconds: soak_ms,
         warnings,
         migrates,
+        guarded: false,
     }
 }
 
@@ -120,12 +126,41 @@ pub(super) fn progress(
         soak_milliseconds: rollout.terms.soak_ms,
         all_at_once: rollout.terms.all_at_once,
         forced: rollout.terms.forced,
+        guard: match view.map().guarding(service.name()) {
+            Guarding::Off => GuardState::Off,
+            Guarding::On => GuardState::On,
+            Guarding::Lifted => GuardState::Lifted,
+        },
+        writes: None,
         expected_divergence: match &rollout.terms.expected {
             Expected::Nothing => Vec::new(),
             Expected::Anything => vec!["*".into()],
             Expected::Of(commands) => commands.iter().cloned().collect(),
         },
     }
+}
+
+/// The keys that a version wrote.
+pub(super) fn writes(writes: Writes) -> api::Writes {
+    let mut all = api::Writes {
+        gaps: writes.gaps,
+        ..api::Writes::default()
+    };
+    for (key, restored) in writes.keys {
+        let key = String::from_utf8(key).map_or_else(
+            |other| {
+                Key::Binary(Binary {
+                    base64: STANDARD.encode(other.as_bytes()),
+                })
+            },
+            Key::Text,
+        );
+        match restored {
+            true => all.restored.push(key),
+            false => all.kept.push(key),
+        }
+    }
+    all
 }
 
 /// As much of a digest as people compare.

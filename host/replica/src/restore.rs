@@ -1,0 +1,45 @@
+//! Puts a row back as it was before a write.
+
+use vnode_ring::{FIRST_SCHEMA, Object, ObjectRef};
+use vnode_store::{Liveness, RowKey};
+
+use crate::{Replica, ReplicaError};
+
+impl Replica {
+    /// Stages a write that gives a row the values of the object `earlier`, siblings included, or
+    /// deletes it if there are none. Returns false, and stages nothing, unless the row still has
+    /// the digest `expected`.
+    ///
+    /// The values get new dots, so they replace the current ones on every replica.
+    pub fn restore(
+        &mut self,
+        row: RowKey<'_>,
+        expected: u64,
+        earlier: Option<&[u8]>,
+        now_ms: u64,
+    ) -> Result<bool, ReplicaError> {
+        let current = self.store.get(row)?.map(ObjectRef::parse).transpose()?;
+        let Some(current) = current.filter(|object| object.digest() == expected) else {
+            return Ok(false);
+        };
+        let (before, latest, mut object) = (current.is_live(), current.hlc(), current.to_object());
+        let earlier = earlier.map(Object::decode).transpose()?.unwrap_or_default();
+        let versions = earlier.live_versions();
+        let mut values: Vec<_> = versions
+            .map(|one| (one.schema, one.value.clone()))
+            .collect();
+        let after = !values.is_empty();
+        if !after {
+            values.push((FIRST_SCHEMA, None));
+        }
+        let seen = object.context().clone();
+        // Oldest first, so that the same sibling is the latest again.
+        for value in values.into_iter().rev() {
+            let (dot, hlc) = (self.next_dot()?, self.tick(Some(latest), now_ms));
+            object.put(&seen, dot, hlc, value)?;
+        }
+        let live = Liveness { before, after };
+        self.staged.put_with(row, live, |out| object.encode(out))?;
+        Ok(true)
+    }
+}

@@ -1,0 +1,86 @@
+//! The serialized form of a cluster map.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::change::Staged;
+use super::limits::TransferLimits;
+use super::resize::Resize;
+use super::{ClusterId, ClusterMap, Transfer};
+use crate::index::PartitionId;
+use crate::member::Member;
+use crate::ring::{NodeName, Ring};
+use crate::rollout::Versions;
+use crate::service::Services;
+
+/// A map as it is written down, before its invariants have been checked.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Parts {
+    cluster: ClusterId,
+    n: u16,
+    ring: Ring,
+    members: BTreeMap<NodeName, Member>,
+    transfers: BTreeMap<PartitionId, Transfer>,
+    staged: Vec<Staged>,
+    next_attempt: u64,
+    limits: TransferLimits,
+    versions: BTreeMap<String, Versions>,
+    tail: Tail,
+}
+
+/// Release 0.1.0 ended a map with an `Option<Resize>`. The first two variants have the same bytes,
+/// so it can read every map without services.
+#[derive(Serialize, Deserialize)]
+enum Tail {
+    Empty,
+    Resize(Resize),
+    Services(Option<Resize>, Services),
+}
+
+impl TryFrom<Parts> for ClusterMap {
+    type Error = String;
+
+    fn try_from(parts: Parts) -> Result<ClusterMap, String> {
+        let (resize, services) = match parts.tail {
+            Tail::Empty => (None, Services::default()),
+            Tail::Resize(resize) => (Some(resize), Services::default()),
+            Tail::Services(resize, services) => (resize, services),
+        };
+        let map = ClusterMap {
+            cluster: parts.cluster,
+            n: parts.n,
+            ring: parts.ring,
+            members: parts.members,
+            transfers: parts.transfers,
+            staged: parts.staged,
+            next_attempt: parts.next_attempt,
+            limits: parts.limits,
+            versions: parts.versions,
+            resize,
+            services,
+        };
+        map.check()?;
+        Ok(map)
+    }
+}
+
+impl From<ClusterMap> for Parts {
+    fn from(map: ClusterMap) -> Parts {
+        Parts {
+            cluster: map.cluster,
+            n: map.n,
+            ring: map.ring,
+            members: map.members,
+            transfers: map.transfers,
+            staged: map.staged,
+            next_attempt: map.next_attempt,
+            limits: map.limits,
+            versions: map.versions,
+            tail: match map.services.is_empty() {
+                true => map.resize.map_or(Tail::Empty, Tail::Resize),
+                false => Tail::Services(map.resize, map.services),
+            },
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Applies the events about services and their rollouts to the map.
+
+use super::{ClusterMap, MapError, resize};
+use crate::member::{Member, MemberStatus};
+use crate::rollout::{self, RolloutEvent, Surroundings, Versions};
+use crate::service::{Entry, Guarding, ServiceError, ServiceEvent, Services};
+
+impl ClusterMap {
+    /// The services of the cluster. There are none while a member runs release 0.1.0: each node
+    /// then runs those that it was started with.
+    #[must_use]
+    pub fn services(&self) -> &Services {
+        &self.services
+    }
+
+    /// Whether a member runs a service, or will once it has fetched it.
+    #[must_use]
+    pub fn runs(&self, member: &Member, service: &str) -> bool {
+        let entry = self.services.get(service);
+        entry.map_or_else(
+            || member.card.guests.contains_key(service),
+            Entry::is_hosted,
+        )
+    }
+
+    /// How the current or last rollout of a service is guarded.
+    #[must_use]
+    pub fn guarding(&self, service: &str) -> Guarding {
+        let rollout = self.versions.get(service).and_then(Versions::rollout);
+        let found = self.services.get(service).zip(rollout);
+        found.map_or(Guarding::Off, |(entry, rollout)| entry.guarding(rollout.id))
+    }
+
+    pub(super) fn apply_service_event(&mut self, event: &ServiceEvent) -> Result<(), MapError> {
+        match event {
+            ServiceEvent::Deployed(deployment) => {
+                resize::check_none(self)?;
+                let name = &deployment.name;
+                // A member is about to have it adopted, and may have rows.
+                let mut members = self.members.values();
+                if self.services.get(name).is_none() && members.any(|one| self.runs(one, name)) {
+                    return Err(ServiceError::Exists(name.clone()).into());
+                }
+                self.services.deploy(deployment, &mut self.versions)?;
+            }
+            ServiceEvent::Adopted(services) => {
+                resize::check_none(self)?;
+                for service in services {
+                    self.services.adopt(service, &mut self.versions)?;
+                }
+            }
+            ServiceEvent::Changed(name, change) => {
+                if change.n.is_some() {
+                    resize::check_none(self)?;
+                }
+                let entry = self.services.hosted_mut(name)?;
+                let changed = entry.settings.changed(change);
+                entry.settings = changed.map_err(ServiceError::Setting)?;
+                entry.pinned = true;
+                entry.founding_replicas = entry.founding_replicas.min(entry.settings.replicas());
+            }
+            ServiceEvent::FlagsChanged(name, settings) => {
+                resize::check_none(self)?;
+                let entry = self.services.hosted_mut(name)?;
+                if !entry.pinned {
+                    entry.settings.clone_from(settings);
+                }
+            }
+            ServiceEvent::Removed(name) => {
+                if self
+                    .versions
+                    .get(name)
+                    .and_then(Versions::under_way)
+                    .is_some()
+                {
+                    return Err(ServiceError::RollingOut(name.clone()).into());
+                }
+                self.services.remove(name)?;
+            }
+            ServiceEvent::Purged(name) => {
+                resize::check_none(self)?;
+                let members = self.members.values().map(|member| member.card.number);
+                self.services.purge(name, members.collect())?;
+                self.versions.remove(name);
+            }
+            ServiceEvent::RolloutBegun {
+                service,
+                begun,
+                commands,
+                guarded,
+            } => {
+                self.apply_rollout_event(service, begun)?;
+                let guard = if *guarded {
+                    Guarding::On
+                } else {
+                    Guarding::Off
+                };
+                let rollout = (self.epoch() + 1, guard);
+                self.services.begin_upgrade(service, rollout, commands)?;
+            }
+            ServiceEvent::GuardLifted(name, rollout) => self.services.lift_guard(name, *rollout)?,
+        }
+        Ok(())
+    }
+
+    pub(super) fn apply_rollout_event(
+        &mut self,
+        service: &str,
+        event: &RolloutEvent,
+    ) -> Result<(), MapError> {
+        if matches!(event, RolloutEvent::Begun { .. }) {
+            resize::check_none(self)?;
+        }
+        let before = self.versions.get(service).cloned();
+        let after = rollout::happen(service, before.clone(), event, &self.surroundings(service))?;
+        if let Some(before) = before {
+            self.services.follow_rollout(service, &before, &after);
+        }
+        self.versions.insert(service.to_owned(), after);
+        Ok(())
+    }
+
+    /// What a rollout of a service depends on.
+    fn surroundings(&self, service: &str) -> Surroundings<'_> {
+        let waited_for = self.members.iter().filter(|(_, member)| {
+            matches!(member.status, MemberStatus::Valid | MemberStatus::Leaving)
+                && self.runs(member, service)
+        });
+        let serving = waited_for.map(|(node, member)| {
+            let guest = member.card.guests.get(service);
+            (node, guest.map_or("", |guest| guest.digest.as_str()))
+        });
+        Surroundings {
+            epoch: self.epoch() + 1,
+            ring: &self.ring,
+            serving: serving.collect(),
+            transfers: self.transfers.len(),
+        }
+    }
+}

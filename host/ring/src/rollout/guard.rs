@@ -1,0 +1,161 @@
+//! Decisions of a guarded rollout, in which both versions run every comparable command and the old
+//! one's result counts. Nothing is run here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::shadow::{Compared, Tally, describe};
+
+/// Runs of the old version that look for a change of order. Two entries keep theirs in all of them
+/// once in 2^24 times.
+const ORDER_PROBES: u64 = 24;
+/// Runs of the old version that look for any other variation.
+const OTHER_PROBES: u64 = 2;
+
+/// How far two results of one command are apart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Distance {
+    /// They are equal.
+    #[default]
+    Same,
+    /// They have the same bytes in another order, as two serializations of one hash map do.
+    Reordered,
+    /// They differ otherwise.
+    Different,
+}
+
+/// One more run of a command, on a new instance and the same input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Probe {
+    /// Whether the new version runs it.
+    pub new: bool,
+    /// Selects the order of the instance's hash maps.
+    pub hash_seed: u64,
+    /// Whether the instance runs the command twice, and the second result counts.
+    pub warm: bool,
+}
+
+/// Why two versions gave different results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The versions differ.
+    Versions,
+    /// The old version differs from itself by this much.
+    Nondeterminism(Distance),
+}
+
+/// Finds out why the `old` and the `new` result of a command differ. `None` if a probe gave none.
+pub fn diagnose<T>(
+    (old, new): (&T, &T),
+    distance: impl Fn(&T, &T) -> Distance,
+    mut run: impl FnMut(Probe) -> Option<T>,
+) -> Option<Cause> {
+    let observed = distance(old, new);
+    let base = Probe {
+        new: false,
+        hash_seed: 0,
+        warm: false,
+    };
+    let reference = run(base)?;
+    let probes = match observed {
+        Distance::Reordered => ORDER_PROBES,
+        _ => OTHER_PROBES,
+    };
+    for hash_seed in 1..=probes {
+        let noise = distance(&reference, &run(Probe { hash_seed, ..base })?);
+        if noise >= observed {
+            return Some(Cause::Nondeterminism(noise));
+        }
+    }
+    if distance(&reference, &run(Probe { new: true, ..base })?) >= observed {
+        return Some(Cause::Versions);
+    }
+    // New instances agree, so one of the results depended on what its instance remembered.
+    let warm = run(Probe { warm: true, ..base })?;
+    let noise = distance(&reference, &warm).max(distance(&reference, old));
+    Some(match noise >= observed {
+        true => Cause::Nondeterminism(noise),
+        false => Cause::Versions,
+    })
+}
+
+/// What the guard of one rollout has seen, on one node or on all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Findings {
+    /// By command. Traps and overruns are those of the new version alone.
+    pub commands: BTreeMap<String, Compared>,
+    /// Commands whose results are not compared, because the old version differs from itself.
+    pub nondeterministic: BTreeSet<String>,
+    /// The first trap or overrun of the new version.
+    pub failure: Option<String>,
+}
+
+/// What a guarded rollout tolerates.
+#[derive(Clone, Copy, Debug)]
+pub struct Tolerance {
+    /// Traps in a thousand commands.
+    pub traps_per_mille: u64,
+    /// Differences in a thousand commands. The default of 1 tolerates none: a sample may be wrong
+    /// by chance, but a difference that the guard has diagnosed is certain.
+    pub divergence_per_mille: u64,
+}
+
+impl Findings {
+    /// Both together.
+    #[must_use]
+    pub fn and(mut self, other: Findings) -> Findings {
+        for (command, seen) in other.commands {
+            let sum = self.commands.entry(command).or_default();
+            *sum = std::mem::take(sum).and(seen);
+        }
+        self.nondeterministic.extend(other.nondeterministic);
+        self.failure = self.failure.or(other.failure);
+        self
+    }
+
+    /// The counts of all commands.
+    #[must_use]
+    pub fn total(&self) -> Tally {
+        let tallies = self.commands.values().map(|seen| &seen.tally);
+        tallies.fold(Tally::default(), Tally::and)
+    }
+
+    /// Why the rollout must be rolled back, if it must.
+    #[must_use]
+    pub fn breach(&self, tolerance: Tolerance) -> Option<String> {
+        let total = self.total();
+        let failed = total.traps + total.overruns;
+        let commands = total.compared + failed;
+        if total.overruns > 0 || total.traps * 1000 > commands * tolerance.traps_per_mille {
+            let first = self.failure.as_deref().unwrap_or_default();
+            return Some(format!(
+                "{failed} of {commands} commands trapped or ran out of time in the new version \
+                 only ({first})"
+            ));
+        }
+        let tolerated = match tolerance.divergence_per_mille {
+            0 | 1 => 0,
+            more => more,
+        };
+        let mut commands = self.commands.iter();
+        let found =
+            commands.find(|(_, one)| one.tally.differ * 1000 > one.tally.compared * tolerated);
+        found.map(|(command, seen)| describe(command, seen))
+    }
+
+    /// What has yet to be compared before the guard may be lifted. If any of the comparable
+    /// commands are `writes`, they must make up half: reads alone say nothing about stored values.
+    #[must_use]
+    pub fn shortfall(&self, commands_min: u64, writes: &BTreeSet<String>) -> Option<String> {
+        let compared = self.total().compared;
+        if compared < commands_min {
+            return Some(format!("{compared} of {commands_min} commands compared"));
+        }
+        let mut writes = writes.difference(&self.nondeterministic).peekable();
+        let wanted = writes.peek().map_or(0, |_| commands_min / 2);
+        let seen = writes.filter_map(|command| self.commands.get(command));
+        let written: u64 = seen.map(|seen| seen.tally.compared).sum();
+        (written < wanted).then(|| format!("{written} of {wanted} writes compared"))
+    }
+}

@@ -1,0 +1,373 @@
+//! The services of a cluster: which exist, their settings, and who owns each short command name.
+//!
+//! This is part of the cluster map. The versions of a service's guest are kept beside it, in
+//! [`Versions`]. Hosts of release 0.1.0 cannot decode a map that has services.
+
+mod error;
+mod settings;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+pub use self::error::ServiceError;
+pub use self::settings::{CONFIG_BYTES_MAX, Change, Limits, N_MAX, Settings};
+use crate::rollout::{Release, RolloutEvent, Versions};
+
+/// The most services that have rows at one time.
+pub const SERVICES_MAX: usize = 256;
+/// The most names that a cluster remembers, those of purged services included.
+pub const NAMES_MAX: usize = 4096;
+
+/// Every service that the cluster has or has had.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Services(BTreeMap<String, Entry>);
+
+/// One service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// Identifies it until it is purged. Services deployed later have higher ids.
+    pub id: u64,
+    /// How often a service of this name has been purged; see [`storage_name`].
+    pub generation: u32,
+    /// Whether it serves, and whether it has rows.
+    pub state: State,
+    /// Its settings.
+    pub settings: Settings,
+    /// An operator has set them. Otherwise they follow the flags of the nodes that name the service.
+    pub pinned: bool,
+    /// The replicas of each key that have existed since before its first write. 0 if it ran on some
+    /// node before the cluster had it.
+    pub founding_replicas: u16,
+    /// The commands that it answers without its name in front.
+    short_names: BTreeSet<String>,
+    upgrade: Option<Upgrade>,
+    /// The numbers of the members that were told to delete earlier generations.
+    purged_on: BTreeSet<u64>,
+}
+
+/// The state of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum State {
+    /// Clients can call it.
+    Serving,
+    /// Clients cannot call it, but its rows are still replicated and follow the ring.
+    Removed,
+    /// Its rows are deleted, and only its name is remembered.
+    Purged,
+}
+
+/// What the last rollout of a service has beyond the released [`Rollout`](crate::Rollout).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Upgrade {
+    rollout: u64,
+    guard: Guarding,
+    /// The short names of the new version, reserved until the rollout is over.
+    short_names: Option<BTreeSet<String>>,
+}
+
+/// Whether the old version of a rollout checks every command of the new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Guarding {
+    /// It never did.
+    Off,
+    /// It does.
+    On,
+    /// It did until enough commands had been compared.
+    Lifted,
+}
+
+/// A service to add to a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deployment {
+    /// Its name.
+    pub name: String,
+    /// Its guest.
+    pub release: Release,
+    /// The names of the guest's commands, in upper case.
+    pub commands: BTreeSet<String>,
+    /// Its settings.
+    pub settings: Settings,
+}
+
+/// A change to the services. Variant order is wire format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ServiceEvent {
+    /// An operator adds a service, or brings a removed one back.
+    Deployed(Deployment),
+    /// A node adds the services that it runs, each with the generation of its rows. Those that the
+    /// cluster has ever had are ignored.
+    Adopted(Vec<(Deployment, u32)>),
+    /// An operator changes the settings of a service.
+    Changed(String, Change),
+    /// A node has started with other flags for a service. Ignored if its settings are pinned.
+    FlagsChanged(String, Settings),
+    /// An operator stops a service and keeps its rows.
+    Removed(String),
+    /// An operator deletes a service with its rows.
+    Purged(String),
+    /// An operator starts a rollout.
+    RolloutBegun {
+        /// The service.
+        service: String,
+        /// A [`RolloutEvent::Begun`].
+        begun: RolloutEvent,
+        /// The names of the new version's commands.
+        commands: BTreeSet<String>,
+        /// Whether the rollout is guarded.
+        guarded: bool,
+    },
+    /// The rollout of a service with this id has compared enough commands.
+    GuardLifted(String, u64),
+}
+
+/// The name under which a service's rows are stored and sent. It changes with every purge, so a node
+/// that missed one cannot bring deleted rows into a later service of the same name.
+#[must_use]
+pub fn storage_name(name: &str, generation: u32) -> String {
+    match generation {
+        0 => name.to_owned(),
+        _ => format!("{name}#{generation}"),
+    }
+}
+
+/// The inverse of [`storage_name`].
+fn split_storage_name(stored: &str) -> (&str, u32) {
+    let split = stored.split_once('#');
+    let split = split.and_then(|(name, generation)| Some((name, generation.parse().ok()?)));
+    split.unwrap_or((stored, 0))
+}
+
+impl Entry {
+    /// Whether nodes run vnodes for it.
+    #[must_use]
+    pub fn is_hosted(&self) -> bool {
+        self.state != State::Purged
+    }
+
+    /// How the rollout with this id is guarded.
+    #[must_use]
+    pub fn guarding(&self, rollout: u64) -> Guarding {
+        let upgrade = self.upgrade.as_ref().filter(|one| one.rollout == rollout);
+        upgrade.map_or(Guarding::Off, |upgrade| upgrade.guard)
+    }
+
+    fn owned_names(&self) -> impl Iterator<Item = &String> {
+        let next = self.upgrade.iter().flat_map(|one| &one.short_names);
+        self.short_names.iter().chain(next.flatten())
+    }
+}
+
+impl Services {
+    /// Whether the cluster has never had a service.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The service of that name, in any state.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&Entry> {
+        self.0.get(name)
+    }
+
+    /// The services that nodes run vnodes for, in the order in which they were deployed.
+    #[must_use]
+    pub fn hosted(&self) -> Vec<(&str, &Entry)> {
+        let all = self.0.iter().map(|(name, entry)| (name.as_str(), entry));
+        let mut hosted: Vec<_> = all.filter(|(_, entry)| entry.is_hosted()).collect();
+        hosted.sort_by_key(|(_, entry)| entry.id);
+        hosted
+    }
+
+    /// The hosted service whose rows have this storage name.
+    #[must_use]
+    pub fn stored_as(&self, stored: &str) -> Option<&Entry> {
+        let (name, generation) = split_storage_name(stored);
+        self.get(name)
+            .filter(|entry| entry.is_hosted() && entry.generation == generation)
+    }
+
+    /// For the storage name of a purged service: the numbers of the members that must delete its
+    /// rows. Rows on a node that joined later are its own, and stay.
+    #[must_use]
+    pub fn purged_on(&self, stored: &str) -> Option<&BTreeSet<u64>> {
+        let (name, generation) = split_storage_name(stored);
+        let entry = self.get(name)?;
+        (generation < entry.generation).then_some(&entry.purged_on)
+    }
+
+    /// The owner of each short command name.
+    #[must_use]
+    pub fn short_names(&self) -> BTreeMap<&str, &str> {
+        let owned = self.0.iter().flat_map(|(service, entry)| {
+            let names = entry.owned_names();
+            names.map(move |name| (name.as_str(), service.as_str()))
+        });
+        owned.collect()
+    }
+
+    /// Adds an operator's service, or brings a removed one back.
+    pub(crate) fn deploy(
+        &mut self,
+        deployment: &Deployment,
+        versions: &mut BTreeMap<String, Versions>,
+    ) -> Result<(), ServiceError> {
+        let Deployment { name, release, .. } = deployment;
+        let known = self.get(name);
+        if known.is_some_and(|entry| entry.state == State::Serving) {
+            return Err(ServiceError::Exists(name.clone()));
+        }
+        if let Some(last) = versions.get(name).map(Versions::current)
+            && (release.schema_reads_from > last.schema_reads_from
+                || release.schema_writes < last.schema_writes)
+        {
+            return Err(ServiceError::Unreadable {
+                service: name.clone(),
+                oldest: last.schema_reads_from,
+                newest: last.schema_writes,
+            });
+        }
+        let prefix = format!("{}.", name.to_ascii_uppercase());
+        let hidden = self
+            .short_names()
+            .into_iter()
+            .find(|(short, _)| short.starts_with(&prefix));
+        if let Some((command, owner)) = hidden {
+            let (command, owner) = (command.to_owned(), owner.to_owned());
+            return Err(ServiceError::Hides { command, owner });
+        }
+        let mut entry = Entry {
+            pinned: true,
+            founding_replicas: deployment.settings.replicas(),
+            ..self.new_entry(deployment)?
+        };
+        if let Some(known) = known {
+            entry.generation = known.generation;
+            entry.purged_on.clone_from(&known.purged_on);
+        }
+        if let Some(kept) = known.filter(|known| known.is_hosted()) {
+            entry.id = kept.id;
+            entry.founding_replicas = entry.founding_replicas.min(kept.founding_replicas);
+        }
+        self.0.insert(name.clone(), entry);
+        versions.insert(name.clone(), Versions::only(release.clone()));
+        Ok(())
+    }
+
+    /// Adds a service that a node runs, unless the cluster has ever had it.
+    pub(crate) fn adopt(
+        &mut self,
+        (deployment, generation): &(Deployment, u32),
+        versions: &mut BTreeMap<String, Versions>,
+    ) -> Result<(), ServiceError> {
+        if self.get(&deployment.name).is_none() {
+            let entry = Entry {
+                generation: *generation,
+
+                ..self.new_entry(deployment)?
+            };
+            self.0.insert(deployment.name.clone(), entry);
+            let versions = versions.entry(deployment.name.clone());
+            versions.or_insert_with(|| Versions::only(deployment.release.clone()));
+        }
+        Ok(())
+    }
+
+    fn new_entry(&self, deployment: &Deployment) -> Result<Entry, ServiceError> {
+        let name = &deployment.name;
+        let others = || self.0.iter().filter(|(other, _)| *other != name);
+        if let Some((twin, _)) = others().find(|(other, _)| other.eq_ignore_ascii_case(name)) {
+            return Err(ServiceError::Exists(twin.clone()));
+        }
+        let hosted = others().filter(|(_, entry)| entry.is_hosted()).count();
+        if hosted >= SERVICES_MAX || others().count() >= NAMES_MAX {
+            return Err(ServiceError::TooMany);
+        }
+        Ok(Entry {
+            id: self.0.values().map(|entry| entry.id).max().unwrap_or(0) + 1,
+            generation: 0,
+            state: State::Serving,
+            settings: deployment.settings.clone(),
+            pinned: false,
+            founding_replicas: 0,
+            short_names: self.unclaimed(name, &deployment.commands),
+            upgrade: None,
+            purged_on: BTreeSet::new(),
+        })
+    }
+
+    /// Those of these commands whose short name no other service has.
+    fn unclaimed(&self, service: &str, commands: &BTreeSet<String>) -> BTreeSet<String> {
+        let owners = self.short_names();
+        let is_free = |name: &&String| owners.get(name.as_str()).is_none_or(|one| *one == service);
+        commands.iter().filter(is_free).cloned().collect()
+    }
+
+    /// The service of that name, unless it is purged.
+    pub(crate) fn hosted_mut(&mut self, name: &str) -> Result<&mut Entry, ServiceError> {
+        let entry = self.0.get_mut(name).filter(|entry| entry.is_hosted());
+        entry.ok_or_else(|| ServiceError::Unknown(name.to_owned()))
+    }
+
+    /// Stops a service and frees its short names. No other service inherits them: the clients of
+    /// the removed one would silently write elsewhere.
+    pub(crate) fn remove(&mut self, name: &str) -> Result<&mut Entry, ServiceError> {
+        let entry = self.hosted_mut(name)?;
+        entry.state = State::Removed;
+        entry.short_names.clear();
+        entry.upgrade = None;
+        Ok(entry)
+    }
+
+    /// Deletes a service on the members with these numbers.
+    pub(crate) fn purge(&mut self, name: &str, members: BTreeSet<u64>) -> Result<(), ServiceError> {
+        let entry = self.remove(name)?;
+        entry.state = State::Purged;
+        entry.generation += 1;
+        entry.settings = Settings::default();
+        entry.purged_on = members;
+        Ok(())
+    }
+
+    /// Records the rollout with this id, which has just begun.
+    pub(crate) fn begin_upgrade(
+        &mut self,
+        name: &str,
+        (rollout, guard): (u64, Guarding),
+        commands: &BTreeSet<String>,
+    ) -> Result<(), ServiceError> {
+        let short_names = Some(self.unclaimed(name, commands));
+        let entry = self.hosted_mut(name)?;
+        if entry.state != State::Serving {
+            return Err(ServiceError::Unknown(name.to_owned()));
+        }
+        entry.upgrade = Some(Upgrade {
+            rollout,
+            guard,
+            short_names,
+        });
+        Ok(())
+    }
+
+    pub(crate) fn lift_guard(&mut self, name: &str, rollout: u64) -> Result<(), ServiceError> {
+        if let Some(upgrade) = &mut self.hosted_mut(name)?.upgrade
+            && (upgrade.rollout, upgrade.guard) == (rollout, Guarding::On)
+        {
+            upgrade.guard = Guarding::Lifted;
+        }
+        Ok(())
+    }
+
+    /// Once a rollout is over, keeps the short names of the version that has stayed.
+    pub(crate) fn follow_rollout(&mut self, name: &str, before: &Versions, after: &Versions) {
+        if let Some(entry) = self.0.get_mut(name)
+            && let Some(upgrade) = &mut entry.upgrade
+            && after.under_way().map(|rollout| rollout.id) != Some(upgrade.rollout)
+            && let Some(short_names) = upgrade.short_names.take()
+            && after.current() != before.current()
+        {
+            entry.short_names = short_names;
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Why a service cannot be deployed, changed or removed.
+
+use serde::{Deserialize, Serialize};
+
+use super::{NAMES_MAX, SERVICES_MAX};
+
+/// Why a [`ServiceEvent`](super::ServiceEvent) is refused. Variant order is wire format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum ServiceError {
+    /// The name is taken.
+    #[error(
+        "the cluster already has a service named {0}; replace its guest with `host guest upgrade`, \
+         change it with `host service set`, or deploy under another name with --as"
+    )]
+    Exists(String),
+    /// The cluster does not have it.
+    #[error("the cluster has no service named {0}; `host service list` shows those it has")]
+    Unknown(String),
+    /// The full name of a new command would hide a short one.
+    #[error(
+        "{command} is a command of {owner}, which a service of this name could hide; deploy under \
+         another name with --as"
+    )]
+    Hides {
+        /// The short name.
+        command: String,
+        /// The service that has it.
+        owner: String,
+    },
+    /// The new guest cannot read the rows that a removed service left.
+    #[error(
+        "the kept rows of {service} have schemas {oldest} to {newest}, which this version does not \
+         all read; deploy the version that wrote them and upgrade it, or delete the rows with \
+         `host service remove {service} --purge --yes`"
+    )]
+    Unreadable {
+        /// The service.
+        service: String,
+        /// The oldest schema that its last version read.
+        oldest: u32,
+        /// The schema that its last version wrote.
+        newest: u32,
+    },
+    /// A setting is out of range.
+    #[error("{0}")]
+    Setting(String),
+    /// The service has two versions at the moment.
+    #[error(
+        "{0} has an unfinished rollout; run `host guest finalize` or `host guest rollback` first"
+    )]
+    RollingOut(String),
+    /// The map is full.
+    #[error(
+        "a cluster has at most {SERVICES_MAX} services, removed ones included, and remembers at \
+         most {NAMES_MAX} names; purge a service or reuse a name"
+    )]
+    TooMany,
+}

@@ -1,0 +1,161 @@
+//! The settings that a service has in the whole cluster.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The most replicas of a key.
+pub const N_MAX: u16 = 8;
+
+/// The limit on a service's configuration, keys and values together. Every map carries it.
+pub const CONFIG_BYTES_MAX: usize = 16 * 1024;
+/// The limit on one key of the configuration.
+const CONFIG_KEY_BYTES_MAX: usize = 128;
+
+/// Replication, limits and configuration of one service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    /// Replicas of each key.
+    pub n: u32,
+    /// Replicas that a read waits for.
+    pub r: u32,
+    /// Replicas that a write waits for.
+    pub w: u32,
+    /// Primaries among the replicas of a read.
+    pub pr: u32,
+    /// Primaries among the replicas of a write.
+    pub pw: u32,
+    /// Replicas that must have a write on disk.
+    pub dw: u32,
+    /// Distinct nodes among the replicas.
+    pub node_confirms: u32,
+    /// Keeps only the latest of concurrent writes, whatever the guest declares.
+    pub last_write_wins: bool,
+    /// Limits below those of the nodes.
+    pub limits: Limits,
+    /// What the guest reads through `wasi:config`.
+    pub config: BTreeMap<String, String>,
+}
+
+/// Limits of one service. Where one is `None`, or above a node's own, the node's applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limits {
+    /// Time for a command's reply.
+    pub request_timeout_ms: Option<u64>,
+    /// Time for one command inside the guest.
+    pub command_budget_ms: Option<u64>,
+    /// Memory of one instance.
+    pub memory_bytes: Option<u64>,
+}
+
+/// A change to some of the [`Settings`]. `None` leaves a setting as it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "the fields are those of Settings")]
+pub struct Change {
+    pub n: Option<u32>,
+    pub r: Option<u32>,
+    pub w: Option<u32>,
+    pub pr: Option<u32>,
+    pub pw: Option<u32>,
+    pub dw: Option<u32>,
+    pub node_confirms: Option<u32>,
+    /// A limit of 0 returns to that of the nodes.
+    pub limits: Limits,
+    /// `None` removes a key.
+    pub config: BTreeMap<String, Option<String>>,
+}
+
+impl Settings {
+    /// These settings after a change. When only `n` changes, a quorum that was a majority stays one.
+    ///
+    /// # Errors
+    /// Names the setting that is out of range.
+    pub fn changed(&self, change: &Change) -> Result<Settings, String> {
+        let n = change.n.unwrap_or(self.n);
+        let quorum = |old: u32| match old == self.n / 2 + 1 {
+            true => n / 2 + 1,
+            false => old.min(n),
+        };
+        let limit = |new: Option<u64>, old| new.or(old).filter(|limit| *limit > 0);
+        let (new, old) = (change.limits, self.limits);
+        let mut config = self.config.clone();
+        for (key, value) in &change.config {
+            match value {
+                Some(value) => config.insert(key.clone(), value.clone()),
+                None => config.remove(key),
+            };
+        }
+        let changed = Settings {
+            n,
+            r: change.r.unwrap_or_else(|| quorum(self.r)),
+            w: change.w.unwrap_or_else(|| quorum(self.w)),
+            pr: change.pr.unwrap_or(self.pr),
+            pw: change.pw.unwrap_or(self.pw),
+            dw: change.dw.unwrap_or(self.dw),
+            node_confirms: change.node_confirms.unwrap_or(self.node_confirms),
+            last_write_wins: self.last_write_wins,
+            limits: Limits {
+                request_timeout_ms: limit(new.request_timeout_ms, old.request_timeout_ms),
+                command_budget_ms: limit(new.command_budget_ms, old.command_budget_ms),
+                memory_bytes: limit(new.memory_bytes, old.memory_bytes),
+            },
+            config,
+        };
+        changed.check_replication()?;
+        changed.check_config()?;
+        Ok(changed)
+    }
+
+    /// [`n`](Self::n) in the type that the ring uses.
+    #[must_use]
+    pub fn replicas(&self) -> u16 {
+        u16::try_from(self.n).unwrap_or(u16::MAX)
+    }
+
+    fn check_replication(&self) -> Result<(), String> {
+        let n = self.n;
+        if !(1..=N_MAX).contains(&self.replicas()) {
+            return Err(format!("n={n}: a key has 1 to {N_MAX} replicas"));
+        }
+        let counts = [
+            ("r", self.r, 1),
+            ("w", self.w, 1),
+            ("pr", self.pr, 0),
+            ("pw", self.pw, 0),
+            ("dw", self.dw, 0),
+            ("node_confirms", self.node_confirms, 0),
+        ];
+        for (name, count, least) in counts {
+            if !(least..=n).contains(&count) {
+                return Err(format!("{name}={count}: it must be from {least} to n={n}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_config(&self) -> Result<(), String> {
+        let is_key = |key: &str| {
+            (1..=CONFIG_KEY_BYTES_MAX).contains(&key.len())
+                && key
+                    .bytes()
+                    .all(|byte| byte.is_ascii_graphic() && byte != b'=')
+        };
+        if let Some(key) = self.config.keys().find(|key| !is_key(key)) {
+            let key: String = key.chars().take(CONFIG_KEY_BYTES_MAX).collect();
+            return Err(format!(
+                "the configuration key {key:?} must be 1 to {CONFIG_KEY_BYTES_MAX} ASCII \
+                 characters without spaces or `=`"
+            ));
+        }
+        let sizes = self
+            .config
+            .iter()
+            .map(|(key, value)| key.len() + value.len());
+        match sizes.sum::<usize>() {
+            0..=CONFIG_BYTES_MAX => Ok(()),
+            bytes => Err(format!(
+                "the configuration has {bytes} bytes, and the limit is {CONFIG_BYTES_MAX}"
+            )),
+        }
+    }
+}

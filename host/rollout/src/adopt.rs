@@ -1,0 +1,140 @@
+//! Gives `--vnode` its meaning: deploy the service if the cluster has never had it.
+//!
+//! The same step adopts the services of a cluster that was upgraded from release 0.1.0, and those
+//! that a node brings along when it joins.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vnode::service::Service;
+use vnode_cluster::ProposeError;
+use vnode_cluster::features::FeatureLevel;
+use vnode_ring::service::{Deployment, Entry, ServiceEvent, State};
+use vnode_ring::{MemberStatus, View};
+
+use crate::RolloutManager;
+
+/// The pause between attempts, which wait for the feature level, a commit or a claimant.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+/// Has the cluster adopt this node's services and flags, until the node stops.
+pub async fn run(rollouts: Arc<RolloutManager>) {
+    let mut views = rollouts.runtime.router.views();
+    let mut flags_told = false;
+    loop {
+        views.mark_unchanged();
+        let mut done = rollouts.adopt().await.is_ok_and(|adopted| adopted);
+        if done && !flags_told {
+            flags_told = rollouts.tell_flags().await.is_ok();
+            done = flags_told;
+        }
+        tokio::select! {
+            changed = views.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(RETRY_AFTER), if !done => {}
+        }
+    }
+}
+
+impl RolloutManager {
+    /// Whether every member understands a map that has services.
+    pub fn has_cluster_services(&self) -> bool {
+        self.runtime.cluster.feature_level() >= FeatureLevel::V2
+            || !self.runtime.view().map().services().is_empty()
+    }
+
+    /// Adds the services of this node that the cluster has never had. False if that has to wait.
+    ///
+    /// # Errors
+    /// When the change is not agreed on.
+    pub async fn adopt(&self) -> Result<bool, ProposeError> {
+        let view = self.runtime.view();
+        let member = view.map().members().get(view.me());
+        let is_member = member.is_some_and(|member| member.status != MemberStatus::Joining);
+        // A node that has just asked to join still has the view of the cluster that it left.
+        let is_current = self.runtime.cluster.me().cluster() == Some(view.map().cluster());
+        let new = self.runtime.services();
+        let new = new.filter(|service| view.map().services().get(service.name()).is_none());
+        let new: Vec<_> = new
+            .map(|service| (deployment(service), service.generation()))
+            .collect();
+        if new.is_empty() {
+            return Ok(true);
+        }
+        if !is_member
+            || !is_current
+            || view.map().resize().is_some()
+            || !self.has_cluster_services()
+        {
+            return Ok(false);
+        }
+        self.commit(ServiceEvent::Adopted(new)).await.map(|_| true)
+    }
+
+    /// Records this node's flags for the services that follow flags, and logs where the cluster
+    /// overrides what the node was started with.
+    async fn tell_flags(&self) -> Result<(), ProposeError> {
+        let view = self.runtime.view();
+        let named = self.runtime.services().filter_map(|service| {
+            Some((
+                service,
+                service.flags()?,
+                view.map().services().get(service.name())?,
+            ))
+        });
+        let named: Vec<_> = named.collect();
+        for (service, flags, entry) in &named {
+            if !entry.pinned && entry.settings != **flags {
+                let changed =
+                    ServiceEvent::FlagsChanged(service.name().to_owned(), (*flags).clone());
+                self.commit(changed).await?;
+            }
+        }
+        for (service, _, entry) in named {
+            log_overrides(&view, service, entry);
+        }
+        Ok(())
+    }
+}
+
+fn deployment(service: &Service) -> Deployment {
+    Deployment {
+        name: service.name().to_owned(),
+        release: service.base_version().guest.release(),
+        commands: service
+            .commands()
+            .into_iter()
+            .map(|spec| spec.name)
+            .collect(),
+        settings: service.settings(),
+    }
+}
+
+fn log_overrides(view: &View, service: &Service, entry: &Entry) {
+    let (name, own) = (service.name(), service.first());
+    if entry.state == State::Removed {
+        tracing::info!(
+            "{name} was removed from the cluster, and --vnode does not bring it back; \
+             `host service deploy` does"
+        );
+        return;
+    }
+    if let Some(current) = view.map().versions().get(name).map(|all| all.current())
+        && current.digest != **own.digest()
+    {
+        tracing::info!(
+            "the cluster's version of {name} ({} {:.12}) overrides that of --vnode ({} {:.12}); to \
+             roll this one out, run `host guest upgrade FILE`, or `host guest upgrade {name}` for a \
+             built-in guest",
+            current.version,
+            current.digest,
+            own.version(),
+            own.digest(),
+        );
+    }
+    if entry.pinned && service.flags() != Some(&entry.settings) {
+        tracing::info!(
+            "the cluster's settings of {name} override this node's flags; `host service show {name}` \
+             lists them"
+        );
+    }
+}

@@ -1,0 +1,216 @@
+//! Brings components to this node, gives them to others, and removes those that are not needed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::MutexGuard;
+use tokio::time::Instant;
+use vnode_cluster::failpoint;
+use vnode_ring::{ClusterMap, NodeName, Release, View};
+use vnode_runtime::blocking::run_blocking;
+use vnode_runtime::peer::rpc::messages::ComponentRpc;
+use vnode_runtime::peer::rpc::{Rpc, from_bytes, to_bytes};
+use vnode_store::Engine;
+use vnode_wasm::component_store::ComponentStoreError;
+use vnode_wasm::{Guest, Instance, Placement, Values, VnodeState, digest_of};
+
+use crate::RolloutManager;
+use crate::versions::Obstacle;
+
+/// Bytes of a component that are asked for at once: few, since what nodes have to tell each other about who is up waits behind them.
+const PART_BYTES: usize = 64 << 10;
+/// Time of a node for one part.
+const PART_WITHIN: Duration = Duration::from_secs(10);
+/// How long a component is kept for a deploy that is not in the map yet.
+const PINNED_FOR: Duration = Duration::from_secs(300);
+
+/// Components of deploys under way, by digest: when they were pinned, and the guest once compiled.
+pub(crate) type Pinned = BTreeMap<String, (Instant, Option<Arc<Guest>>)>;
+
+impl RolloutManager {
+    /// Checks and compiles a component without keeping it.
+    ///
+    /// # Errors
+    /// Why it is no guest.
+    pub async fn load(
+        &self,
+        bytes: impl AsRef<[u8]> + Send + 'static,
+    ) -> Result<Arc<Guest>, String> {
+        let components = Arc::clone(&self.components);
+        let loaded = run_blocking(move || components.load(bytes.as_ref())).await;
+        loaded
+            .map_err(|error| error.to_string())?
+            .map_err(|error| error.to_string())
+    }
+
+    /// Stores a component where other nodes can fetch it, until the map names it or some time has
+    /// passed.
+    pub(crate) async fn store(
+        &self,
+        guest: &Arc<Guest>,
+        bytes: impl AsRef<[u8]> + Send + 'static,
+    ) -> Result<(), String> {
+        self.pin(guest.digest(), Some(guest)).await;
+        let (components, guest) = (Arc::clone(&self.components), Arc::clone(guest));
+        let written = run_blocking(move || components.keep(&guest, bytes.as_ref())).await;
+        written
+            .map_err(|error| error.to_string())?
+            .map_err(|error| error.to_string())
+    }
+
+    /// Fetches and compiles the component of a deploy before it is proposed.
+    ///
+    /// # Errors
+    /// When this node cannot run it. One that it only cannot fetch now is fetched later.
+    pub async fn prepare(&self, release: &Release) -> Result<(), String> {
+        self.pin(&release.digest, None).await;
+        match self.component(&self.runtime.view(), release).await {
+            Ok(guest) => self.pin(&release.digest, Some(&guest)).await,
+            Err(Obstacle::Passing(_)) => {}
+            Err(Obstacle::Unfit(why)) => return Err(why),
+        }
+        Ok(())
+    }
+
+    async fn pin(&self, digest: &str, guest: Option<&Arc<Guest>>) {
+        let _no_cleanup = self.keep_versions().await;
+        let pinned = (Instant::now(), guest.cloned());
+        self.pinned.lock().insert(digest.to_owned(), pinned);
+    }
+
+    /// A compiled component, from the data directory or else from another node.
+    pub(crate) async fn component(
+        &self,
+        view: &View,
+        release: &Release,
+    ) -> Result<Arc<Guest>, Obstacle> {
+        let (components, digest) = (Arc::clone(&self.components), release.digest.clone());
+        match run_blocking(move || components.open(&digest)).await {
+            Ok(Ok(guest)) => return Ok(guest),
+            Ok(Err(ComponentStoreError::Load(error))) => {
+                return Err(Obstacle::Unfit(error.to_string()));
+            }
+            _ => {}
+        }
+        let bytes = self.fetch(view, release).await.map_err(Obstacle::Passing)?;
+        failpoint("version-fetched");
+        let (components, digest) = (Arc::clone(&self.components), release.digest.clone());
+        match run_blocking(move || components.take_in(&digest, &bytes)).await {
+            Ok(Ok(guest)) => Ok(guest),
+            Ok(Err(ComponentStoreError::Load(error))) => Err(Obstacle::Unfit(error.to_string())),
+            Ok(Err(error)) => Err(Obstacle::Passing(error.to_string())),
+            Err(error) => Err(Obstacle::Passing(error.to_string())),
+        }
+    }
+
+    /// Checks that an instance of a configured guest starts, on no rows.
+    pub(crate) async fn try_start(&self, guest: Arc<Guest>, n: u16) -> Result<(), String> {
+        let view = self.runtime.view();
+        let started = run_blocking(move || {
+            let placement = Placement {
+                service: guest.descriptor().name.as_str().into(),
+                hash: view.ring().hash(),
+                n,
+            };
+            let store = Engine::memory().open(&placement.service, 0);
+            let store = store.map_err(|error| error.to_string())?;
+            let (values, size) = (Values::new(guest, Arc::default()), view.ring().size());
+            let node = view.me().as_str().into();
+            let state = VnodeState::new(values, placement, (size, size.at(0)), node, store);
+            Instance::start(state.map_err(|error| error.to_string())?)
+                .map(drop)
+                .map_err(|failed| format!("it does not start: {}", failed.1))
+        });
+        started.await.map_err(|error| error.to_string())?
+    }
+
+    /// Gets a component from whoever has it, part by part.
+    async fn fetch(&self, view: &View, release: &Release) -> Result<Vec<u8>, String> {
+        let mut why = "no other node is up".to_owned();
+        let others = view.map().members().keys();
+        for node in others.filter(|node| *node != view.me() && view.is_up(node)) {
+            match self.fetch_from(node, release).await {
+                Ok(bytes) if digest_of(&bytes) == release.digest => return Ok(bytes),
+                Ok(_) => why = format!("{node}: what it has is damaged"),
+                Err(error) => why = format!("{node}: {error}"),
+            }
+        }
+        Err(why)
+    }
+
+    async fn fetch_from(&self, node: &NodeName, release: &Release) -> Result<Vec<u8>, String> {
+        let mut bytes = Vec::new();
+        loop {
+            let ask = Rpc::Component(ComponentRpc {
+                digest: release.digest.clone(),
+                from: bytes.len() as u64,
+            });
+            let deadline = Instant::now() + PART_WITHIN;
+            let answer = self
+                .runtime
+                .cluster
+                .ask_vnodes(node, to_bytes(&ask), deadline);
+            let answer = answer.await.map_err(|error| error.to_string())?;
+            let part: Result<(u64, Vec<u8>), String> =
+                from_bytes(&answer).map_err(|error| error.to_string())?;
+            let (size, part) = part?;
+            if size > self.components.bytes_max() as u64 {
+                return Err(format!("it has {size} bytes (component_bytes_max)"));
+            }
+            if part.is_empty() {
+                return Err("it ends early".into());
+            }
+            bytes.extend_from_slice(&part);
+            if bytes.len() as u64 >= size {
+                return Ok(bytes);
+            }
+        }
+    }
+
+    /// Answers another node that asks for a part of a component.
+    pub async fn component_part(&self, ask: ComponentRpc) -> Result<(u64, Vec<u8>), String> {
+        let components = Arc::clone(&self.components);
+        let read = run_blocking(move || components.read(&ask.digest, ask.from, PART_BYTES));
+        let read = read.await.map_err(|error| error.to_string())?;
+        read.map_err(|error| error.to_string())
+    }
+
+    /// The digests of what vnodes run, may go back to, or are about to run.
+    fn needed_versions(&self, map: &ClusterMap) -> BTreeSet<String> {
+        let mut pinned = self.pinned.lock();
+        pinned.retain(|_, (since, _)| since.elapsed() < PINNED_FOR);
+        let mut needed: BTreeSet<String> = pinned.keys().cloned().collect();
+        for service in self.runtime.services() {
+            let own = [Arc::clone(service.first()), service.base_version()];
+            needed.extend(own.map(|version| version.digest().to_string()));
+        }
+        for versions in map.versions().values() {
+            let next = versions.rollout().map(|rollout| &rollout.to);
+            let releases = versions.past().iter().chain(versions.at_hand()).chain(next);
+            needed.extend(releases.map(|release| release.digest.clone()));
+        }
+        needed
+    }
+
+    /// Has no version forgotten as long as this is held: for one that the map does not know yet. Whoever clears it has all of them
+    /// looked at afterwards.
+    pub async fn keep_versions(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.kept_versions.lock().await
+    }
+
+    /// Forgets the versions that are not needed, if those that are have changed.
+    pub(crate) fn forget_versions(&self) {
+        let Ok(mut kept) = self.kept_versions.try_lock() else {
+            return;
+        };
+        let needed = self.needed_versions(self.runtime.view().map());
+        if needed != *kept {
+            for service in self.runtime.services() {
+                service.retain(&needed);
+            }
+            self.components.retain(&needed);
+            *kept = needed;
+        }
+    }
+}

@@ -1,0 +1,327 @@
+//! What an operator asks for: deploy, change or remove a service, or begin a rollout.
+//!
+//! Each request is checked and tried before it is proposed, so a refusal changes nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode::service::Service;
+use vnode_cluster::{ProposeError, failpoint};
+use vnode_ring::service::{Change, Deployment, ServiceError, ServiceEvent, Settings, State};
+use vnode_ring::{MapError, MapEvent, NodeName, Release, RolloutEvent, Terms};
+use vnode_runtime::join_all;
+use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_wasm::Guest;
+
+use crate::RolloutManager;
+
+/// Time for a node to fetch and compile a component.
+const PREPARE_WITHIN: Duration = Duration::from_secs(60);
+/// Time for all nodes to apply a change.
+const APPLY_WITHIN: Duration = Duration::from_secs(45);
+/// How often they are asked.
+const APPLY_POLL: Duration = Duration::from_millis(10);
+/// A guest needs this many times the size of a value to read it.
+const VALUE_COPIES: u64 = 4;
+
+/// Why a request was not carried out, or not everywhere.
+#[derive(Debug, thiserror::Error)]
+pub enum DeployError {
+    /// The guest cannot run, or not with these settings.
+    #[error("{0}")]
+    Unfit(String),
+    /// Some member would not understand the change.
+    #[error(
+        "services can be managed once every member has been upgraded and is up; \
+         `host cluster status` shows the feature level"
+    )]
+    OldMembers,
+    /// The component cannot be written.
+    #[error("nothing was changed: {0}")]
+    Store(String),
+    /// The cluster refused, or did not decide.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// The change is made, and one node is behind.
+    #[error("the cluster has the change, but {node} has not applied it yet: {why}")]
+    Behind {
+        /// The node.
+        node: NodeName,
+        /// What it waits for.
+        why: String,
+    },
+}
+
+impl From<ServiceError> for DeployError {
+    fn from(error: ServiceError) -> DeployError {
+        ProposeError::Refused(MapError::Service(error)).into()
+    }
+}
+
+impl RolloutManager {
+    /// Adds a service with `defaults` and `change` as its settings, or brings a removed one back.
+    /// Returns once every node that is up serves it. Repeating a deploy changes nothing.
+    ///
+    /// # Errors
+    /// See [`DeployError`].
+    pub async fn deploy(
+        &self,
+        name: &str,
+        (guest, bytes): (Arc<Guest>, impl AsRef<[u8]> + Send + 'static),
+        defaults: &Settings,
+        change: &Change,
+    ) -> Result<(), DeployError> {
+        self.require_cluster_services().await?;
+        let view = self.runtime.view();
+        let known = view
+            .map()
+            .services()
+            .get(name)
+            .filter(|entry| entry.is_hosted());
+        let settings = known
+            .map_or(defaults, |entry| &entry.settings)
+            .changed(change);
+        let deployment = Deployment {
+            name: name.to_owned(),
+            release: guest.release(),
+            commands: guest.command_names(),
+            settings: settings.map_err(ServiceError::Setting)?,
+        };
+        if let Some(entry) = known.filter(|entry| entry.state == State::Serving)
+            && let Some(versions) = view.map().versions().get(name)
+            && versions.at_hand() == [&deployment.release]
+            && entry.settings == deployment.settings
+        {
+            return self.await_applied(name, view.map().epoch()).await;
+        }
+        let (release, settings) = (deployment.release.clone(), deployment.settings.clone());
+        let event = ServiceEvent::Deployed(deployment);
+        let trial = view
+            .map()
+            .as_ref()
+            .clone()
+            .apply(&MapEvent::Service(Box::new(event.clone())));
+        trial.map_err(ProposeError::Refused)?;
+        self.check_settings(&guest, name, &settings, change).await?;
+        self.store(&guest, bytes)
+            .await
+            .map_err(DeployError::Store)?;
+        self.prepare_others(&release).await?;
+        failpoint("deploy-prepared");
+        let epoch = self.commit(event).await?;
+        failpoint("deploy-committed");
+        self.await_applied(name, epoch).await
+    }
+
+    /// Changes the settings of a service, and returns once every node that is up uses them.
+    ///
+    /// # Errors
+    /// See [`DeployError`].
+    pub async fn change(&self, service: &Service, change: Change) -> Result<(), DeployError> {
+        self.require_cluster_services().await?;
+        let (name, view) = (service.name(), self.runtime.view());
+        let entry = view.map().services().get(name);
+        let entry = entry.ok_or_else(|| ServiceError::Unknown(name.to_owned()))?;
+        let settings = entry
+            .settings
+            .changed(&change)
+            .map_err(ServiceError::Setting)?;
+        let at_hand = view.map().versions().get(name).map(|all| all.at_hand());
+        for release in at_hand.unwrap_or_default() {
+            if let Some(version) = service.guest_version(&release.digest) {
+                self.check_settings(&version.guest, name, &settings, &change)
+                    .await?;
+            }
+        }
+        let epoch = self
+            .commit(ServiceEvent::Changed(name.to_owned(), change))
+            .await?;
+        self.await_applied(name, epoch).await
+    }
+
+    /// Stops a service on every node that is up, and with `purge` deletes its rows.
+    ///
+    /// # Errors
+    /// See [`DeployError`].
+    pub async fn remove(&self, name: &str, purge: bool) -> Result<(), DeployError> {
+        self.require_cluster_services().await?;
+        let event = match purge {
+            true => ServiceEvent::Purged(name.to_owned()),
+            false => ServiceEvent::Removed(name.to_owned()),
+        };
+        let epoch = self.commit(event).await?;
+        self.await_applied(name, epoch).await
+    }
+
+    /// Why a rollout between these versions cannot be guarded, if it cannot.
+    pub fn cannot_guard(&self, from: &Release, to: &Release) -> Option<&'static str> {
+        if !self.has_cluster_services() {
+            return Some("not every member has been upgraded");
+        }
+        let reads_old = (to.schema_reads_from..=to.schema_writes).contains(&from.schema_writes);
+        (!reads_old || !to.leads_back_to(from))
+            .then_some("the versions cannot read each other's values")
+    }
+
+    /// Begins the rollout of a checked guest. It is guarded if that is asked for and
+    /// [possible](Self::cannot_guard).
+    ///
+    /// # Errors
+    /// See [`DeployError`].
+    pub async fn begin_rollout(
+        &self,
+        service: &Service,
+        from: Release,
+        (guest, bytes): (Arc<Guest>, impl AsRef<[u8]> + Send + 'static),
+        (terms, guarded): (Terms, bool),
+    ) -> Result<(), DeployError> {
+        self.adopt().await?;
+        self.store(&guest, bytes)
+            .await
+            .map_err(DeployError::Store)?;
+        let (to, commands) = (guest.release(), guest.command_names());
+        self.add_version(service, guest);
+        let (view, service) = (self.runtime.view(), service.name().to_owned());
+        let guarded = guarded && self.cannot_guard(&from, &to).is_none();
+        let by = view.me().clone();
+        let begun = RolloutEvent::Begun {
+            from,
+            to,
+            terms,
+            by,
+        };
+        let event = match view.map().services().get(&service) {
+            Some(_) => MapEvent::Service(Box::new(ServiceEvent::RolloutBegun {
+                service,
+                begun,
+                commands,
+                guarded,
+            })),
+            None => MapEvent::Rollout {
+                service,
+                event: begun,
+            },
+        };
+        self.propose(event).await?;
+        Ok(())
+    }
+
+    pub(crate) async fn commit(&self, event: ServiceEvent) -> Result<u64, ProposeError> {
+        self.propose(MapEvent::Service(Box::new(event))).await
+    }
+
+    /// Has a change agreed on, and waits until this node routes by it.
+    async fn propose(&self, event: MapEvent) -> Result<u64, ProposeError> {
+        let epoch = self.runtime.cluster.propose(event).await?;
+        let mut views = self.runtime.router.views();
+        let seen = views.wait_for(|view| view.map().epoch() >= epoch);
+        drop(tokio::time::timeout(APPLY_WITHIN, seen).await);
+        Ok(epoch)
+    }
+
+    async fn require_cluster_services(&self) -> Result<(), DeployError> {
+        if !self.has_cluster_services() {
+            return Err(DeployError::OldMembers);
+        }
+        self.adopt().await?;
+        Ok(())
+    }
+
+    /// Checks the limits in a change against this node's own, and that the guest starts.
+    async fn check_settings(
+        &self,
+        guest: &Arc<Guest>,
+        name: &str,
+        settings: &Settings,
+        change: &Change,
+    ) -> Result<(), DeployError> {
+        let (node, asked) = (guest.engine().limits(), change.limits);
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let memory_min = VALUE_COPIES * node.value_bytes_max as u64;
+        let ranges = [
+            (
+                "request_timeout",
+                "ms",
+                asked.request_timeout_ms,
+                1,
+                ms(self.runtime.limits.request_timeout),
+            ),
+            (
+                "command_budget",
+                "ms",
+                asked.command_budget_ms,
+                1,
+                ms(node.command_budget),
+            ),
+            (
+                "memory_per_vnode",
+                "bytes",
+                asked.memory_bytes,
+                memory_min,
+                node.memory_bytes_max as u64,
+            ),
+        ];
+        for (setting, unit, value, least, most) in ranges {
+            if let Some(value) = value.filter(|one| *one > 0 && !(least..=most).contains(one)) {
+                return Err(ServiceError::Setting(format!(
+                    "{setting} of {value} {unit}: a service may have {least} to {most} {unit}, which \
+                     is the node's own limit"
+                ))
+                .into());
+            }
+        }
+        let started = self.try_start(guest.configured(name, settings), settings.replicas());
+        started
+            .await
+            .map_err(|why| DeployError::Unfit(format!("{name}: {why}")))
+    }
+
+    /// Has the other members fetch and compile a component. One that does not answer does so later.
+    async fn prepare_others(&self, release: &Release) -> Result<(), DeployError> {
+        let (view, request) = (self.runtime.view(), Rpc::Prepare(release.clone()));
+        let others = view
+            .nodes()
+            .iter()
+            .filter(|node| *node != view.me() && view.is_up(node));
+        let others: Vec<_> = others.collect();
+        let ask = |node| {
+            rpc::call_optional_within::<Result<(), String>>(
+                &self.runtime,
+                node,
+                &request,
+                PREPARE_WITHIN,
+            )
+        };
+        let answers = join_all(others.iter().copied().map(ask).collect()).await;
+        for (node, answer) in others.into_iter().zip(answers) {
+            if let Ok(Some(Err(why))) = answer {
+                return Err(DeployError::Unfit(format!("{node} cannot run it: {why}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until every member that is up has applied the map of this epoch to a service.
+    async fn await_applied(&self, service: &str, epoch: u64) -> Result<(), DeployError> {
+        let (deadline, first) = (Instant::now() + APPLY_WITHIN, self.runtime.view());
+        let request = Rpc::Applied(service.to_owned(), epoch);
+        for node in first.nodes() {
+            while self.runtime.view().is_up(node) {
+                let answer = match node == first.me() {
+                    true => Ok(Some(self.has_applied(service, epoch))),
+                    false => rpc::call_optional(&self.runtime, node, &request).await,
+                };
+                let Err(why) = answer.and_then(|answer| answer.unwrap_or(Ok(()))) else {
+                    break;
+                };
+                if Instant::now() >= deadline {
+                    let node = node.clone();
+                    return Err(DeployError::Behind { node, why });
+                }
+                tokio::time::sleep(APPLY_POLL).await;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,287 @@
+//! Makes this node run the services that the cluster map has: installs new ones, follows each one's
+//! versions, and deletes the rows of purged ones.
+//!
+//! Everything follows from the map, so a node that starts, joins or was cut off does the same as
+//! one that saw each change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::{JoinError, JoinSet};
+use vnode::service::{Service, ServiceSpec};
+use vnode_cluster::failpoint;
+use vnode_ring::service::Entry;
+use vnode_ring::{ClusterMap, RingSize, Versions, View};
+use vnode_runtime::blocking::run_blocking;
+use vnode_runtime::scheduler::vnodes;
+use vnode_runtime::{Runtime, registry};
+use vnode_store::{Engine, Page, StoreError};
+
+use crate::{RolloutManager, versions};
+
+/// The pause before a step that failed is tried again, and between removals of unused components.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// Rows that a purge removes in one batch.
+const PURGE_ROWS: usize = 1024;
+/// The pause of a purge while the store is behind with its writes.
+const PURGE_PAUSE: Duration = Duration::from_millis(20);
+
+/// How far this node has followed the map for one service.
+#[derive(Default)]
+pub(crate) struct Progress {
+    /// The newest epoch that it has fully applied.
+    epoch: u64,
+    /// Why it has not applied the one after that.
+    obstacle: Option<String>,
+}
+
+/// Installs services and follows their versions, until the node stops.
+pub async fn run(rollouts: Arc<RolloutManager>) {
+    let mut views = rollouts.runtime.router.views();
+    let (mut followers, mut followed) = (JoinSet::new(), 0);
+    let mut follow_new = |followers: &mut JoinSet<()>| {
+        for service in rollouts.runtime.registry.all().skip(followed) {
+            followers.spawn(versions::follow(Arc::clone(&rollouts), Arc::clone(service)));
+            followed += 1;
+        }
+    };
+    loop {
+        let view = Arc::clone(&views.borrow_and_update());
+        follow_new(&mut followers);
+        for name in rollouts.runtime.registry.pending(view.map()) {
+            if let Err(why) = rollouts.install(&view, name).await {
+                rollouts.note_progress(name, 0, Err(why));
+            }
+            follow_new(&mut followers);
+        }
+        rollouts.forget_versions();
+        tokio::select! {
+            changed = views.changed() => if changed.is_err() { return },
+            Some(ended) = followers.join_next() => {
+                if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
+                    std::panic::resume_unwind(panic);
+                }
+            }
+            () = tokio::time::sleep(RETRY_AFTER) => {}
+        }
+    }
+}
+
+/// Deletes the vnodes and rows of purged services, until the node stops.
+pub async fn purge(rollouts: Arc<RolloutManager>) {
+    let (runtime, mut closed) = (&rollouts.runtime, BTreeSet::new());
+    let mut views = runtime.router.views();
+    let mut done: Option<Arc<ClusterMap>> = None;
+    loop {
+        let view = Arc::clone(&views.borrow_and_update());
+        let retired = runtime
+            .registry
+            .all()
+            .filter(|service| service.is_retired());
+        for service in retired.collect::<Vec<_>>() {
+            if closed.insert(service.index) {
+                close(runtime, service).await;
+            }
+        }
+        let is_done = done
+            .as_ref()
+            .is_some_and(|done| done.services() == view.map().services());
+        if !is_done && let Err(why) = delete_purged_rows(runtime, &view).await {
+            tracing::warn!(why, "cannot delete the rows of a purged service; retrying");
+            tokio::time::sleep(RETRY_AFTER).await;
+            continue;
+        }
+        done = Some(Arc::clone(view.map()));
+        rollouts.progress.lock().purged_at = view.map().epoch();
+        if views.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// How far this node has followed the map.
+#[derive(Default)]
+pub(crate) struct AllProgress {
+    services: BTreeMap<String, Progress>,
+    /// The newest epoch whose purges are complete.
+    purged_at: u64,
+}
+
+impl RolloutManager {
+    /// Whether this node runs a service, or has deleted it, as the map of that epoch says.
+    ///
+    /// # Errors
+    /// What it is waiting for.
+    pub fn has_applied(&self, service: &str, epoch: u64) -> Result<(), String> {
+        let view = self.runtime.view();
+        if view.map().epoch() < epoch {
+            return Err("it has not received the change".into());
+        }
+        let all = self.progress.lock();
+        if !view
+            .map()
+            .services()
+            .get(service)
+            .is_some_and(Entry::is_hosted)
+        {
+            let deleting = || "it is deleting the rows".into();
+            return (all.purged_at >= epoch).then_some(()).ok_or_else(deleting);
+        }
+        match all.services.get(service) {
+            Some(progress) if progress.epoch >= epoch => Ok(()),
+            Some(Progress {
+                obstacle: Some(why),
+                ..
+            }) => Err(why.clone()),
+            _ => Err("it is starting the service".into()),
+        }
+    }
+
+    /// The services of the cluster that this node has tried in vain to install, each with the reason.
+    pub fn missing_services(&self) -> Vec<(String, String)> {
+        let (view, all) = (self.runtime.view(), self.progress.lock());
+        let pending = self.runtime.registry.pending(view.map()).into_iter();
+        let why = |name: &str| all.services.get(name)?.obstacle.clone();
+        pending
+            .filter_map(|name| Some((name.to_owned(), why(name)?)))
+            .collect()
+    }
+
+    /// Records the outcome of following the map of an epoch.
+    pub(crate) fn note_progress(&self, service: &str, epoch: u64, outcome: Result<(), String>) {
+        let mut all = self.progress.lock();
+        let progress = all.services.entry(service.to_owned()).or_default();
+        if outcome.is_ok() {
+            progress.epoch = epoch;
+        }
+        progress.obstacle = outcome.err();
+    }
+
+    /// Fetches the guest of a service, opens its stores and starts to serve it.
+    async fn install(&self, view: &View, name: &str) -> Result<(), String> {
+        let map = view.map();
+        let Some((entry, versions)) = map.services().get(name).zip(map.versions().get(name)) else {
+            return Ok(());
+        };
+        let service = self.load_service(view, name, entry, versions).await?;
+        let (runtime, size) = (Arc::clone(&self.runtime), view.ring().size());
+        let opened = run_blocking(move || open(&runtime, &service, size)).await;
+        opened.map_err(|error| error.to_string())?
+    }
+
+    async fn load_service(
+        &self,
+        view: &View,
+        name: &str,
+        entry: &Entry,
+        versions: &Versions,
+    ) -> Result<Arc<Service>, String> {
+        let index = self.runtime.registry.next_index();
+        let index = index.ok_or("too many services were deployed since it started; restart it")?;
+        let guest = self.component(view, versions.current()).await;
+        let spec = ServiceSpec {
+            name: name.to_owned(),
+            generation: entry.generation,
+            hash: view.ring().hash(),
+            settings: entry.settings.clone(),
+            flags: None,
+            request_timeout: self.runtime.limits.request_timeout,
+            executors: self.runtime.scheduler.inboxes().len(),
+        };
+        let service = Service::from_spec(index, &guest.map_err(|why| why.to_string())?, spec);
+        service.schemas.set_ceiling(versions.ceiling());
+        if let Some(rollout) = versions.under_way()
+            && let Ok(next) = self.component(view, &rollout.to).await
+        {
+            service.add(next);
+        }
+        Ok(Arc::new(service))
+    }
+}
+
+/// Creates the vnodes of a service and installs it. Blocks.
+fn open(runtime: &Runtime, service: &Arc<Service>, size: RingSize) -> Result<(), String> {
+    let wanted: Vec<_> = size
+        .partitions()
+        .map(|one| (service.storage_name(), one.id()))
+        .collect();
+    let stores = runtime
+        .engine
+        .open_all(&wanted)
+        .map_err(|error| error.to_string())?;
+    failpoint("service-opened");
+    let places = size.partitions().zip(stores);
+    let created =
+        places.map(|(partition, store)| vnodes::create(runtime, service, (size, partition), store));
+    let created = created
+        .collect::<Result<_, _>>()
+        .map_err(|error| error.to_string())?;
+    if !registry::install(runtime, service, size, created) {
+        return Err("the ring was resized meanwhile".into());
+    }
+    failpoint("service-installed");
+    tracing::info!(service = service.name(), "serving a new service");
+    Ok(())
+}
+
+/// Refuses what waits for the vnodes of a purged service, and drops them.
+async fn close(runtime: &Arc<Runtime>, service: &Service) {
+    let scheduler = &runtime.scheduler;
+    for number in scheduler.cells().numbers_of(service.index.into()) {
+        if let Some(mut cell) = scheduler.cells().lock(number) {
+            scheduler.send_all(number, cell.close());
+        }
+        while !scheduler.cells().is_vacant(number) {
+            scheduler.vnode_returned(number).await;
+            let vnode = scheduler.cells().remove(number);
+            // Freeing the rows of a memory store takes time.
+            drop(run_blocking(move || drop(vnode)).await);
+        }
+        scheduler.wake(number);
+    }
+    service.drop_guard();
+    service.retain(&BTreeSet::new());
+}
+
+/// Deletes the stored rows of every service that this member was told to purge.
+async fn delete_purged_rows(runtime: &Runtime, view: &View) -> Result<(), String> {
+    let Some(member) = view.map().members().get(view.me()) else {
+        return Ok(());
+    };
+    let mut purged = BTreeMap::<String, Vec<u16>>::new();
+    for (name, partition) in runtime.engine.partitions() {
+        let members = view.map().services().purged_on(&name);
+        if members.is_some_and(|members| members.contains(&member.card.number)) {
+            purged.entry(name).or_default().push(partition);
+        }
+    }
+    for (name, partitions) in purged {
+        loop {
+            let (engine, name, partitions) = (
+                Arc::clone(&runtime.engine),
+                name.clone(),
+                partitions.clone(),
+            );
+            let deleted = run_blocking(move || delete(&engine, &name, &partitions)).await;
+            match deleted.map_err(|error| error.to_string())? {
+                Err(StoreError::Busy { .. }) => tokio::time::sleep(PURGE_PAUSE).await,
+                outcome => break outcome.map_err(|error| error.to_string())?,
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Deletes these partitions of a service. Blocks.
+fn delete(engine: &Engine, name: &str, partitions: &[u16]) -> Result<(), StoreError> {
+    let wanted: Vec<_> = partitions
+        .iter()
+        .map(|partition| (name, *partition))
+        .collect();
+    for mut store in engine.open_all(&wanted)? {
+        while store.drop_rows(PURGE_ROWS)? == Page::More {}
+        failpoint("service-purging");
+    }
+    engine.forget_all(name, partitions)
+}

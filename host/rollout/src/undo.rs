@@ -1,0 +1,240 @@
+//! Lists the keys that a rolled-back version wrote, and restores them.
+//!
+//! The node that coordinated a write has its [undo record](vnode::guard::undo). To restore a key,
+//! that node merges what all replicas hold, writes the earlier value if the key is still as the
+//! version left it, and sends the result to the replicas like any other row.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use vnode::Vnode;
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::guard::Guard;
+use vnode::guard::undo::Undo;
+use vnode::replica::{Fetched, fetched};
+use vnode::request::{Held, Work};
+use vnode::service::Service;
+use vnode_ring::{NodeName, PartitionId, Stage, Versions};
+use vnode_runtime::join_all;
+use vnode_runtime::peer::rpc::messages::UndoRpc;
+use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::replication::replicas::{self, To, page_words};
+use vnode_runtime::scheduler::vnodes::with_vnode;
+use vnode_store::{Batch, Changes, RowKey};
+
+use crate::{RolloutManager, driver};
+
+/// Keys in one RPC.
+const PAGE_KEYS: usize = 128;
+/// Time for a node to restore them.
+const PAGE_WITHIN: Duration = Duration::from_secs(30);
+/// Time for all nodes to return to the old version.
+const RETURN_WITHIN: Duration = Duration::from_secs(5);
+
+/// Some keys of one node's record.
+#[derive(Default, Serialize, Deserialize)]
+pub struct UndoPage {
+    /// Each with whether it is restored.
+    keys: Vec<(Vec<u8>, bool)>,
+    unrecorded: u64,
+    /// The node has started since the rollout began.
+    restarted: bool,
+}
+
+/// The keys that a version wrote without the old version's confirmation.
+#[derive(Default)]
+pub struct Writes {
+    /// Each with whether it is restored.
+    pub keys: BTreeMap<Vec<u8>, bool>,
+    /// Why there may be more.
+    pub gaps: Vec<String>,
+}
+
+impl RolloutManager {
+    /// Collects the writes of a rollout from all members, and restores them first if asked to.
+    pub async fn writes(&self, service: &str, rollout: u64, restore: bool) -> Writes {
+        self.await_rolled_back(service).await;
+        let (view, mut writes) = (self.runtime.view(), Writes::default());
+        for node in view.nodes() {
+            let request = UndoRpc {
+                service: service.to_owned(),
+                rollout,
+                after: None,
+                restore,
+            };
+            let outcome = match view.is_up(node) {
+                true => self.collect_writes(node, request, &mut writes).await,
+                false => Err("it is not up".into()),
+            };
+            writes
+                .gaps
+                .extend(outcome.err().map(|why| format!("{node}: {why}")));
+        }
+        writes
+    }
+
+    /// Waits for some time while nodes are still returning to the old version, and may add keys.
+    async fn await_rolled_back(&self, service: &str) {
+        let mut views = self.runtime.router.views();
+        let returned = views.wait_for(|view| {
+            let rollout = view
+                .map()
+                .versions()
+                .get(service)
+                .and_then(Versions::rollout);
+            let rolled_back = rollout.filter(|one| one.stage == Stage::RolledBack);
+            rolled_back.is_none_or(|one| driver::nodes(view, service, one).0.is_empty())
+        });
+        drop(tokio::time::timeout(RETURN_WITHIN, returned).await);
+    }
+
+    /// Adds one node's keys. The error says why some may be missing.
+    async fn collect_writes(
+        &self,
+        node: &NodeName,
+        mut request: UndoRpc,
+        writes: &mut Writes,
+    ) -> Result<(), String> {
+        loop {
+            let page = if node == self.runtime.view().me() {
+                self.undo_page(&request).await?
+            } else {
+                let rpc = Rpc::Undo(request.clone());
+                let answer = rpc::call_optional_within(&self.runtime, node, &rpc, PAGE_WITHIN);
+                let answer: Option<Result<UndoPage, String>> = answer.await?;
+                answer.transpose()?.unwrap_or_default()
+            };
+            request.after = page.keys.last().map(|(key, _)| key.clone());
+            for (key, restored) in page.keys {
+                // Two nodes may have coordinated writes to one key.
+                *writes.keys.entry(key).or_insert(true) &= restored;
+            }
+            match (&request.after, page.unrecorded, page.restarted) {
+                (Some(_), ..) => {}
+                (None, 0, false) => return Ok(()),
+                (None, 0, true) => {
+                    return Err(
+                        "it has started during the rollout, and has no record of earlier writes"
+                            .into(),
+                    );
+                }
+                (None, count, _) => {
+                    return Err(format!("its record had no room for {count} writes"));
+                }
+            }
+        }
+    }
+
+    /// Answers with the next keys of this node's record.
+    ///
+    /// # Errors
+    /// Why they cannot be restored now. Trying again is safe.
+    pub async fn undo_page(&self, request: &UndoRpc) -> Result<UndoPage, String> {
+        let mut page = UndoPage {
+            restarted: request.rollout <= self.first_epoch,
+            ..UndoPage::default()
+        };
+        let service = self.runtime.registry.service(&request.service);
+        let Some((service, guard)) =
+            service.and_then(|one| Some((one, one.guard(request.rollout)?)))
+        else {
+            return Ok(page);
+        };
+        let entries = || guard.undo().page(request.after.as_deref(), PAGE_KEYS);
+        if request.restore {
+            self.check_rolled_back(service, request.rollout)?;
+            let mut ranges = BTreeMap::<_, Vec<_>>::new();
+            for (key, undo) in entries().into_iter().filter(|(_, undo)| !undo.restored) {
+                let range = self
+                    .runtime
+                    .ring_size()
+                    .range_of(service.placement.hash_of(&key));
+                ranges.entry(range).or_default().push((key, undo));
+            }
+            let restores = ranges
+                .iter()
+                .map(|(range, keys)| self.restore(service, &guard, *range, keys));
+            for restored in join_all(restores.collect()).await {
+                restored.map_err(|failure| format!("restoring failed, run it again: {failure}"))?;
+            }
+        }
+        page.keys = entries()
+            .into_iter()
+            .map(|(key, undo)| (key, undo.restored))
+            .collect();
+        page.unrecorded = guard.undo().unrecorded();
+        Ok(page)
+    }
+
+    fn check_rolled_back(&self, service: &Service, id: u64) -> Result<(), String> {
+        let view = self.runtime.view();
+        let rollout = view
+            .map()
+            .versions()
+            .get(service.name())
+            .and_then(Versions::rollout);
+        match rollout.filter(|one| one.id == id && one.stage == Stage::RolledBack) {
+            Some(rollout) if rollout.has_reported(view.me()) => Ok(()),
+            _ => Err("it has not returned to the old version yet; run the restore again".into()),
+        }
+    }
+
+    async fn restore(
+        &self,
+        service: &Arc<Service>,
+        guard: &Guard,
+        range: PartitionId,
+        keys: &[(Vec<u8>, Undo)],
+    ) -> Result<(), Failure> {
+        let (runtime, view) = (&*self.runtime, self.runtime.view());
+        let holders = view.holders(range, service.n());
+        let own = holders.iter().find(|holder| view.is_here(holder));
+        let partition = own.map_or(range, |holder| holder.partition);
+        let cell = runtime.scheduler.cell(service.index.into(), partition);
+        for (key, _) in keys {
+            let row = RowKey {
+                hash: service.placement.hash_of(key),
+                key,
+            };
+            let digest = with_vnode(runtime, cell, |vnode| vnode.digest(row)).await??;
+            let held = Held {
+                hash: row.hash,
+                digest,
+            }
+            .to_bytes();
+            for holder in holders {
+                let (to, words) = (
+                    To::Holder(*holder),
+                    CommandArgs::copy([key.as_slice(), &held]),
+                );
+                let answer =
+                    replicas::request(runtime, service, range, to, Work::Fetch, words).await?;
+                let theirs = fetched(&answer, 1).and_then(|all| all.first().copied());
+                if let Fetched::Object(object) =
+                    theirs.ok_or_else(|| Failure::of_answer(&answer))?
+                {
+                    let mut rows = Batch::new();
+                    rows.pass_on(row, object);
+                    let (here, words) = (To::Here(partition), page_words(rows.as_bytes()));
+                    replicas::request(runtime, service, range, here, Work::Merge, words).await?;
+                }
+            }
+        }
+        let restore = |vnode: &mut Vnode| vnode.restore(keys, runtime.clock.now_ms());
+        let rows = with_vnode(runtime, cell, restore).await??;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        for change in Changes::new(&rows) {
+            guard.undo().mark_restored(change.row.key);
+        }
+        // Should this fail, anti-entropy or a hint completes it.
+        for holder in holders {
+            replicas::entrust(runtime, service, range, To::Holder(*holder), &rows).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,72 @@
+//! Translates the numbers by which another node knows its services and commands into ours.
+
+use vnode::request::Request;
+
+use super::frame::ServiceNames;
+use crate::registry::ServiceRegistry;
+
+/// What the node at the other end of a link has announced.
+pub(super) struct PeerNames {
+    /// The storage names of its services with their commands, by its numbers.
+    announced: Vec<ServiceNames>,
+    /// The same as ours, filled on first use.
+    known: Vec<Option<Known>>,
+}
+
+/// Our index of a service, and our numbers of its commands.
+struct Known {
+    service: u16,
+    commands: Vec<Option<u16>>,
+}
+
+impl PeerNames {
+    pub(super) fn new(announced: Vec<ServiceNames>) -> PeerNames {
+        let known = announced.iter().map(|_| None).collect();
+        PeerNames { announced, known }
+    }
+
+    pub(super) fn into_announced(self) -> Vec<ServiceNames> {
+        self.announced
+    }
+
+    /// The storage name of a request's service.
+    pub(super) fn service_of(&self, request: &Request) -> &str {
+        let service = self.announced.get(usize::from(request.service));
+        service.map_or("that service", |(name, _)| name)
+    }
+
+    /// Our numbers of a request's service and command, if this node has them.
+    pub(super) fn translate(
+        &mut self,
+        registry: &ServiceRegistry,
+        request: &Request,
+    ) -> Option<(u16, u16)> {
+        let known = self.known.get_mut(usize::from(request.service))?;
+        if let Some(target) = known.as_ref().and_then(|known| known.target(request)) {
+            return Some(target);
+        }
+        // The service, or a version with the command, may have arrived since.
+        let (name, commands) = self.announced.get(usize::from(request.service))?;
+        let service = registry.stored_as(name)?;
+        let found = Known {
+            service: service.index,
+            commands: commands
+                .iter()
+                .map(|name| service.command_number(name))
+                .collect(),
+        };
+        known.insert(found).target(request)
+    }
+}
+
+impl Known {
+    fn target(&self, request: &Request) -> Option<(u16, u16)> {
+        match request.work.is_named() {
+            true => Some((
+                self.service,
+                (*self.commands.get(usize::from(request.command))?)?,
+            )),
+            false => Some((self.service, 0)),
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! Stops guest instances that have been idle. The next command starts another one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vnode::Vnode;
+
+use crate::Runtime;
+use crate::blocking::run_blocking;
+
+/// Stops each instance once it has been idle for one to two times `timeout`. Returns if that is 0.
+pub async fn stop_idle(runtime: Arc<Runtime>, timeout: Duration) {
+    while !timeout.is_zero() {
+        tokio::time::sleep(timeout).await;
+        let runtime = Arc::clone(&runtime);
+        // A guest that listens is told, so this runs guest code.
+        drop(run_blocking(move || sweep(&runtime)).await);
+    }
+}
+
+fn sweep(runtime: &Runtime) {
+    let cells = runtime.scheduler.cells();
+    for number in cells.numbers() {
+        if cells.lock(number).is_some_and(|mut cell| cell.check_idle()) {
+            cells.with(number, Vnode::stop_if_idle);
+            runtime.scheduler.wake(number);
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Deploying, changing and removing services.
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::rejection::{BytesRejection, QueryRejection};
+use axum::extract::{Path, Query, RawQuery, State};
+use axum::http::StatusCode;
+use vnode::service::settings;
+use vnode_api::rollout::Component;
+use vnode_api::service::{self as api, RemoveQuery, Removed, ServiceChange};
+use vnode_protocol::descriptor::check_service_name;
+use vnode_ring::service::{Change, Limits};
+use vnode_rollout::deploy::DeployError;
+
+use super::body::Sent;
+use super::changes::not_agreed;
+use super::problem::Problem;
+use super::{Node, services};
+use crate::capacity::Capacity;
+use crate::shared::Shared;
+
+/// Room for a whole configuration, even if JSON escapes every byte of it.
+const CHANGE_BYTES_MAX: usize = 8 * vnode_ring::service::CONFIG_BYTES_MAX;
+
+/// Deploy a service under the name that its component declares
+#[utoipa::path(
+    post,
+    path = "/v1/services",
+    tag = "services",
+    params(ServiceChange),
+    request_body(content = inline(Component), content_type = "application/wasm"),
+    responses(
+        (status = 200, description = "Every node that is up serves it", body = api::Service),
+        (status = 409, description = "The name is taken, or not every member is upgraded"),
+        (status = 422, description = "The component or a setting is invalid"),
+    ),
+)]
+pub(super) async fn deploy_service(
+    State(node): Node,
+    RawQuery(query): RawQuery,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Json<api::Service>, Problem> {
+    deploy(&node, None, query, body).await
+}
+
+/// Deploy a service under a name
+///
+/// A removed service gets its rows back. Repeating a deploy changes nothing.
+#[utoipa::path(
+    put,
+    path = "/v1/services/{service}",
+    tag = "services",
+    params(
+        ("service" = String, Path, description = "The name of the service"),
+        ServiceChange,
+    ),
+    request_body(content = inline(Component), content_type = "application/wasm"),
+    responses(
+        (status = 200, description = "Every node that is up serves it", body = api::Service),
+        (status = 409, description = "The name is taken, or not every member is upgraded"),
+        (status = 422, description = "The component or a setting is invalid"),
+    ),
+)]
+pub(super) async fn deploy_service_as(
+    State(node): Node,
+    Path(name): Path<String>,
+    RawQuery(query): RawQuery,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Json<api::Service>, Problem> {
+    deploy(&node, Some(name), query, body).await
+}
+
+async fn deploy(
+    node: &Shared,
+    name: Option<String>,
+    query: Option<String>,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Json<api::Service>, Problem> {
+    let bytes = component(body)?;
+    let change = serde_html_form::from_str(&query.unwrap_or_default());
+    let change = to_change(change.map_err(|error| invalid(format!("the query: {error}")))?)?;
+    let guest = node.rollouts().load(bytes.clone()).await.map_err(unfit)?;
+    let name = name.unwrap_or_else(|| guest.descriptor().name.clone());
+    check_service_name(&name).map_err(|error| invalid(error.to_string()))?;
+    check_capacity(node, &name)?;
+    let defaults = settings::from_flags(&node.config, &name, guest.descriptor().quorum);
+    let deployed = node
+        .rollouts()
+        .deploy(&name, (guest, bytes), &defaults, &change);
+    deployed.await.map_err(refused)?;
+    let service = services::find(node, &name)?;
+    Ok(Json(services::describe(node, &service)))
+}
+
+/// Refuses a service for whose instances this process has no room beside those of the others.
+fn check_capacity(node: &Shared, name: &str) -> Result<(), Problem> {
+    let view = node.runtime().view();
+    let others = node.serving().into_iter().filter(|one| one.name() != name);
+    let vnodes = (others.count() + 1) * view.ring().partitions_of(view.me()).count();
+    let checked = Capacity::of_process().check(&node.config, vnodes);
+    checked.map_err(|shortage| invalid(shortage.to_string()).hint(shortage.hint()))
+}
+
+/// Change the settings or the configuration of a service
+#[utoipa::path(
+    patch,
+    path = "/v1/services/{service}",
+    tag = "services",
+    params(("service" = String, Path, description = "The name of the service")),
+    request_body = ServiceChange,
+    responses(
+        (status = 200, description = "Every node that is up uses them", body = api::Service),
+        (status = 404, description = "The service does not exist"),
+        (status = 422, description = "A setting is invalid, or the guest does not start with it"),
+    ),
+)]
+pub(super) async fn change_service(
+    State(node): Node,
+    Path(name): Path<String>,
+    Sent(change): Sent<ServiceChange, CHANGE_BYTES_MAX>,
+) -> Result<Json<api::Service>, Problem> {
+    let service = services::find(&node, &name)?;
+    let changed = node.rollouts().change(&service, to_change(change)?);
+    changed.await.map_err(refused)?;
+    Ok(Json(services::describe(&node, &service)))
+}
+
+/// Remove a service
+///
+/// Its rows stay, and follow the ring, unless `purge` is set.
+#[utoipa::path(
+    delete,
+    path = "/v1/services/{service}",
+    tag = "services",
+    params(
+        ("service" = String, Path, description = "The name of the service"),
+        RemoveQuery,
+    ),
+    responses(
+        (status = 200, description = "No node that is up serves it", body = Removed),
+        (status = 404, description = "The service does not exist"),
+        (status = 409, description = "It has an unfinished rollout"),
+    ),
+)]
+pub(super) async fn remove_service(
+    State(node): Node,
+    Path(name): Path<String>,
+    query: Result<Query<RemoveQuery>, QueryRejection>,
+) -> Result<Json<Removed>, Problem> {
+    let Query(RemoveQuery { purge }) = query.map_err(|rejection| {
+        Problem::new(rejection.status(), rejection.body_text())
+            .hint("the only parameter is purge=true")
+    })?;
+    // The map's own spelling. A service that this node cannot run is not in its registry.
+    let known = node.runtime().registry.service(&name);
+    let name = known.map_or(name, |service| service.name().to_owned());
+    node.rollouts()
+        .remove(&name, purge)
+        .await
+        .map_err(refused)?;
+    Ok(Json(Removed {
+        name,
+        purged: purge,
+    }))
+}
+
+fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
+    let set = asked.set.iter().map(|pair| match pair.split_once('=') {
+        Some((key, value)) => Ok((key.to_owned(), Some(value.to_owned()))),
+        None => Err(invalid(format!("set: {pair:.64} is not KEY=VALUE"))),
+    });
+    let unset = asked.unset.into_iter().map(|key| Ok((key, None)));
+    Ok(Change {
+        n: asked.n,
+        r: asked.r,
+        w: asked.w,
+        pr: asked.pr,
+        pw: asked.pw,
+        dw: asked.dw,
+        node_confirms: asked.node_confirms,
+        limits: Limits {
+            request_timeout_ms: asked.request_timeout_ms,
+            command_budget_ms: asked.command_budget_ms,
+            memory_bytes: asked.memory_bytes,
+        },
+        config: unset.chain(set).collect::<Result<_, _>>()?,
+    })
+}
+
+/// The component in the body of a request.
+pub(super) fn component(body: Result<Bytes, BytesRejection>) -> Result<Bytes, Problem> {
+    body.map_err(|rejection| {
+        Problem::new(rejection.status(), rejection.body_text())
+            .hint("the body is the component; component_bytes_max is the most that a node takes")
+    })
+}
+
+/// The response for a component that cannot be served.
+pub(super) fn unfit(why: String) -> Problem {
+    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why)
+        .hint("`host inspect FILE` and `host check FILE` tell more of a component")
+}
+
+fn invalid(why: String) -> Problem {
+    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why)
+        .hint("nothing was changed; `host service deploy --help` lists the settings")
+}
+
+pub(super) fn refused(error: DeployError) -> Problem {
+    let detail = error.to_string();
+    match error {
+        DeployError::Unfit(why) => unfit(why),
+        DeployError::Propose(error) => not_agreed(error),
+        DeployError::OldMembers => Problem::new(StatusCode::CONFLICT, detail).hint(
+            "finish the upgrade of the hosts; until then each node serves its --vnode guests",
+        ),
+        DeployError::Store(_) => Problem::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
+            .hint("check the disk of this node"),
+        DeployError::Behind { .. } => Problem::new(StatusCode::GATEWAY_TIMEOUT, detail)
+            .hint("that node keeps trying; `host status` shows its problems"),
+    }
+}

@@ -1,0 +1,85 @@
+//! The services that a node starts with: those of `--vnode`, and those of its last cluster map.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode::service::{Service, ServiceSpec, settings};
+use vnode_config::Config;
+use vnode_ring::View;
+use vnode_ring::service::Settings;
+use vnode_wasm::Guest;
+use vnode_wasm::component_store::ComponentStore;
+
+use super::Shared;
+
+/// How long a node waits for the services of its cluster before it serves the others.
+const INSTALL_WITHIN: Duration = Duration::from_secs(60);
+/// How often it checks.
+const INSTALL_POLL: Duration = Duration::from_millis(10);
+
+/// The settings that the node's flags give a guest of `--vnode`.
+pub(super) fn flags_of(config: &Config, guest: &Guest) -> Settings {
+    let descriptor = guest.descriptor();
+    settings::from_flags(config, &descriptor.name, descriptor.quorum)
+}
+
+/// Creates the services for the guests of `--vnode`, and for those in the map whose component is in
+/// the data directory. The node fetches the others once it has contact with its cluster.
+pub(super) fn at_start(
+    config: &Config,
+    view: &View,
+    guests: &[Arc<Guest>],
+    components: &ComponentStore,
+) -> Vec<Arc<Service>> {
+    let (map, mut services) = (view.map(), Vec::new());
+    let mut add = |name: &str, guest: &Arc<Guest>, flags: Option<Settings>| {
+        let entry = map.services().get(name);
+        if entry.is_some_and(|entry| !entry.is_hosted()) {
+            tracing::info!(
+                "{name} was purged from the cluster, and --vnode does not bring it back; \
+                 `host service deploy` does"
+            );
+            return;
+        }
+        let agreed = entry.filter(|entry| entry.pinned || flags.is_none());
+        let settings = agreed.map(|entry| &entry.settings).or(flags.as_ref());
+        let spec = ServiceSpec {
+            name: name.to_owned(),
+            generation: entry.map_or(0, |entry| entry.generation),
+            hash: view.ring().hash(),
+            settings: settings.cloned().unwrap_or_default(),
+            flags,
+            request_timeout: config.limits.request_timeout,
+            executors: config.executor_count(),
+        };
+        let index = u16::try_from(services.len()).unwrap_or(u16::MAX);
+        services.push(Arc::new(Service::from_spec(index, guest, spec)));
+    };
+    for guest in guests {
+        add(
+            &guest.descriptor().name,
+            guest,
+            Some(flags_of(config, guest)),
+        );
+    }
+    let is_named = |name: &str| guests.iter().any(|guest| guest.descriptor().name == name);
+    for (name, _) in map.services().hosted() {
+        let versions = map.versions().get(name).filter(|_| !is_named(name));
+        match versions.map(|versions| components.open(&versions.current().digest)) {
+            Some(Ok(guest)) => add(name, &guest, None),
+            Some(Err(error)) => tracing::info!(%error, "{name} will be fetched from another node"),
+            None => {}
+        }
+    }
+    services
+}
+
+/// Waits until the node runs every service of its cluster, or has tried to in vain.
+pub(super) async fn await_installed(node: &Shared) {
+    let (runtime, deadline) = (node.runtime(), Instant::now() + INSTALL_WITHIN);
+    let pending = || runtime.registry.pending(runtime.view().map()).len();
+    while pending() > node.rollouts().missing_services().len() && Instant::now() < deadline {
+        tokio::time::sleep(INSTALL_POLL).await;
+    }
+}

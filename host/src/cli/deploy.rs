@@ -1,0 +1,143 @@
+//! `host service`: deploys, lists, changes and removes the services of a cluster.
+
+use std::path::Path;
+
+use serde_json::Value;
+use vnode_api::service::{Removed, Service, ServiceChange, Services};
+
+use super::client::Client;
+use super::output::Session;
+use super::progress::spin_while;
+use super::report::{Exit, Failure};
+use super::rollout::{TAKE_IN, UPLOADING, component};
+use super::service_args;
+use super::services;
+use super::table::Table;
+
+/// Runs one command of `host service`.
+pub(super) fn run(
+    session: &mut Session<'_>,
+    command: &service_args::Service,
+) -> anyhow::Result<Exit> {
+    use service_args::Service::{Deploy, List, Remove, Set, Show};
+    match command {
+        Deploy {
+            file,
+            name,
+            settings,
+        } => deploy(session, file, name.as_deref(), &settings.change()),
+        List => list(session),
+        Show { name } => show(session, name),
+        Set { name, settings } => set(session, name, &settings.change()),
+        Remove {
+            name,
+            purge: true,
+            yes: false,
+        } => {
+            let failure = Failure::usage(format!("--purge deletes every row of {name} for good"));
+            Err(failure
+                .next("add --yes to confirm, or leave --purge out to keep the rows")
+                .into())
+        }
+        Remove { name, purge, .. } => remove(session, name, *purge),
+    }
+}
+
+/// A client that waits for all nodes to apply a change.
+fn patient_client(session: &Session<'_>) -> anyhow::Result<Client> {
+    Ok(session.client_within(session.timeout().unwrap_or(TAKE_IN))?)
+}
+
+fn deploy(
+    session: &mut Session<'_>,
+    file: &Path,
+    name: Option<&str>,
+    change: &ServiceChange,
+) -> anyhow::Result<Exit> {
+    let (client, bytes) = (patient_client(session)?, component(file)?);
+    let body = spin_while(session, UPLOADING, || match name {
+        Some(name) => client.put_bytes(&format!("/v1/services/{name}"), change, &bytes),
+        None => client.post_bytes("/v1/services", change, &bytes),
+    })?;
+    let service: Service = client.view(&body)?;
+    let Service { name, version, .. } = &service;
+    let text = format!(
+        "{name} {version} is serving\n{}",
+        services::settings_text(&service)
+    );
+    print(session, &body, &text)
+}
+
+fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
+    let client = session.client()?;
+    let body = client.get("/v1/services")?;
+    let all: Services = client.view(&body)?;
+    let mut table = Table::new(&[
+        "SERVICE",
+        "STATE",
+        "VERSION",
+        "SHA256",
+        ">N",
+        ">R",
+        ">W",
+        ">COMMANDS",
+    ]);
+    for (state, services) in [("serving", all.services), ("removed", all.removed)] {
+        for service in services {
+            table.row([
+                service.name,
+                state.to_owned(),
+                service.version,
+                format!("{:.12}", service.digest),
+                service.n.to_string(),
+                service.r.to_string(),
+                service.w.to_string(),
+                service.commands.len().to_string(),
+            ]);
+        }
+    }
+    print(session, &body, &table.to_string())
+}
+
+fn show(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
+    let client = session.client()?;
+    let body = client.get(&format!("/v1/services/{name}"))?;
+    let text = services::full_text(session, &client, &client.view(&body)?)?;
+    print(session, &body, &text)
+}
+
+fn set(session: &mut Session<'_>, name: &str, change: &ServiceChange) -> anyhow::Result<Exit> {
+    if *change == ServiceChange::default() {
+        let failure = Failure::usage("no setting to change");
+        return Err(failure
+            .next("give one, such as --n 3 or --set KEY=VALUE; --help lists them")
+            .into());
+    }
+    let client = patient_client(session)?;
+    let body = client.patch(&format!("/v1/services/{name}"), change)?;
+    print(
+        session,
+        &body,
+        &services::settings_text(&client.view(&body)?),
+    )
+}
+
+fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<Exit> {
+    let client = patient_client(session)?;
+    let body = client.delete(&format!("/v1/services/{name}?purge={purge}"))?;
+    let text = match client.view(&body)? {
+        Removed { name, purged: true } => format!("{name} is removed and its rows are deleted\n"),
+        Removed { name, .. } => format!(
+            "{name} is removed; its rows are kept, and a deploy under this name serves them again\n"
+        ),
+    };
+    print(session, &body, &text)
+}
+
+fn print(session: &mut Session<'_>, body: &Value, text: &str) -> anyhow::Result<Exit> {
+    match session.wants_json() {
+        true => session.print_json(body)?,
+        false => session.print(text)?,
+    }
+    Ok(Exit::Ok)
+}

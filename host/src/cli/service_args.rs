@@ -1,0 +1,126 @@
+//! The arguments of `host service`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use clap::{Args, Subcommand};
+use vnode_api::service::ServiceChange;
+use vnode_protocol::descriptor::check_service_name;
+
+use super::args::duration;
+use super::rollout::milliseconds;
+
+/// Commands about the services of a cluster.
+#[derive(Debug, Subcommand)]
+pub enum Service {
+    /// Add a service, or bring a removed one back; returns when every node that is up serves it
+    Deploy {
+        /// A .wasm component, or the name of a built-in guest
+        file: PathBuf,
+        /// Name of the service [default: the name that the component declares]
+        #[arg(long = "as", value_name = "NAME", value_parser = name)]
+        name: Option<String>,
+        /// Its settings.
+        #[command(flatten)]
+        settings: ServiceSettings,
+    },
+    /// List the services, including removed ones that still have rows
+    List,
+    /// Show a service's guest, settings, configuration and commands
+    Show {
+        /// Name of the service
+        #[arg(value_parser = name)]
+        name: String,
+    },
+    /// Change a service's settings or configuration while it serves
+    Set {
+        /// Name of the service
+        #[arg(value_parser = name)]
+        name: String,
+        /// The settings to change.
+        #[command(flatten)]
+        settings: ServiceSettings,
+    },
+    /// Stop serving a service; its rows are kept for a later deploy
+    Remove {
+        /// Name of the service
+        #[arg(value_parser = name)]
+        name: String,
+        /// Also delete its rows on every node; needs --yes
+        #[arg(long)]
+        purge: bool,
+        /// Confirm that the rows are to be deleted for good
+        #[arg(long, requires = "purge")]
+        yes: bool,
+    },
+}
+
+/// The settings of a service.
+#[derive(Args, Debug)]
+pub struct ServiceSettings {
+    /// Set a key of the guest's configuration; repeatable
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Delete a key of the guest's configuration; repeatable
+    #[arg(long, value_name = "KEY")]
+    unset: Vec<String>,
+    /// Replicas of each key; a change fills or trims replicas in the background
+    #[arg(long)]
+    n: Option<u32>,
+    /// Replicas that a read waits for
+    #[arg(long)]
+    r: Option<u32>,
+    /// Replicas that a write waits for
+    #[arg(long)]
+    w: Option<u32>,
+    /// Primaries among the replicas of a read
+    #[arg(long)]
+    pr: Option<u32>,
+    /// Primaries among the replicas of a write
+    #[arg(long)]
+    pw: Option<u32>,
+    /// Replicas that must have a write on disk
+    #[arg(long)]
+    dw: Option<u32>,
+    /// Distinct nodes among the replicas of a quorum
+    #[arg(long, value_name = "N")]
+    node_confirms: Option<u32>,
+    /// Time limit for a command's reply; 0s returns to the node's limit
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    request_timeout: Option<Duration>,
+    /// Time limit for one command inside the guest; 0s returns to the node's limit
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    command_budget: Option<Duration>,
+    /// Memory limit of one instance, such as 64MiB; 0 returns to the node's limit
+    #[arg(long, value_name = "SIZE")]
+    memory_per_vnode: Option<ByteSize>,
+}
+
+impl ServiceSettings {
+    /// The request that makes these settings.
+    pub(super) fn change(&self) -> ServiceChange {
+        // 0 has a meaning of its own, so less than a millisecond is rounded up.
+        let limit = |time: Duration| milliseconds(time).max(u64::from(!time.is_zero()));
+        ServiceChange {
+            n: self.n,
+            r: self.r,
+            w: self.w,
+            pr: self.pr,
+            pw: self.pw,
+            dw: self.dw,
+            node_confirms: self.node_confirms,
+            request_timeout_ms: self.request_timeout.map(limit),
+            command_budget_ms: self.command_budget.map(limit),
+            memory_bytes: self.memory_per_vnode.map(|size| size.as_u64()),
+            set: self.set.clone(),
+            unset: self.unset.clone(),
+        }
+    }
+}
+
+/// A name becomes part of a URL, so it is checked here too.
+fn name(text: &str) -> Result<String, String> {
+    check_service_name(text).map_err(|error| error.to_string())?;
+    Ok(text.to_owned())
+}

@@ -1,0 +1,40 @@
+//! Prints the keys that a rolled-back version wrote.
+
+use vnode_api::rollout::{Key, Writes};
+
+use super::table::count;
+
+/// Keys of one kind that the text shows; `--format json` has all.
+const SHOWN_MAX: usize = 50;
+
+/// The keys and what to do about them; empty if there are none. `restored` says whether a restore
+/// has just run.
+pub(super) fn text(writes: &Writes, restored: bool) -> String {
+    let kept = match restored {
+        true => "not restored, because they have been written since",
+        false => "written by the new version; `host guest rollback --restore` puts them back",
+    };
+    let mut text = keys(&writes.restored, "restored") + &keys(&writes.kept, kept);
+    for gap in &writes.gaps {
+        text.push_str(&format!("keys may be missing from this list: {gap}\n"));
+    }
+    text
+}
+
+fn keys(keys: &[Key], what: &str) -> String {
+    if keys.is_empty() {
+        return String::new();
+    }
+    let mut text = format!("{} {what}:\n", count(keys.len(), "key"));
+    for key in keys.iter().take(SHOWN_MAX) {
+        text.push_str(&match key {
+            Key::Text(key) => format!("  {key:?}\n"),
+            Key::Binary(key) => format!("  base64 {}\n", key.base64),
+        });
+    }
+    if keys.len() > SHOWN_MAX {
+        let more = keys.len() - SHOWN_MAX;
+        text.push_str(&format!("  and {more} more; --format json lists all\n"));
+    }
+    text
+}

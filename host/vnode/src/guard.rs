@@ -1,0 +1,245 @@
+//! Guarded rollouts: both versions run a command before anything is committed or answered.
+//!
+//! If the versions agree it does not matter whose result counts, and if they do not, the old one's
+//! must. So on a guarded vnode the **old version serves**, and the new one is a *candidate* that
+//! dry-runs every command: see `batch` and `typed`. The candidate serves only the commands that
+//! cannot be compared or are declared to differ, and [`undo`] records what those write.
+//!
+//! This file is the state that the vnodes of a node share for one rollout.
+
+mod batch;
+mod candidate;
+mod typed;
+pub mod undo;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use vnode_ring::rollout::guard::{Distance, Findings};
+use vnode_ring::rollout::shadow::{Compared, Difference, Expected, Side};
+use vnode_wasm::GuestError;
+
+pub(crate) use self::candidate::Candidate;
+use self::undo::UndoLog;
+use crate::guest_version::GuestVersion;
+
+/// What a vnode is to run.
+#[derive(Clone)]
+pub struct Assignment {
+    /// The version of its partition.
+    pub version: Arc<GuestVersion>,
+    /// The guard of the unfinished rollout that has moved the partition, if it has one.
+    pub guard: Option<Arc<Guard>>,
+    /// The old version, until the guard is lifted.
+    pub reference: Option<Arc<GuestVersion>>,
+}
+
+/// The id of the rollout that guards a vnode, and whether the old version still serves there.
+pub type GuardState = Option<(u64, bool)>;
+
+impl Assignment {
+    /// A version that runs alone.
+    pub fn plain(version: Arc<GuestVersion>) -> Assignment {
+        Assignment {
+            version,
+            guard: None,
+            reference: None,
+        }
+    }
+
+    /// The state of a vnode that has this assignment.
+    pub fn guard_state(&self) -> GuardState {
+        let guard = self.guard.as_ref()?;
+        Some((guard.rollout, self.reference.is_some()))
+    }
+}
+
+/// Which version serves a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    /// The old one, and the new one must agree.
+    Compared,
+    /// The new one, since it is declared to differ. The old one steps in if it fails.
+    Declared,
+    /// The new one: the old one lacks the command, or describes it otherwise.
+    New,
+}
+
+/// What the vnodes of this node have seen of one rollout.
+pub struct Guard {
+    rollout: u64,
+    /// By command number.
+    roles: Vec<Role>,
+    /// The names of the compared commands that write.
+    writes: BTreeSet<String>,
+    /// The new version has overrun. It is not run again where the old one can serve, since clients
+    /// would wait for it.
+    overran: AtomicBool,
+    seen: Mutex<Seen>,
+    undo: Mutex<UndoLog>,
+}
+
+struct Seen {
+    /// By command number.
+    commands: Vec<CommandRecord>,
+    failure: Option<String>,
+}
+
+#[derive(Default)]
+struct CommandRecord {
+    name: String,
+    compared: Compared,
+    /// How far the old version has been seen to differ from itself.
+    noise: Distance,
+}
+
+impl Guard {
+    /// The guard of the rollout with this id.
+    pub fn new(rollout: u64, old: &GuestVersion, new: &GuestVersion, expected: &Expected) -> Guard {
+        let (mut roles, mut commands, mut writes) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for (number, comparable) in (0..).zip(new.comparable(old)) {
+            let spec = new.command(number);
+            let name = spec.map(|spec| spec.name.clone()).unwrap_or_default();
+            let role = match (comparable, expected.has(&name)) {
+                (false, _) => Role::New,
+                (true, true) => Role::Declared,
+                (true, false) => Role::Compared,
+            };
+            if role == Role::Compared && spec.is_some_and(|spec| spec.writes() && !spec.covers()) {
+                writes.insert(name.clone());
+            }
+            roles.push(role);
+            commands.push(CommandRecord {
+                name,
+                ..CommandRecord::default()
+            });
+        }
+        Guard {
+            rollout,
+            roles,
+            writes,
+            overran: AtomicBool::new(false),
+            seen: Mutex::new(Seen {
+                commands,
+                failure: None,
+            }),
+            undo: Mutex::default(),
+        }
+    }
+
+    /// The id of its rollout.
+    pub fn rollout(&self) -> u64 {
+        self.rollout
+    }
+
+    /// The names of the compared commands that write single keys.
+    pub fn compared_writes(&self) -> &BTreeSet<String> {
+        &self.writes
+    }
+
+    /// What has been seen so far.
+    pub fn findings(&self) -> Findings {
+        let seen = self.seen.lock();
+        let mut findings = Findings {
+            failure: seen.failure.clone(),
+            ..Findings::default()
+        };
+        for command in &seen.commands {
+            if command.noise == Distance::Different {
+                findings.nondeterministic.insert(command.name.clone());
+            }
+            if command.compared != Compared::default() {
+                let (name, compared) = (command.name.clone(), command.compared.clone());
+                findings.commands.insert(name, compared);
+            }
+        }
+        findings
+    }
+
+    /// The writes of the new version that the old one has not confirmed.
+    pub fn undo(&self) -> MutexGuard<'_, UndoLog> {
+        self.undo.lock()
+    }
+
+    fn role(&self, command: u16) -> Role {
+        let role = self.roles.get(usize::from(command));
+        role.copied().unwrap_or(Role::New)
+    }
+
+    fn has_overrun(&self) -> bool {
+        self.overran.load(Ordering::Relaxed)
+    }
+
+    fn with_record<T>(&self, command: u16, act: impl FnOnce(&mut CommandRecord) -> T) -> Option<T> {
+        self.seen
+            .lock()
+            .commands
+            .get_mut(usize::from(command))
+            .map(act)
+    }
+
+    /// Counts commands on which the versions agreed. The times, of the new version and the old one,
+    /// are a sample for the first of them.
+    fn agreed(&self, commands: impl IntoIterator<Item = u16>, mut times: Option<[Duration; 2]>) {
+        let mut seen = self.seen.lock();
+        for command in commands {
+            let Some(CommandRecord { compared, .. }) = seen.commands.get_mut(usize::from(command))
+            else {
+                continue;
+            };
+            compared.tally.compared += 1;
+            if let Some([new, old]) = times.take() {
+                compared.running.add(new);
+                compared.shadow.add(old);
+            }
+        }
+    }
+
+    /// Counts a command on which the versions differ.
+    fn differed(&self, command: u16, differences: Vec<Difference>) {
+        self.with_record(command, |CommandRecord { compared, .. }| {
+            let on = |side| u64::from(differences.iter().any(|one| one.what == side));
+            compared.tally.compared += 1;
+            compared.tally.differ += 1;
+            compared.tally.replies += on(Side::Reply);
+            compared.tally.effects += on(Side::Effects);
+            compared.example = compared.example.take().or(differences.into_iter().next());
+        });
+    }
+
+    /// Counts a trap or an overrun of the new version.
+    fn failed(&self, command: u16, error: &GuestError) {
+        let overran = *error == GuestError::Deadline;
+        self.overran.fetch_or(overran, Ordering::Relaxed);
+        let name = self.with_record(command, |record| {
+            record.compared.tally.overruns += u64::from(overran);
+            record.compared.tally.traps += u64::from(!overran);
+            record.name.clone()
+        });
+        let failure = format!("{}: {error}", name.unwrap_or_default());
+        let mut seen = self.seen.lock();
+        if seen.failure.is_none() {
+            let backtrace = error.backtrace().map(tracing::field::display);
+            tracing::warn!(
+                failure,
+                backtrace,
+                "the new version of a guarded rollout failed"
+            );
+            seen.failure = Some(failure);
+        }
+    }
+
+    /// Notes that the old version differs from itself on a command.
+    fn tolerate(&self, command: u16, noise: Distance) {
+        self.with_record(command, |record| record.noise = record.noise.max(noise));
+    }
+
+    /// The noise that a command is known to have, and whether the versions are known to differ on it.
+    fn known(&self, command: u16) -> (Distance, bool) {
+        let known = |record: &mut CommandRecord| (record.noise, record.compared.tally.differ > 0);
+        self.with_record(command, known).unwrap_or_default()
+    }
+}

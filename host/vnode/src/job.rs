@@ -1,0 +1,99 @@
+//! One call through the typed interface: a command, or a page of a coverage command.
+
+use std::time::Duration;
+
+use vnode_wasm::{CoveragePage, Done, GuestError, Instance, Prepared, TypedCommand};
+
+use crate::Vnode;
+use crate::failure::Failure;
+use crate::guest_version::GuestVersion;
+
+/// What to run. The reply to a command is treated as a page with one item.
+pub(crate) struct Job<'a> {
+    /// The command's number in its service.
+    pub(crate) number: u16,
+    pub(crate) command: &'a TypedCommand,
+    /// For a page of a coverage command: its cursor.
+    pub(crate) page: Option<Option<&'a [u8]>>,
+}
+
+/// Why a job has no result.
+pub(crate) enum Stopped {
+    /// No instance could run it.
+    Down(Failure),
+    /// The guest failed, and its instance must be dropped.
+    Guest(GuestError),
+}
+
+impl From<Failure> for Stopped {
+    fn from(failure: Failure) -> Stopped {
+        Stopped::Down(failure)
+    }
+}
+
+impl From<GuestError> for Stopped {
+    fn from(error: GuestError) -> Stopped {
+        Stopped::Guest(error)
+    }
+}
+
+impl<'a> Job<'a> {
+    /// Runs it without committing its writes.
+    pub(crate) fn prepare(
+        &self,
+        instance: &mut Instance,
+        budget: Duration,
+    ) -> Result<Prepared<CoveragePage>, GuestError> {
+        if let Some(cursor) = self.page {
+            return instance.prepare_page(self.command, cursor, budget);
+        }
+        let mut items = Vec::new();
+        let prepared = instance.prepare(self.command, budget, &mut items)?;
+        Ok(prepared.map(|()| CoveragePage {
+            items,
+            count: 1,
+            next: None,
+            version: String::new(),
+        }))
+    }
+
+    /// Its first key; empty if it has none.
+    pub(crate) fn first_key(&self, version: &GuestVersion) -> &'a [u8] {
+        let (spec, args) = (version.command(self.number), &self.command.args);
+        let position = spec.and_then(|spec| spec.key_positions(args.len() + 1).next());
+        let key = position.and_then(|position| args.get(position - 1));
+        key.map_or(&[], Vec::as_slice)
+    }
+}
+
+impl Vnode {
+    /// Runs a job and commits its writes.
+    pub(crate) fn execute(
+        &mut self,
+        job: &Job<'_>,
+        budget: Duration,
+    ) -> Result<Done<CoveragePage>, Stopped> {
+        self.note_use();
+        match self.guard.clone() {
+            None => self.execute_serving(job, budget),
+            Some(guard) => self.execute_guarded(&guard, job, budget),
+        }
+    }
+
+    /// The same on the serving instance alone.
+    pub(crate) fn execute_serving(
+        &mut self,
+        job: &Job<'_>,
+        budget: Duration,
+    ) -> Result<Done<CoveragePage>, Stopped> {
+        let instance = self.instance()?;
+        let prepared = job.prepare(instance, budget)?;
+        Ok(instance.commit(prepared))
+    }
+
+    /// Whether a call was stopped short of the command's own budget, so that a thread of the
+    /// blocking pool has to run it again.
+    pub(crate) fn needs_more_time(&self, error: &GuestError, budget: Duration) -> bool {
+        *error == GuestError::Deadline && budget < self.budget()
+    }
+}

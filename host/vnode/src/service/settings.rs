@@ -1,0 +1,59 @@
+//! Converts between a node's flags and the settings of a service in the cluster map.
+
+use std::time::Duration;
+
+use vnode_config::{Config, Demands, Replication};
+use vnode_protocol::descriptor::Quorum;
+use vnode_ring::service::{N_MAX, Settings};
+
+const _: () = assert!(N_MAX == vnode_config::N_MAX);
+
+/// The settings that a node's flags give a service whose guest asks for `quorum`.
+pub fn from_flags(config: &Config, service: &str, quorum: Quorum) -> Settings {
+    let own = config.services.get(service).copied().unwrap_or_default();
+    let mut settings = of_replication(config.service_replication(service, quorum));
+    settings.last_write_wins = own.last_write_wins;
+    settings.limits.request_timeout_ms = own.request_timeout.map(milliseconds);
+    settings
+}
+
+pub(super) fn of_replication(replication: Replication) -> Settings {
+    let Replication { n, r, w, demands } = replication;
+    Settings {
+        n,
+        r,
+        w,
+        pr: demands.pr,
+        pw: demands.pw,
+        dw: demands.dw,
+        node_confirms: demands.node_confirms,
+        ..Settings::default()
+    }
+}
+
+pub(super) fn replication(settings: &Settings) -> Replication {
+    Replication {
+        n: settings.n,
+        r: settings.r,
+        w: settings.w,
+        demands: Demands {
+            pr: settings.pr,
+            pw: settings.pw,
+            dw: settings.dw,
+            node_confirms: settings.node_confirms,
+        },
+    }
+}
+
+/// The time for a command's reply on a node whose own limit is `most`.
+pub(super) fn request_timeout(settings: &Settings, most: Duration) -> Duration {
+    let own = settings
+        .limits
+        .request_timeout_ms
+        .map(Duration::from_millis);
+    own.map_or(most, |own| own.min(most))
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,226 @@
+//! Guarded rollouts: a bad version is rolled back before any client or stored value sees it.
+
+use tests::resp::{Reply, line};
+use tests::{Cluster, Node, eventually};
+
+use super::{
+    AT_ANY_PACE, all_run, cluster, done, guest, replace_at_once, rollout, settle, tellers,
+};
+
+const MEMORY: &[&str] = &["--storage", "memory", "--ring-size", "16"];
+
+/// Accounts that the test itself keeps. Of their names one in ten starts with `bad`, one in ten ends
+/// with 7, and one in a hundred with 42.
+const KEYS: usize = 200;
+
+fn key(n: usize) -> String {
+    format!("{}{n}", if n % 10 == 3 { "bad" } else { "k" })
+}
+
+/// Adds 1 to every account and reads it. Each answer has to be `round`.
+fn add_to_all(node: &Node, round: i64) {
+    let mut client = node.client();
+    for command in [|key| format!("ADD {key} 1"), |key| format!("BALANCE {key}")] {
+        let commands: Vec<_> = (0..KEYS).map(|n| line(&command(key(n)))).collect();
+        for (n, reply) in client.pipeline(&commands).into_iter().enumerate() {
+            assert_eq!(reply, Reply::Int(round), "{}", command(key(n)));
+        }
+    }
+}
+
+/// Rolls a make out under checked load, and returns why it was rolled back.
+fn harms_nobody(make: &str, flags: &[&str]) -> String {
+    let cluster = cluster(3, &[MEMORY, flags].concat());
+    let (tellers, node) = (tellers(&cluster, 1), cluster.node(1));
+    let mut round = 1;
+    add_to_all(node, round);
+    node.must(&[
+        "guest",
+        "upgrade",
+        &guest(make),
+        "--all-at-once",
+        "--soak",
+        "1h",
+    ]);
+    let why = eventually("the rollback", || {
+        round += 1;
+        add_to_all(cluster.node(2), round);
+        let rollout = rollout(node);
+        (rollout["state"] == "rolled-back").then(|| rollout["why"].to_string())
+    });
+    all_run(cluster.nodes(), "1.0.0");
+    add_to_all(cluster.node(3), round + 1);
+    let reset: Vec<_> = (0..KEYS)
+        .map(|n| line(&format!("ADD {} -{}", key(n), round + 1)))
+        .collect();
+    assert!(
+        node.client()
+            .pipeline(&reset)
+            .iter()
+            .all(|reply| *reply == Reply::Int(0))
+    );
+    settle(&cluster, tellers);
+    why
+}
+
+fn assert_names(why: &str, words: &str) {
+    assert!(why.contains(words), "{why}");
+}
+
+#[test]
+fn a_version_that_traps() {
+    assert_names(&harms_nobody("clerk-trap-all", &[]), "trapped");
+    assert_names(&harms_nobody("clerk-trap-key", &[]), "trapped");
+}
+
+#[test]
+fn a_version_that_loops() {
+    assert_names(
+        &harms_nobody("clerk-loop", &["--command-budget", "1s"]),
+        "ran out of time",
+    );
+}
+
+#[test]
+fn a_version_that_answers_wrongly() {
+    assert_names(&harms_nobody("clerk-wrong", &[]), "BALANCE");
+    assert_names(&harms_nobody("clerk-refuse", &[]), "this make refuses");
+}
+
+#[test]
+fn a_version_that_writes_wrongly() {
+    assert_names(&harms_nobody("clerk-stray", &[]), "ADD");
+}
+
+#[test]
+fn a_version_that_writes_wrongly_on_one_key_in_a_hundred() {
+    assert_names(&harms_nobody("clerk-rare", &[]), "42");
+}
+
+#[test]
+fn a_version_that_changes_its_format_silently() {
+    assert_names(&harms_nobody("clerk-silent", &[]), "#");
+}
+
+#[test]
+fn a_version_that_migrates_badly() {
+    assert_names(
+        &harms_nobody("clerk-migrates-wrong", &[]),
+        "the old version",
+    );
+    assert_names(&harms_nobody("clerk-migrates-lossy", &[]), "bad");
+}
+
+#[test]
+fn an_idle_service_stays_guarded_after_the_last_wave() {
+    let cluster = cluster(1, MEMORY);
+    let node = cluster.node(1);
+    assert_names(&replace_at_once(node, "clerk-stray", "0s"), "still guarded");
+    add_to_all(node, 1);
+    eventually("the rollback", || {
+        (rollout(node)["state"] == "rolled-back").then_some(())
+    });
+    add_to_all(node, 2);
+}
+
+#[test]
+fn the_guard_lifts_once_enough_writes_are_compared() {
+    let cluster = cluster(3, &[MEMORY, &["--rollout-commands-min", "100"]].concat());
+    let node = cluster.node(1);
+    replace_at_once(node, "clerk-two", "0s");
+    let reads: Vec<_> = (0..KEYS).map(|n| line(&format!("BALANCE k{n}"))).collect();
+    node.client().pipeline(&reads);
+    eventually("the gate to wait for writes", || {
+        let text = rollout(node)["gate"]["text"].to_string();
+        text.contains("0 of 50 writes").then_some(())
+    });
+    add_to_all(node, 1);
+    eventually("the guard to lift", || {
+        (rollout(node)["guard"] == "lifted").then_some(())
+    });
+    eventually("the new version to answer", || {
+        (node.client().run("WHO k1") == "2.0.0".into()).then_some(())
+    });
+    add_to_all(node, 2);
+}
+
+#[test]
+fn a_restore_undoes_the_writes_of_a_new_command_unless_they_were_overwritten() {
+    let cluster = cluster(3, MEMORY);
+    let (node, mut client) = (cluster.node(1), cluster.node(2).client());
+    replace_at_once(node, "clerk-two", "0s");
+    for key in ["undone", "changed", "compared"] {
+        assert_eq!(client.run(&format!("ADD {key} 5")), Reply::Int(5));
+    }
+    for (key, doubled) in [("undone", 10), ("undone", 20), ("changed", 10), ("new", 0)] {
+        assert_eq!(client.run(&format!("DOUBLE {key}")), Reply::Int(doubled));
+    }
+    let listed = node.must(&["guest", "rollback"]);
+    assert_names(&listed, "3 keys written by the new version");
+    assert!(!listed.contains("compared\""), "{listed}");
+    assert_eq!(client.run("ADD changed 1"), Reply::Int(11));
+    for _ in 0..2 {
+        let restored = cluster.node(3).must(&["guest", "rollback", "--restore"]);
+        assert_names(&restored, "2 keys restored:\n  \"new\"\n  \"undone\"");
+        assert_names(&restored, "written since:\n  \"changed\"");
+        assert_eq!(client.run("BALANCE undone"), Reply::Int(5));
+        assert_eq!(client.run("TOTAL"), Reply::Int(5 + 11 + 5));
+    }
+}
+
+#[test]
+fn a_declared_difference_counts_and_can_be_restored() {
+    let cluster = cluster(1, MEMORY);
+    let (node, mut client) = (cluster.node(1), cluster.node(1).client());
+    assert_eq!(client.run("ADD k 1"), Reply::Int(1));
+    node.must(&[
+        "guest",
+        "upgrade",
+        &guest("clerk-stray"),
+        "--soak",
+        "0s",
+        "--expect-divergence=ADD",
+        "--wait",
+    ]);
+    assert_eq!(client.run("ADD k 1"), Reply::Int(2));
+    assert_eq!(client.run("BALANCE k"), Reply::Int(1002));
+    node.must(&["guest", "rollback", "--restore"]);
+    assert_eq!(client.run("BALANCE k"), Reply::Int(1));
+}
+
+#[test]
+fn identical_code_that_stores_a_hash_map_is_not_rolled_back_and_check_reports_it() {
+    let quirks = guest("clerk-quirks");
+    let flags = ["--vnode", &quirks, "--rollout-commands-min", "100"];
+    let cluster = Cluster::apart(1, &[&flags, MEMORY, AT_ANY_PACE].concat());
+    let (node, twin) = (cluster.node(1), cluster.folder().join("twin.wasm"));
+    let bytes = [std::fs::read(&quirks).unwrap(), b"\0\x05\x04demo".to_vec()];
+    std::fs::write(&twin, bytes.concat()).unwrap();
+    // The serving instances have made maps before, so theirs have other orders than a new one's.
+    let posts: Vec<_> = (0..KEYS)
+        .map(|n| line(&format!("CLERK.POST map{n}")))
+        .collect();
+    node.client().pipeline(&posts);
+    node.must(&[
+        "guest",
+        "upgrade",
+        tests::arg(&twin),
+        "--soak",
+        "0s",
+        "--wait",
+    ]);
+    assert!(
+        node.client()
+            .pipeline(&posts)
+            .iter()
+            .all(|reply| *reply == Reply::Int(1))
+    );
+    add_to_all(node, 1);
+    eventually("the guard to lift", || {
+        done(node);
+        (rollout(node)["guard"] == "lifted").then_some(())
+    });
+    let report = tests::text(&tests::run(&["check", &quirks]));
+    assert_names(&report, "POST looks like HTTP");
+    assert_names(&report, "order of a hash map");
+}
