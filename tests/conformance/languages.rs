@@ -83,7 +83,7 @@ fn described(node: &Node) -> Value {
     let mut view = node.json("/v1/services");
     let mut service = view["services"][0].take();
     assert_eq!(service["name"], SERVICE);
-    for own in ["version", "digest"] {
+    for own in ["version", "digest", "versions"] {
         assert!(!service[own].take().is_null(), "{own}");
     }
     service

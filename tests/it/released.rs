@@ -80,7 +80,12 @@ fn a_released_data_directory_opens_whole() {
     assert_eq!(view["cluster"], recorded["cluster"]);
     assert_eq!(view["members"].as_array().unwrap().len(), 1);
     // Every logged event, plan ids included, has had the effect that it had in the released host.
-    assert_eq!(view["epoch"], recorded["epoch"].as_u64().unwrap() + 1);
+    // The two new ones are its address and the adoption of its services.
+    eventually("the adoption", || {
+        node.json("/v1/services")["services"][0]["id"].as_u64()
+    });
+    let epoch = node.json("/v1/cluster")["epoch"].take();
+    assert_eq!(epoch, recorded["epoch"].as_u64().unwrap() + 2);
     assert!(node.terminate().status.success());
 
     let node = start(&data, &recorded);

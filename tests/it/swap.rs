@@ -91,6 +91,12 @@ fn replace_at_once(node: &Node, make: &str, soak: &str) -> String {
     node.must(&[&["guest", "upgrade", &file][..], &how].concat())
 }
 
+/// Rolls the second version out. `WHO` is declared to differ, so that version answers it.
+fn replace_who(node: &Node) -> String {
+    let how = ["--expect-divergence=WHO", "--soak", "0s", "--wait"];
+    node.must(&[&["guest", "upgrade", &guest("clerk-two")][..], &how].concat())
+}
+
 /// Waits until every vnode of these nodes really runs that version.
 fn all_run<'a>(nodes: impl Iterator<Item = &'a Node>, version: &str) {
     all_of_run(nodes, "clerk", version);

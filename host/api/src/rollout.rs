@@ -61,7 +61,7 @@ pub struct ActionQuery {
 pub struct Writes {
     /// The keys that have their earlier value again.
     pub restored: Vec<Key>,
-    /// The others. After a restore, these have been written since.
+    /// The others. After a restore, these have been written since or have moved to another node.
     pub kept: Vec<Key>,
     /// Why there may be more keys.
     pub gaps: Vec<String>,

@@ -235,7 +235,7 @@ impl Cluster {
         if has_rows && was_in(self.standing().now()) {
             return Err(JoinError::Removed);
         }
-        if has_rows && let Some(service) = self.purged_elsewhere(&about.map) {
+        if let Some(service) = self.purged_elsewhere(&about.map, has_rows) {
             return Err(JoinError::Purged { service });
         }
         self.compare_replicas(&about)?;
@@ -267,12 +267,21 @@ impl Cluster {
 
     /// A service of this node whose rows the other cluster would not take, because one of the two
     /// has purged it.
-    fn purged_elsewhere(&self, theirs: &ClusterMap) -> Option<String> {
+    fn purged_elsewhere(&self, theirs: &ClusterMap, has_rows: bool) -> Option<String> {
         let ours = self.map()?;
         self.replicas_under(&ours).into_keys().find(|service| {
             let generation = ours.services().get(service).map_or(0, |one| one.generation);
-            let entry = theirs.services().get(service);
-            entry.is_some_and(|entry| !entry.is_hosted() || entry.generation != generation)
+            match theirs.services().get(service) {
+                Some(entry) => has_rows && (!entry.is_hosted() || entry.generation != generation),
+                // Adopted with this node's generation, it would hide the rows that they have.
+                None => {
+                    generation > 0
+                        && theirs
+                            .members()
+                            .values()
+                            .any(|one| theirs.runs(one, service))
+                }
+            }
         })
     }
 

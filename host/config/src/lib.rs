@@ -85,7 +85,8 @@ pub struct Config {
     pub memory_per_vnode: usize,
     /// Time that one command may run in a guest. Default 200 ms. Beyond it: `TIMEOUT`.
     pub command_budget: Duration,
-    /// A guest instance that has run no command for this long is stopped; 0 keeps all. Default 60 s.
+    /// A guest instance that has run no command for this long is stopped; 0 keeps all. Default 60
+    /// s.
     pub instance_idle_timeout: Duration,
     /// Place of the node (rack, zone) for the claim. Default none.
     pub location: Option<String>,

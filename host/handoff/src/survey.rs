@@ -3,6 +3,7 @@
 use vnode_ring::{NodeName, PartitionId};
 use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::replication::hints;
 use vnode_runtime::replication::state::{Report, ServiceReport, Survey};
 
 use crate::HandoffManager;
@@ -43,6 +44,8 @@ pub(crate) async fn report_of(
 pub fn report(handoff: &HandoffManager) -> Report {
     // Completeness is read first: a replica that is complete and then empty really has no rows.
     let mut report = handoff.runtime.replica_state.report();
+    report.is_catching_up = !handoff.runtime.replica_state.incomplete().is_empty()
+        || !hints::due(&handoff.runtime).is_empty();
     // Before the services, so that one which is installed meanwhile is in either.
     report.unserved = handoff.unserved().services().clone();
     for service in handoff.runtime.services() {

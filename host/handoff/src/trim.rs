@@ -15,7 +15,7 @@ use vnode_runtime::scheduler::vnodes;
 use vnode_store::Changes;
 
 use crate::HandoffManager;
-use crate::rows::{discard, group_by_range};
+use crate::rows::group_by_range;
 use crate::sending::Stop;
 use crate::survey::survey;
 
@@ -62,6 +62,27 @@ pub(crate) fn transfer(service: &Service, partition: PartitionId) -> Which {
     }
 }
 
+/// Checks that the first replicas of every key have all its acknowledged writes, so that reads stay
+/// correct with fewer replicas.
+///
+/// # Errors
+/// What is in the way.
+pub async fn check_ready(handoff: &HandoffManager) -> Result<(), String> {
+    let survey = survey(handoff).await?;
+    for node in survey.view.nodes() {
+        match survey.reports.get(node) {
+            None => return Err(format!("{node} is not up")),
+            Some(Some(report)) if report.is_catching_up => {
+                return Err(format!(
+                    "{node} is refilling replicas or handing writes back"
+                ));
+            }
+            Some(_) => {}
+        }
+    }
+    Ok(())
+}
+
 async fn round(handoff: &HandoffManager) -> Result<(), Stop> {
     let pending = pending(handoff);
     if pending.is_empty() || handoff.runtime.replica_state.is_quarantined() {
@@ -86,6 +107,10 @@ async fn trim(
     partition: PartitionId,
 ) -> Result<(), Stop> {
     let (size, n) = (view.ring().size(), service.n());
+    let cell = handoff
+        .runtime
+        .scheduler
+        .cell(service.index.into(), partition);
     let mut cursor = Vec::new();
     while view.owns(partition) {
         while !handoff.may_go_on().await? {}
@@ -98,7 +123,12 @@ async fn trim(
                 let owner = To::Vnode(view.ring().owner(replica), replica, Role::Primary);
                 replicas::entrust(&handoff.runtime, service, range, owner, rows.as_bytes()).await?;
             }
-            discard(&handoff.runtime, service, partition, &rows).await?;
+            // Checked with the vnode in hand: once `n` is higher, these rows count as a replica again.
+            let discard = |vnode: &mut Vnode| (service.n() <= n).then(|| vnode.discard(&rows));
+            let Some(discarded) = vnodes::with_vnode(&handoff.runtime, cell, discard).await? else {
+                return Ok(());
+            };
+            discarded?;
             let amount = Amount {
                 objects: rows.len() as u64,
                 bytes: rows.as_bytes().len() as u64,
@@ -111,10 +141,6 @@ async fn trim(
             );
         }
         if next.is_empty() {
-            let cell = handoff
-                .runtime
-                .scheduler
-                .cell(service.index.into(), partition);
             return Ok(vnodes::with_vnode(&handoff.runtime, cell, Vnode::check_surplus).await?);
         }
         cursor = next;

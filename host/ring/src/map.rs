@@ -236,7 +236,8 @@ impl ClusterMap {
         self.limits
     }
 
-    /// Which versions the cluster runs of each service that is deployed or has had a rollout, by the names of the services.
+    /// Which versions the cluster runs of each service that is deployed or has had a rollout, by
+    /// the names of the services.
     #[must_use]
     pub fn versions(&self) -> &BTreeMap<String, Versions> {
         &self.versions

@@ -34,7 +34,8 @@ pub struct Entry {
     pub state: State,
     /// Its settings.
     pub settings: Settings,
-    /// An operator has set them. Otherwise they follow the flags of the nodes that name the service.
+    /// An operator has set them. Otherwise they follow the flags of the nodes that name the
+    /// service.
     pub pinned: bool,
     /// The replicas of each key that have existed since before its first write. 0 if it ran on some
     /// node before the cluster had it.
@@ -90,14 +91,24 @@ pub struct Deployment {
     pub settings: Settings,
 }
 
+/// A service that ran on some node before the cluster had it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Adoption {
+    /// The service as it runs there.
+    pub deployment: Deployment,
+    /// The generation of its rows.
+    pub generation: u32,
+    /// Whether its settings are an operator's, and not those of flags.
+    pub pinned: bool,
+}
+
 /// A change to the services. Variant order is wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceEvent {
     /// An operator adds a service, or brings a removed one back.
     Deployed(Deployment),
-    /// A node adds the services that it runs, each with the generation of its rows. Those that the
-    /// cluster has ever had are ignored.
-    Adopted(Vec<(Deployment, u32)>),
+    /// A node adds the services that it runs. Those that the cluster has ever had are ignored.
+    Adopted(Vec<Adoption>),
     /// An operator changes the settings of a service.
     Changed(String, Change),
     /// A node has started with other flags for a service. Ignored if its settings are pinned.
@@ -121,8 +132,8 @@ pub enum ServiceEvent {
     GuardLifted(String, u64),
 }
 
-/// The name under which a service's rows are stored and sent. It changes with every purge, so a node
-/// that missed one cannot bring deleted rows into a later service of the same name.
+/// The name under which a service's rows are stored and sent. It changes with every purge, so a
+/// node that missed one cannot bring deleted rows into a later service of the same name.
 #[must_use]
 pub fn storage_name(name: &str, generation: u32) -> String {
     match generation {
@@ -258,12 +269,14 @@ impl Services {
     /// Adds a service that a node runs, unless the cluster has ever had it.
     pub(crate) fn adopt(
         &mut self,
-        (deployment, generation): &(Deployment, u32),
+        adoption: &Adoption,
         versions: &mut BTreeMap<String, Versions>,
     ) -> Result<(), ServiceError> {
+        let deployment = &adoption.deployment;
         if self.get(&deployment.name).is_none() {
             let entry = Entry {
-                generation: *generation,
+                generation: adoption.generation,
+                pinned: adoption.pinned,
 
                 ..self.new_entry(deployment)?
             };

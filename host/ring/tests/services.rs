@@ -8,7 +8,7 @@ use bincode::serde::{decode_from_slice, encode_to_vec};
 use proptest::prelude::*;
 use vnode_ring::rollout::guard::{Cause, Distance, Probe, diagnose};
 use vnode_ring::service::{
-    Change, Deployment, ServiceError, ServiceEvent, Settings, State, storage_name,
+    Adoption, Change, Deployment, ServiceError, ServiceEvent, Settings, State, storage_name,
 };
 use vnode_ring::{
     Addresses, Card, ClusterId, ClusterMap, HashId, MapError, MapEvent, NodeName, Release, RingSize,
@@ -48,6 +48,14 @@ fn deployment(name: &str, commands: &[&str], schema: u32) -> Deployment {
     }
 }
 
+fn adopted(deployment: Deployment) -> ServiceEvent {
+    ServiceEvent::Adopted(vec![Adoption {
+        deployment,
+        generation: 0,
+        pinned: false,
+    }])
+}
+
 fn apply(map: &mut ClusterMap, event: ServiceEvent) -> Result<(), MapError> {
     map.apply(&MapEvent::Service(Box::new(event))).map(drop)
 }
@@ -64,7 +72,7 @@ fn event() -> impl Strategy<Value = ServiceEvent> {
     });
     prop_oneof![
         new().prop_map(ServiceEvent::Deployed),
-        new().prop_map(|one| ServiceEvent::Adopted(vec![(one, 0)])),
+        new().prop_map(adopted),
         (name(), change).prop_map(|(name, change)| ServiceEvent::Changed(name.into(), change)),
         name().prop_map(|name| ServiceEvent::Removed(name.into())),
         name().prop_map(|name| ServiceEvent::Purged(name.into())),
@@ -102,10 +110,7 @@ prop_assert_eq!(decode_from_slice(&bytes, standard()).unwrap(), (map.clone(), by
 #[test]
 fn a_node_does_not_bring_back_what_an_operator_removed() {
     for remove in [ServiceEvent::Removed, ServiceEvent::Purged] {
-        let (mut map, adopt) = (
-            empty(),
-            ServiceEvent::Adopted(vec![(deployment("a", &["GET"], 1), 0)]),
-        );
+        let (mut map, adopt) = (empty(), adopted(deployment("a", &["GET"], 1)));
         apply(&mut map, adopt.clone()).unwrap();
         apply(&mut map, remove("a".into())).unwrap();
         let removed = map.services().clone();

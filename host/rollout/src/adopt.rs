@@ -9,7 +9,7 @@ use std::time::Duration;
 use vnode::service::Service;
 use vnode_cluster::ProposeError;
 use vnode_cluster::features::FeatureLevel;
-use vnode_ring::service::{Deployment, Entry, ServiceEvent, State};
+use vnode_ring::service::{Adoption, Deployment, Entry, ServiceEvent, State};
 use vnode_ring::{MemberStatus, View};
 
 use crate::RolloutManager;
@@ -54,9 +54,7 @@ impl RolloutManager {
         let is_current = self.runtime.cluster.me().cluster() == Some(view.map().cluster());
         let new = self.runtime.services();
         let new = new.filter(|service| view.map().services().get(service.name()).is_none());
-        let new: Vec<_> = new
-            .map(|service| (deployment(service), service.generation()))
-            .collect();
+        let new: Vec<_> = new.map(|service| adoption(service)).collect();
         if new.is_empty() {
             return Ok(true);
         }
@@ -96,16 +94,21 @@ impl RolloutManager {
     }
 }
 
-fn deployment(service: &Service) -> Deployment {
-    Deployment {
-        name: service.name().to_owned(),
-        release: service.base_version().guest.release(),
-        commands: service
-            .commands()
-            .into_iter()
-            .map(|spec| spec.name)
-            .collect(),
-        settings: service.settings(),
+fn adoption(service: &Service) -> Adoption {
+    let (guest, settings) = (&service.base_version().guest, service.settings());
+    Adoption {
+        generation: service.generation(),
+        pinned: service.flags() != Some(&settings),
+        deployment: Deployment {
+            name: service.name().to_owned(),
+            release: guest.release(),
+            commands: service
+                .commands()
+                .into_iter()
+                .map(|spec| spec.name)
+                .collect(),
+            settings,
+        },
     }
 }
 

@@ -18,7 +18,7 @@ use vnode_wasm::{Guest, Instance, Placement, Values, VnodeState, digest_of};
 use crate::RolloutManager;
 use crate::versions::Obstacle;
 
-/// Bytes of a component that are asked for at once: few, since what nodes have to tell each other about who is up waits behind them.
+/// Bytes of a component in one RPC. Larger parts would delay liveness messages on the same link.
 const PART_BYTES: usize = 64 << 10;
 /// Time of a node for one part.
 const PART_WITHIN: Duration = Duration::from_secs(10);
@@ -193,10 +193,19 @@ impl RolloutManager {
         needed
     }
 
-    /// Has no version forgotten as long as this is held: for one that the map does not know yet. Whoever clears it has all of them
-    /// looked at afterwards.
+    /// Blocks the cleanup of components while it is held. Clearing the set forces the next cleanup.
     pub async fn keep_versions(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.kept_versions.lock().await
+    }
+
+    /// Whether the store has a service that this node does not run and the cluster has not purged.
+    fn stores_unknown_service(&self) -> bool {
+        let (view, stored) = (self.runtime.view(), self.runtime.engine.partitions());
+        let names: BTreeSet<&str> = stored.iter().map(|(name, _)| name.as_str()).collect();
+        names.into_iter().any(|name| {
+            self.runtime.registry.stored_as(name).is_none()
+                && view.map().services().purged_on(name).is_none()
+        })
     }
 
     /// Forgets the versions that are not needed, if those that are have changed.
@@ -209,7 +218,10 @@ impl RolloutManager {
             for service in self.runtime.services() {
                 service.retain(&needed);
             }
-            self.components.retain(&needed);
+            // The component may be the only one that reads such rows.
+            if !self.stores_unknown_service() {
+                self.components.retain(&needed);
+            }
             *kept = needed;
         }
     }

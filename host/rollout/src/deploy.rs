@@ -97,12 +97,8 @@ impl RolloutManager {
         }
         let (release, settings) = (deployment.release.clone(), deployment.settings.clone());
         let event = ServiceEvent::Deployed(deployment);
-        let trial = view
-            .map()
-            .as_ref()
-            .clone()
-            .apply(&MapEvent::Service(Box::new(event.clone())));
-        trial.map_err(ProposeError::Refused)?;
+        self.try_event(&MapEvent::Service(Box::new(event.clone())))
+            .await?;
         self.check_settings(&guest, name, &settings, change).await?;
         self.store(&guest, bytes)
             .await
@@ -177,12 +173,8 @@ impl RolloutManager {
         (terms, guarded): (Terms, bool),
     ) -> Result<(), DeployError> {
         self.adopt().await?;
-        self.store(&guest, bytes)
-            .await
-            .map_err(DeployError::Store)?;
         let (to, commands) = (guest.release(), guest.command_names());
-        self.add_version(service, guest);
-        let (view, service) = (self.runtime.view(), service.name().to_owned());
+        let (view, name) = (self.runtime.view(), service.name().to_owned());
         let guarded = guarded && self.cannot_guard(&from, &to).is_none();
         let by = view.me().clone();
         let begun = RolloutEvent::Begun {
@@ -191,20 +183,35 @@ impl RolloutManager {
             terms,
             by,
         };
-        let event = match view.map().services().get(&service) {
+        let event = match view.map().services().get(&name) {
             Some(_) => MapEvent::Service(Box::new(ServiceEvent::RolloutBegun {
-                service,
+                service: name,
                 begun,
                 commands,
                 guarded,
             })),
             None => MapEvent::Rollout {
-                service,
+                service: name,
                 event: begun,
             },
         };
+        self.try_event(&event).await?;
+        self.store(&guest, bytes)
+            .await
+            .map_err(DeployError::Store)?;
+        self.add_version(service, guest);
         self.propose(event).await?;
         Ok(())
+    }
+
+    /// Checks an event against this node's map before its component is stored. On a refusal, the next
+    /// cleanup removes what was compiled for it.
+    async fn try_event(&self, event: &MapEvent) -> Result<(), ProposeError> {
+        let tried = self.runtime.view().map().as_ref().clone().apply(event);
+        if tried.is_err() {
+            self.keep_versions().await.clear();
+        }
+        tried.map(drop).map_err(ProposeError::Refused)
     }
 
     pub(crate) async fn commit(&self, event: ServiceEvent) -> Result<u64, ProposeError> {

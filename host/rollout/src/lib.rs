@@ -1,10 +1,10 @@
 //! Deploys services to a cluster and changes their guests while they serve.
 //!
 //! An operator's request becomes an event of the cluster map ([`deploy`]), and so does `--vnode`
-//! ([`adopt`]). Each node follows the map: it installs and purges [`services`], and gives each vnode
-//! its version ([`versions`], [`swap`]). The claimant advances a rollout ([`driver`]) and judges it
-//! by the findings of its `guard`, or by [`shadows`] if it has none. [`schemas`] migrates stored
-//! values, and [`undo`] restores those that a rolled-back version wrote.
+//! ([`adopt`]). Each node follows the map: it installs and purges [`services`], and gives each
+//! vnode its version ([`versions`], [`swap`]). The claimant advances a rollout ([`driver`]) and
+//! judges it by the findings of its `guard`, or by [`shadows`] if it has none. [`schemas`] migrates
+//! stored values, and [`undo`] restores those that a rolled-back version wrote.
 
 pub mod adopt;
 mod components;

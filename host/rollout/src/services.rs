@@ -138,7 +138,8 @@ impl RolloutManager {
         }
     }
 
-    /// The services of the cluster that this node has tried in vain to install, each with the reason.
+    /// The services of the cluster that this node has tried in vain to install, each with the
+    /// reason.
     pub fn missing_services(&self) -> Vec<(String, String)> {
         let (view, all) = (self.runtime.view(), self.progress.lock());
         let pending = self.runtime.registry.pending(view.map()).into_iter();

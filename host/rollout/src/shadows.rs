@@ -144,7 +144,8 @@ impl RolloutManager {
         known.asked.get(service.name()).cloned()
     }
 
-    /// What the shadows of this node have seen since it began, and its current guards, by service and command.
+    /// What the shadows of this node have seen since it began, and its current guards, by service
+    /// and command.
     pub fn shadowed(&self) -> BTreeMap<(String, String), Tally> {
         let mut known = self.shadows.lock();
         let past = known.past.clone();

@@ -17,7 +17,8 @@ use vnode::guard::undo::Undo;
 use vnode::replica::{Fetched, fetched};
 use vnode::request::{Held, Work};
 use vnode::service::Service;
-use vnode_ring::{NodeName, PartitionId, Stage, Versions};
+use vnode_ring::service::Guarding;
+use vnode_ring::{Holder, NodeName, PartitionId, Stage, Versions};
 use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc::messages::UndoRpc;
 use vnode_runtime::peer::rpc::{self, Rpc};
@@ -58,6 +59,11 @@ impl RolloutManager {
     pub async fn writes(&self, service: &str, rollout: u64, restore: bool) -> Writes {
         self.await_rolled_back(service).await;
         let (view, mut writes) = (self.runtime.view(), Writes::default());
+        if view.map().guarding(service) == Guarding::Lifted {
+            let gap =
+                "commands that both versions have are not recorded after the guard has lifted";
+            writes.gaps.push(gap.into());
+        }
         for node in view.nodes() {
             let request = UndoRpc {
                 service: service.to_owned(),
@@ -191,8 +197,11 @@ impl RolloutManager {
     ) -> Result<(), Failure> {
         let (runtime, view) = (&*self.runtime, self.runtime.view());
         let holders = view.holders(range, service.n());
-        let own = holders.iter().find(|holder| view.is_here(holder));
-        let partition = own.map_or(range, |holder| holder.partition);
+        // Only the coordinator sees every later write before it restores.
+        let coordinator = view.coordinator(range, service.n());
+        let Some(Holder { partition, .. }) = coordinator.filter(|one| view.is_here(one)) else {
+            return Ok(());
+        };
         let cell = runtime.scheduler.cell(service.index.into(), partition);
         for (key, _) in keys {
             let row = RowKey {

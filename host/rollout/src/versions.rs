@@ -238,11 +238,12 @@ impl RolloutManager {
             }
         };
         let version = &assignment.version;
+        let is_serving = |now: &Figures| now.digest == *version.digest() && !now.withheld;
         if let Some(rollout) = versions.under_way()
             && rollout.to.digest == **version.digest()
             && rehearses(rollout, &version.guest)
             // A change of the guard or the settings needs no second trial.
-            && cell().is_none_or(|cell| cell.figures().digest != *version.digest() || cell.figures().withheld)
+            && !cell().is_some_and(|cell| is_serving(cell.figures()))
         {
             let mut views = self.runtime.router.views();
             tokio::select! {

@@ -230,6 +230,12 @@ impl Node {
         let data_dir = Arc::new(Mutex::new(data_dir));
         let create = || services::at_start(&config, &membership.first_view(), &guests, &components);
         let services = guests::on_large_stack(&config, create)?;
+        if services.is_empty()
+            && config.join.is_none()
+            && membership.first_view().map().services().is_empty()
+        {
+            return Err(GuestError::None.into());
+        }
         let acknowledge = engine.acknowledge();
         let stamps = Stamps {
             first_id: vnode::seed(now_ms() ^ u64::from(std::process::id()) << 40),

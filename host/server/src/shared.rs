@@ -7,7 +7,7 @@ use std::time::Instant;
 use vnode::service::Service;
 use vnode_cluster::Cluster;
 use vnode_config::Config;
-use vnode_handoff::HandoffManager;
+use vnode_handoff::{HandoffManager, partition_sizes};
 use vnode_ring::service::State;
 use vnode_ring::{NodeName, PlanId};
 use vnode_rollout::RolloutManager;
@@ -63,6 +63,11 @@ impl Shared {
             .collect();
         serving.sort_by_key(|one| entry(one).map_or(u64::MAX, |entry| entry.id));
         serving
+    }
+
+    /// Whether the store has rows, of services that run here or not.
+    pub(crate) fn has_rows(&self) -> bool {
+        partition_sizes::has_rows(self.runtime()) || self.handoff().has_unserved_rows()
     }
 
     pub(crate) fn handoff(&self) -> &Arc<HandoffManager> {

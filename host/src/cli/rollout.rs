@@ -268,7 +268,7 @@ fn finish(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow:
         session.print_json(body)?;
     } else if rollout.state == RolloutState::Done {
         if rollout.guard == GuardState::On {
-            session.print("still guarded: the old version checks the new one until enough commands have been compared\n")?;
+            session.print("still guarded, until enough commands have been compared\n")?;
         }
         let line =
             "`host guest finalize` discards the old version, `host guest rollback` returns to it\n";

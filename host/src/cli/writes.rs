@@ -11,7 +11,7 @@ const SHOWN_MAX: usize = 50;
 /// has just run.
 pub(super) fn text(writes: &Writes, restored: bool) -> String {
     let kept = match restored {
-        true => "not restored, because they have been written since",
+        true => "not restored; they were written since, or have moved to another node",
         false => "written by the new version; `host guest rollback --restore` puts them back",
     };
     let mut text = keys(&writes.restored, "restored") + &keys(&writes.kept, kept);

@@ -62,7 +62,8 @@ impl Vnode {
         let (down, memory_bytes) =
             candidate.map_or((down, memory_bytes), |one| (None, one.memory_bytes()));
         let (version, digest) = (self.guest_version.version(), self.guest_version.digest());
-        // All vnodes share these, and all threads would have to count who has them, after each call.
+        // All vnodes share these, and all threads would have to count who has them, after each
+        // call.
         if !Arc::ptr_eq(&figures.digest, digest) {
             figures.version = Arc::clone(version);
             figures.digest = Arc::clone(digest);

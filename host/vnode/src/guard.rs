@@ -237,7 +237,8 @@ impl Guard {
         self.with_record(command, |record| record.noise = record.noise.max(noise));
     }
 
-    /// The noise that a command is known to have, and whether the versions are known to differ on it.
+    /// The noise that a command is known to have, and whether the versions are known to differ on
+    /// it.
     fn known(&self, command: u16) -> (Distance, bool) {
         let known = |record: &mut CommandRecord| (record.noise, record.compared.tally.differ > 0);
         self.with_record(command, known).unwrap_or_default()

@@ -109,7 +109,8 @@ impl Vnode {
         !std::mem::take(&mut self.used) && matches!(self.guest, Guest::Running(_))
     }
 
-    /// Stops a guest that [`check_idle`](Self::check_idle) has found idle, unless it was used since.
+    /// Stops a guest that [`check_idle`](Self::check_idle) has found idle, unless it was used
+    /// since.
     pub fn stop_if_idle(&mut self) {
         if !self.used && self.shadow.is_none() {
             self.terminate("the instance is idle", TERMINATE_WITHIN);

@@ -46,8 +46,8 @@ pub enum Done<T> {
     Store(StoreError),
 }
 
-/// The result of a command whose writes are not committed yet, or the code and message with which the
-/// guest refused it.
+/// The result of a command whose writes are not committed yet, or the code and message with which
+/// the guest refused it.
 pub type Prepared<T> = Result<T, (String, String)>;
 
 /// One page of a coverage command.

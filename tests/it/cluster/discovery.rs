@@ -220,9 +220,11 @@ fn auto_commit_holds_back_a_plan_that_would_leave_rows_behind() {
     let first = Starter::three(FLAGS).data(&data).start();
     assert_eq!(first.client().run("INCR hits"), Reply::Int(1));
     first.terminate();
+    // Neither node can run the counter without its component.
+    std::fs::remove_dir_all(data.join("guests")).expect("a folder");
     let first = Starter::new(&["--vnode", "kv"]).data(&data).start();
     let flags = ["--join", &first.peer.to_string(), "--auto-commit"];
-    let second = Starter::three(&flags).named("b@test").start();
+    let second = Starter::new(&flags).named("b@test").start();
     assert!(
         second.banner.contains("rows of counter"),
         "{}",

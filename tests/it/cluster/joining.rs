@@ -185,29 +185,18 @@ fn a_join_is_given_up_when_the_cluster_is_gone() {
 }
 
 #[test]
-fn a_member_that_lacks_a_service_of_others_is_named_by_each_of_them() {
+fn a_service_that_a_new_member_brings_along_is_served_by_all() {
     let mut cluster = Cluster::apart(1, MEMORY);
     let first = cluster.node(1).http.to_string();
     let clerk = tests::guest("clerk").display().to_string();
     cluster.add(&["--join", &first, "--vnode", &clerk]);
-    let plan = cluster.node(1).must(&["cluster", "plan"]);
-    assert!(
-        plan.contains("note: node1@test does not serve clerk"),
-        "{plan}"
-    );
-    cluster.node(1).must(&["cluster", "commit"]);
+    assert_eq!(cluster.node(2).client().run("ADD a 5"), Reply::Int(5));
+    cluster.commit();
     for node in cluster.nodes() {
-        eventually("the service to be missed", || {
-            let status = node.json("/v1/status");
-            let mut problems = status["problems"].as_array()?.iter();
-            let missing = problems.find(|problem| problem["code"] == "service_missing")?;
-            let text = missing["text"].as_str()?;
-            assert!(
-                text.starts_with("node1@test does not serve clerk"),
-                "{text}"
-            );
-            Some(())
+        eventually("the service", || {
+            (node.get("/v1/services/clerk").0 == 200).then_some(())
         });
+        assert_eq!(node.client().run("BALANCE a"), Reply::Int(5));
     }
 }
 

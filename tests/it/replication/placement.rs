@@ -60,6 +60,10 @@ fn a_node_that_stores_rows_of_a_service_it_does_not_run_cannot_leave() {
     expect(cluster.node(1), "INCR c#", 0..KEYS, 1);
     stop(&mut cluster, 2);
     let (first, second) = (cluster.node(1), cluster.node(2));
+    // It cannot get the component, from its own disk or from the other node.
+    for node in [first, second] {
+        std::fs::remove_dir_all(node.data.join("guests")).unwrap();
+    }
     let port = second.resp.port().to_string();
     let flags = [&["--vnode", "kv", "--port", &port], ONE_COPY].concat();
     let without = Starter::new(&flags)
@@ -68,9 +72,7 @@ fn a_node_that_stores_rows_of_a_service_it_does_not_run_cannot_leave() {
         .data(&second.data)
         .start();
     tests::agree(&[first, &without]);
-    eventually("the others to know its guests", || {
-        problem(first, "service_missing")
-    });
+    eventually("the problem", || problem(&without, "service_missing"));
     first.must(&["cluster", "leave", "node2@test"]);
     let reason = "node2@test stores rows of counter but does not run it";
     let plan = first.must(&["cluster", "plan"]);
@@ -79,11 +81,6 @@ fn a_node_that_stores_rows_of_a_service_it_does_not_run_cannot_leave() {
     without.terminate();
 
     cluster.restart(2);
-    eventually("the service to be back", || {
-        problem(cluster.node(1), "service_missing")
-            .is_none()
-            .then_some(())
-    });
     cluster.agree();
     cluster.commit_on(1);
     expect(cluster.node(1), "COUNT c#", 0..KEYS, 1);

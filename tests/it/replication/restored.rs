@@ -240,7 +240,10 @@ fn a_quarantined_node_does_not_use_its_own_replicas() {
     stop(&mut cluster, 2);
     let second = cluster.node(2);
     replace(&second.data, &backup);
-    // Without the guest of one of its services the node stays in quarantine.
+    // Without the component of one of its services the node stays in quarantine.
+    for node in cluster.nodes() {
+        std::fs::remove_dir_all(node.data.join("guests")).unwrap();
+    }
     let quarantined = Starter::new(&["--vnode", "kv", "--port", &second.resp.port().to_string()])
         .own_ports()
         .named(&second.name)

@@ -4,7 +4,7 @@ use tests::resp::Reply;
 use tests::{Cluster, eventually};
 
 use super::schemas::all_store;
-use super::{AT_ANY_PACE, Teller, all_run, cluster, done, guest, rollout, settle};
+use super::{AT_ANY_PACE, Teller, all_run, cluster, done, guest, replace_who, rollout, settle};
 
 const FLAGS: &[&str] = &["--sync", "always"];
 
@@ -38,15 +38,7 @@ fn a_node_that_was_away_serves_only_what_was_decided_meanwhile() {
         let view = cluster.node(1).json("/v1/cluster");
         (tests::up(&view).len() == 2).then_some(())
     });
-    let words = [
-        "guest",
-        "upgrade",
-        &guest("clerk-two"),
-        "--soak",
-        "0s",
-        "--wait",
-    ];
-    let shown = cluster.node(1).must(&words);
+    let shown = replace_who(cluster.node(1));
     assert!(shown.contains("without node3@test"), "{shown}");
     cluster.restart(3);
     // From its first answer on.

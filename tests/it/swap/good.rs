@@ -10,7 +10,8 @@ use tests::resp::{Client, Reply};
 use tests::{Cluster, eventually};
 
 use super::{
-    all_run, another_kv, cluster, done, guest, replace_at_once, rollout, running, settle, tellers,
+    all_run, another_kv, cluster, done, guest, replace_at_once, replace_who, rollout, running,
+    settle, tellers,
 };
 
 const MEMORY: &[&str] = &["--storage", "memory"];
@@ -21,8 +22,7 @@ fn one_node_replaces_its_guest_while_it_serves() {
     let tellers = tellers(&cluster, 4);
     let node = cluster.node(1);
     let mut events = node.events();
-    let two = guest("clerk-two");
-    let shown = node.must(&["guest", "upgrade", &two, "--soak", "0s", "--wait"]);
+    let shown = replace_who(node);
     assert!(shown.contains("done   64/64 partitions"), "{shown}");
     for stage in [
         "canary, 1 of 64",
@@ -159,7 +159,7 @@ fn a_node_that_joins_or_starts_again_runs_what_the_cluster_runs() {
     let mut cluster = cluster(2, &["--sync", "always"]);
     let node = cluster.node(1);
     assert_eq!(node.client().run("ADD a 5"), Reply::Int(5));
-    replace_at_once(node, "clerk-two", "0s");
+    replace_who(node);
     // Whoever is asked first for the component has it no more.
     damage_components(&cluster, 1);
     // It is started with the first version, as they all were.
@@ -212,8 +212,8 @@ fn a_rollout_is_not_judged_by_what_was_thought_of_the_one_before() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     replace_at_once(node, "clerk-two", "0s");
-    eventually("the first one to be good", || {
-        (rollout(node)["gate"]["state"] == "good").then_some(())
+    eventually("the first one to be judged", || {
+        (rollout(node)["gate"]["state"] == "guarding").then_some(())
     });
     let next = [
         "guest",
@@ -226,7 +226,7 @@ fn a_rollout_is_not_judged_by_what_was_thought_of_the_one_before() {
     let shown = node.must(&[&next[..], &["--format", "json"]].concat());
     let shown: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
     assert_eq!(shown["stage"], "distributing", "{shown}");
-    assert_ne!(shown["gate"]["state"], "good", "{shown}");
+    assert_ne!(shown["gate"]["state"], "guarding", "{shown}");
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn two_services_get_other_versions_at_the_same_time() {
 #[test]
 fn a_node_that_joins_with_an_older_version_never_answers_with_it() {
     let mut cluster = cluster(2, MEMORY);
-    replace_at_once(cluster.node(1), "clerk-two", "0s");
+    replace_who(cluster.node(1));
     let third = cluster.add(&[]);
     let (resp, over) = (cluster.node(1).resp, AtomicBool::new(false));
     std::thread::scope(|scope| {

@@ -9,8 +9,8 @@ use super::{
 
 const MEMORY: &[&str] = &["--storage", "memory", "--ring-size", "16"];
 
-/// Accounts that the test itself keeps. Of their names one in ten starts with `bad`, one in ten ends
-/// with 7, and one in a hundred with 42.
+/// Accounts that the test itself keeps. Of their names one in ten starts with `bad`, one in ten
+/// ends with 7, and one in a hundred with 42.
 const KEYS: usize = 200;
 
 fn key(n: usize) -> String {
@@ -162,7 +162,7 @@ fn a_restore_undoes_the_writes_of_a_new_command_unless_they_were_overwritten() {
     for _ in 0..2 {
         let restored = cluster.node(3).must(&["guest", "rollback", "--restore"]);
         assert_names(&restored, "2 keys restored:\n  \"new\"\n  \"undone\"");
-        assert_names(&restored, "written since:\n  \"changed\"");
+        assert_names(&restored, "another node:\n  \"changed\"");
         assert_eq!(client.run("BALANCE undone"), Reply::Int(5));
         assert_eq!(client.run("TOTAL"), Reply::Int(5 + 11 + 5));
     }

@@ -201,6 +201,7 @@ fn a_change_of_n_fills_and_trims_replicas_while_every_read_is_right() {
     fill(node, "carts");
     await_rows(&cluster, "carts", ROWS);
     for n in [3, 1, 2] {
+        node.must(&["cluster", "wait"]);
         service(node, &format!("set carts --n {n}"));
         cluster
             .nodes()
@@ -254,4 +255,40 @@ fn instances_start_on_demand_and_stop_when_idle() {
     fill(node, "carts");
     eventually("the instances to stop", || (memory() == 0).then_some(()));
     assert_filled(node, "carts");
+}
+
+#[test]
+fn fewer_replicas_are_refused_while_a_member_is_down() {
+    let mut cluster = Cluster::of(3, SMALL);
+    cluster.kill(3);
+    let node = cluster.node(1);
+    node.refuses(
+        &["service", "set", "kv", "--n", "1"],
+        &["could miss acknowledged writes"],
+    );
+    assert_eq!(node.json("/v1/services/kv")["n"], 3);
+}
+
+#[test]
+fn a_removed_node_does_not_rejoin_with_rows_of_services_that_it_no_longer_knows() {
+    let cluster = Cluster::apart(1, SMALL);
+    let first = cluster.node(1);
+    fill(first, "kv");
+    let (seed, data) = (first.peer.to_string(), cluster.folder().join("bare"));
+    let bare = || {
+        Starter::new(&["--join", &seed, "--auto-commit"])
+            .named("bare@test")
+            .data(&data)
+    };
+    let mut joined = bare().start();
+    first.must(&["cluster", "wait"]);
+    first.must(&["cluster", "force-remove", "bare@test"]);
+    cluster.commit_on(1);
+    eventually("the node to stop", || joined.has_ended().then_some(()));
+    let ended = bare().spawn().ended();
+    assert!(
+        !ended.status.success() && ended.printed.contains("removed"),
+        "{}",
+        ended.printed
+    );
 }

@@ -309,7 +309,15 @@ fn one_that_is_meant_to_answer_something_else_goes_through() {
     let wrong = guest("clerk-wrong");
     let expecting = |what: &str| {
         let option = format!("--expect-divergence={what}");
-        node.cli(&["guest", "upgrade", &wrong, "--soak", "1h", &option])
+        node.cli(&[
+            "guest",
+            "upgrade",
+            &wrong,
+            "--soak",
+            "1h",
+            "--unguarded",
+            &option,
+        ])
     };
     let refused = text(&expecting("BALANCE,NONE"));
     assert!(refused.contains("no command \"NONE\""), "{refused}");

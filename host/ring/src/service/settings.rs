@@ -66,7 +66,8 @@ pub struct Change {
 }
 
 impl Settings {
-    /// These settings after a change. When only `n` changes, a quorum that was a majority stays one.
+    /// These settings after a change. When only `n` changes, a quorum that was a majority stays
+    /// one.
     ///
     /// # Errors
     /// Names the setting that is out of range.

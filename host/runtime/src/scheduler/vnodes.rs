@@ -44,8 +44,9 @@ pub async fn with_vnode<T>(
     }
 }
 
-/// A vnode of a partition of a ring of that size. Its guest starts with the first command, or at once
-/// if the node owns the partition and `--vnode` names the service. One whose version is not here serves nothing.
+/// A vnode of a partition of a ring of that size. Its guest starts with the first command, or at
+/// once if the node owns the partition and `--vnode` names the service. One whose version is not
+/// here serves nothing.
 ///
 /// # Errors
 /// When its store cannot give it a name.
@@ -119,8 +120,8 @@ fn version_here(service: &Service, release: &Release) -> Result<Arc<GuestVersion
     version.ok_or_else(|| not_here(release))
 }
 
-/// Whether a node was started without some version that a partition runs: then it has to say that it has that one,
-/// too, before the partition goes there.
+/// Whether a node was started without some version that a partition runs: then it has to say that
+/// it has that one, too, before the partition goes there.
 pub fn came_with_other_versions(
     runtime: &Runtime,
     node: &NodeName,

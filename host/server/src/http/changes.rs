@@ -8,7 +8,6 @@ use axum::http::StatusCode;
 use vnode_api::changes::{self as api, ChangeAction, ChangeOutcome, ChangeRequest, Cleared};
 use vnode_cluster::ProposeError;
 use vnode_cluster::join::JoinError;
-use vnode_handoff::partition_sizes;
 use vnode_ring::service::ServiceError;
 use vnode_ring::{Change, MapError, MapEvent, MemberStatus, NodeName, Staged};
 
@@ -116,7 +115,7 @@ async fn join(node: &Shared, address: String) -> Result<ChangeOutcome, Problem> 
             .hint("give the peer or HTTP address of a member, such as 127.0.0.1:7380"));
     }
     let peer = peer_address(&address).await;
-    let has_rows = partition_sizes::has_rows(node.runtime());
+    let has_rows = node.has_rows();
     let cluster = Arc::clone(&node.cluster);
     let joined = uncancellable(async move { cluster.join(&peer, has_rows).await }).await?;
     joined.map_err(not_joined)?;

@@ -1,13 +1,17 @@
 //! Deploying, changing and removing services.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, QueryRejection};
 use axum::extract::{Path, Query, RawQuery, State};
 use axum::http::StatusCode;
+use tokio::time::{Instant, sleep};
 use vnode::service::settings;
 use vnode_api::rollout::Component;
 use vnode_api::service::{self as api, RemoveQuery, Removed, ServiceChange};
+use vnode_handoff::trim;
 use vnode_protocol::descriptor::check_service_name;
 use vnode_ring::service::{Change, Limits};
 use vnode_rollout::deploy::DeployError;
@@ -21,6 +25,10 @@ use crate::shared::Shared;
 
 /// Room for a whole configuration, even if JSON escapes every byte of it.
 const CHANGE_BYTES_MAX: usize = 8 * vnode_ring::service::CONFIG_BYTES_MAX;
+/// How long a request for fewer replicas waits for the nodes to catch up.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
+/// How often it asks them.
+const CATCH_UP_POLL: Duration = Duration::from_millis(100);
 
 /// Deploy a service under the name that its component declares
 #[utoipa::path(
@@ -83,6 +91,7 @@ async fn deploy(
     let name = name.unwrap_or_else(|| guest.descriptor().name.clone());
     check_service_name(&name).map_err(|error| invalid(error.to_string()))?;
     check_capacity(node, &name)?;
+    check_fewer_replicas(node, &name, &change).await?;
     let defaults = settings::from_flags(&node.config, &name, guest.descriptor().quorum);
     let deployed = node
         .rollouts()
@@ -99,6 +108,32 @@ fn check_capacity(node: &Shared, name: &str) -> Result<(), Problem> {
     let vnodes = (others.count() + 1) * view.ring().partitions_of(view.me()).count();
     let checked = Capacity::of_process().check(&node.config, vnodes);
     checked.map_err(|shortage| invalid(shortage.to_string()).hint(shortage.hint()))
+}
+
+/// Refuses a lower `n` while a replica that remains may lack a write. It waits a little for that.
+async fn check_fewer_replicas(node: &Shared, name: &str, change: &Change) -> Result<(), Problem> {
+    let present = node
+        .runtime()
+        .registry
+        .service(name)
+        .map(|one| u32::from(one.n()));
+    if change
+        .n
+        .zip(present)
+        .is_none_or(|(n, present)| n >= present)
+    {
+        return Ok(());
+    }
+    let deadline = Instant::now() + CATCH_UP_WITHIN;
+    while let Err(why) = trim::check_ready(node.handoff()).await {
+        if Instant::now() >= deadline {
+            let detail = format!("fewer replicas could miss acknowledged writes: {why}");
+            return Err(Problem::new(StatusCode::CONFLICT, detail)
+                .hint("nothing was changed; retry once `host cluster wait` returns"));
+        }
+        sleep(CATCH_UP_POLL).await;
+    }
+    Ok(())
 }
 
 /// Change the settings or the configuration of a service
@@ -120,7 +155,9 @@ pub(super) async fn change_service(
     Sent(change): Sent<ServiceChange, CHANGE_BYTES_MAX>,
 ) -> Result<Json<api::Service>, Problem> {
     let service = services::find(&node, &name)?;
-    let changed = node.rollouts().change(&service, to_change(change)?);
+    let change = to_change(change)?;
+    check_fewer_replicas(&node, &name, &change).await?;
+    let changed = node.rollouts().change(&service, change);
     changed.await.map_err(refused)?;
     Ok(Json(services::describe(&node, &service)))
 }

@@ -303,7 +303,7 @@ pub(super) async fn control_rollout(
 
 /// List the keys that the new version wrote unconfirmed
 ///
-/// These are the writes of new commands, of declared differences, and all after the guard is lifted.
+/// These are the writes of new commands and of declared differences.
 #[utoipa::path(
     get,
     path = "/v1/services/{service}/rollouts/current/writes",

@@ -194,8 +194,8 @@ fn load_all(
     on_large_stack(config, || load_each(components, sources))?
 }
 
-/// Runs work that loads guests. That calls their `describe`, for which the caller's stack may be too
-/// small.
+/// Runs work that loads guests. That calls their `describe`, for which the caller's stack may be
+/// too small.
 pub(super) fn on_large_stack<T: Send>(
     config: &Config,
     work: impl FnOnce() -> T + Send,

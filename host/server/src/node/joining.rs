@@ -17,7 +17,7 @@ use vnode_cluster::Vnodes;
 use vnode_cluster::join::{Decision, Discovery, JoinError, Target};
 use vnode_cluster::tls::Tls;
 use vnode_config::{Config, Origin};
-use vnode_handoff::partition_sizes;
+
 use vnode_ring::{HashId, NodeName, RingSize};
 use vnode_runtime::peer::net;
 
@@ -99,8 +99,7 @@ impl Search {
     /// Returns once the node has joined or founded its cluster and the peer port is free.
     pub(super) async fn finish(mut self, node: &Shared) -> Result<(), NodeError> {
         while let Outcome::Join(Target { address, .. }) = self.decide().await? {
-            let has_rows = partition_sizes::has_rows(node.runtime());
-            match node.cluster.join_at_start(&address, has_rows).await {
+            match node.cluster.join_at_start(&address, node.has_rows()).await {
                 Ok(()) | Err(JoinError::AlreadyMember) => break,
                 Err(error) if error.is_transient() => self.report(&error.to_string()),
                 Err(error) => return Err(self.refused(error)),

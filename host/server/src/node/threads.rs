@@ -32,7 +32,8 @@ pub(super) fn start(
 ) -> Result<Vec<JoinHandle<()>>, NodeError> {
     let view = coordinator.runtime.view();
     let owned = view.ring().partitions_of(view.me()).count();
-    // Instances start on demand. Only the services that the operator named here are sure to need them.
+    // Instances start on demand. Only the services that the operator named here are sure to need
+    // them.
     Capacity::of_process().check(config, config.vnodes.len() * owned)?;
     let stack_bytes = config.limits.thread_stack_bytes();
     let threads = coordinator.runtime.scheduler.inboxes().len();

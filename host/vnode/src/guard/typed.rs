@@ -72,7 +72,8 @@ impl Vnode {
         }
     }
 
-    /// Dry-runs the candidate, runs the old version, compares them and commits the old one's writes.
+    /// Dry-runs the candidate, runs the old version, compares them and commits the old one's
+    /// writes.
     fn compare_job(
         &mut self,
         guard: &Guard,

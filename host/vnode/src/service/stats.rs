@@ -6,7 +6,8 @@ use std::time::Duration;
 /// Upper bounds of the buckets of command durations, microseconds; the last bucket has none.
 pub use vnode_ring::rollout::gate::DURATION_BUCKETS_US;
 
-/// What one command of one service did on one executor and for the vnodes it lent. Read by the metrics.
+/// What one command of one service did on one executor and for the vnodes it lent. Read by the
+/// metrics.
 #[derive(Debug, Default)]
 pub struct CommandStats {
     /// Replies of the guest.

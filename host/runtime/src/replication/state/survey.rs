@@ -24,6 +24,8 @@ pub struct Report {
     pub services: BTreeMap<String, ServiceReport>,
     /// Services that it has rows of and does not run.
     pub unserved: BTreeSet<String>,
+    /// It has incomplete replicas, or writes that another node has missed.
+    pub is_catching_up: bool,
 }
 
 /// The part of a [`Report`] about one service.

@@ -52,6 +52,11 @@ pub(super) fn plan(
         warnings.push(format!(
             "the rollout from {from} to {to} becomes final with it: there is no way back to {from} then"
         ));
+        if view.map().guarding(service.name()) == Guarding::On {
+            warnings.push(format!(
+                "{to} is still guarded and will count as correct; roll it back first if in doubt"
+            ));
+        }
     }
     if from.digest == to.digest {
         warnings.push("this version is already running: there is nothing to roll out".into());
