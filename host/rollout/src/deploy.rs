@@ -279,9 +279,11 @@ impl RolloutManager {
             }
         }
         let started = self.try_start(guest.configured(name, settings), settings.replicas());
-        started
-            .await
-            .map_err(|why| DeployError::Unfit(format!("{name}: {why}")))
+        started.await.map_err(|why| {
+            DeployError::Unfit(format!(
+                "a trial of {name} with these settings failed: {why}"
+            ))
+        })
     }
 
     /// Has the other members fetch and compile a component. One that does not answer does so later.

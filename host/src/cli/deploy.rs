@@ -128,7 +128,8 @@ fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<
     let text = match client.view(&body)? {
         Removed { name, purged: true } => format!("{name} is removed and its rows are deleted\n"),
         Removed { name, .. } => format!(
-            "{name} is removed; its rows are kept, and a deploy under this name serves them again\n"
+            "{name} is removed; a deploy under this name serves its rows again\n\
+                 its short command names are free, and go to the next service that has them\n"
         ),
     };
     print(session, &body, &text)

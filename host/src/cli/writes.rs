@@ -14,7 +14,10 @@ pub(super) fn text(writes: &Writes, restored: bool) -> String {
         true => "not restored; they were written since, or have moved to another node",
         false => "written by the new version; `host guest rollback --restore` puts them back",
     };
-    let mut text = keys(&writes.restored, "restored") + &keys(&writes.kept, kept);
+    let mut text = keys(&writes.restored, "restored so far") + &keys(&writes.kept, kept);
+    if restored && text.is_empty() {
+        text.push_str("there are no keys to restore\n");
+    }
     for gap in &writes.gaps {
         text.push_str(&format!("keys may be missing from this list: {gap}\n"));
     }

@@ -187,10 +187,10 @@ fn a_join_is_given_up_when_the_cluster_is_gone() {
 #[test]
 fn a_service_that_a_new_member_brings_along_is_served_by_all() {
     let mut cluster = Cluster::apart(1, MEMORY);
-    let first = cluster.node(1).http.to_string();
     let clerk = tests::guest("clerk").display().to_string();
-    cluster.add(&["--join", &first, "--vnode", &clerk]);
+    cluster.add(&["--vnode", &clerk]);
     assert_eq!(cluster.node(2).client().run("ADD a 5"), Reply::Int(5));
+    cluster.join(2);
     cluster.commit();
     for node in cluster.nodes() {
         eventually("the service", || {

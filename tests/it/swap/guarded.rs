@@ -161,7 +161,10 @@ fn a_restore_undoes_the_writes_of_a_new_command_unless_they_were_overwritten() {
     assert_eq!(client.run("ADD changed 1"), Reply::Int(11));
     for _ in 0..2 {
         let restored = cluster.node(3).must(&["guest", "rollback", "--restore"]);
-        assert_names(&restored, "2 keys restored:\n  \"new\"\n  \"undone\"");
+        assert_names(
+            &restored,
+            "2 keys restored so far:\n  \"new\"\n  \"undone\"",
+        );
         assert_names(&restored, "another node:\n  \"changed\"");
         assert_eq!(client.run("BALANCE undone"), Reply::Int(5));
         assert_eq!(client.run("TOTAL"), Reply::Int(5 + 11 + 5));

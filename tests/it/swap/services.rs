@@ -72,7 +72,12 @@ fn deploys_and_removals_fail_no_command_of_other_services() {
     for node in cluster.nodes() {
         assert!(node.client().run("CARTS.GET k1").is_error("ERR"));
     }
-    service(node, "deploy kv --as carts");
+    node.refuses(&["service", "show", "carts"], &["was removed"]);
+    node.refuses(
+        &["service", "deploy", "counter", "--as", "carts"],
+        &["rows of a guest of kv"],
+    );
+    service(node, "deploy kv --as Carts");
     assert_filled(cluster.node(2), "carts");
 
     node.refuses(&["service", "remove", "carts", "--purge"], &["--yes"]);
@@ -234,6 +239,7 @@ fn a_bad_component_or_setting_changes_nothing() {
         ),
         ("set kv --memory-per-vnode 1".into(), "memory_per_vnode"),
         ("set kv".into(), "no setting"),
+        ("set kv --set a=1 --unset a".into(), "both set and unset"),
         ("set nobody --n 1".into(), "no service"),
         ("remove nobody".into(), "no service"),
     ] {
@@ -242,6 +248,10 @@ fn a_bad_component_or_setting_changes_nothing() {
             &[why],
         );
     }
+    assert_eq!(
+        node.request("PATCH", "/v1/services/kv?n=2", None).status,
+        422
+    );
     assert_eq!(service(node, "list"), before);
 }
 

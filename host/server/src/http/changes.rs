@@ -259,7 +259,7 @@ pub(super) fn refused(error: MapError) -> Problem {
     };
     let hint = match error {
         MapError::NothingStaged => "`host cluster --help` lists the changes",
-        MapError::Service(_) => "nothing was changed; `host service list` shows the services",
+        MapError::Service(_) => "nothing was changed; see `host service --help`",
         MapError::Rollout(_) => "`host guest show` says what runs, and how far a rollout is",
         _ => "`host cluster status` shows the members, `host cluster plan` what is staged",
     };

@@ -8,13 +8,14 @@ use axum::extract::rejection::{BytesRejection, QueryRejection};
 use axum::extract::{Path, Query, RawQuery, State};
 use axum::http::StatusCode;
 use tokio::time::{Instant, sleep};
-use vnode::service::settings;
+use vnode::service::{Service, settings};
 use vnode_api::rollout::Component;
 use vnode_api::service::{self as api, RemoveQuery, Removed, ServiceChange};
 use vnode_handoff::trim;
 use vnode_protocol::descriptor::check_service_name;
 use vnode_ring::service::{Change, Limits};
 use vnode_rollout::deploy::DeployError;
+use vnode_wasm::Guest;
 
 use super::body::Sent;
 use super::changes::not_agreed;
@@ -90,6 +91,11 @@ async fn deploy(
     let guest = node.rollouts().load(bytes.clone()).await.map_err(unfit)?;
     let name = name.unwrap_or_else(|| guest.descriptor().name.clone());
     check_service_name(&name).map_err(|error| invalid(error.to_string()))?;
+    let known = node.runtime().registry.service(&name);
+    let name = known.map_or(name, |service| service.name().to_owned());
+    if let Some(removed) = known.filter(|_| services::find(node, &name).is_err()) {
+        check_same_guest(removed, &guest)?;
+    }
     check_capacity(node, &name)?;
     check_fewer_replicas(node, &name, &change).await?;
     let defaults = settings::from_flags(&node.config, &name, guest.descriptor().quorum);
@@ -99,6 +105,19 @@ async fn deploy(
     deployed.await.map_err(refused)?;
     let service = services::find(node, &name)?;
     Ok(Json(services::describe(node, &service)))
+}
+
+/// Refuses to serve the kept rows of a removed service with an unrelated guest.
+fn check_same_guest(removed: &Service, guest: &Guest) -> Result<(), Problem> {
+    let (name, last) = (removed.name(), removed.base_version());
+    let (old, new) = (last.guest.declared_name(), guest.declared_name());
+    if old == new {
+        return Ok(());
+    }
+    let detail = format!("{name} has kept the rows of a guest of {old}, not of {new}");
+    let hint =
+        format!("choose another name with --as, or run `host service remove {name} --purge --yes`");
+    Err(Problem::new(StatusCode::CONFLICT, detail).hint(hint))
 }
 
 /// Refuses a service for whose instances this process has no room beside those of the others.
@@ -128,8 +147,9 @@ async fn check_fewer_replicas(node: &Shared, name: &str, change: &Change) -> Res
     while let Err(why) = trim::check_ready(node.handoff()).await {
         if Instant::now() >= deadline {
             let detail = format!("fewer replicas could miss acknowledged writes: {why}");
-            return Err(Problem::new(StatusCode::CONFLICT, detail)
-                .hint("nothing was changed; retry once `host cluster wait` returns"));
+            return Err(Problem::new(StatusCode::CONFLICT, detail).hint(
+                "nothing was changed; start every member, and retry after `host cluster wait`",
+            ));
         }
         sleep(CATCH_UP_POLL).await;
     }
@@ -152,9 +172,14 @@ async fn check_fewer_replicas(node: &Shared, name: &str, change: &Change) -> Res
 pub(super) async fn change_service(
     State(node): Node,
     Path(name): Path<String>,
+    RawQuery(query): RawQuery,
     Sent(change): Sent<ServiceChange, CHANGE_BYTES_MAX>,
 ) -> Result<Json<api::Service>, Problem> {
     let service = services::find(&node, &name)?;
+    if query.is_some_and(|query| !query.is_empty()) {
+        let problem = invalid("PATCH takes its settings in the body, not in the query".into());
+        return Err(problem.hint(r#"send JSON such as {"n": 3, "set": ["KEY=VALUE"]}"#));
+    }
     let change = to_change(change)?;
     check_fewer_replicas(&node, &name, &change).await?;
     let changed = node.rollouts().change(&service, change);
@@ -203,10 +228,13 @@ pub(super) async fn remove_service(
 
 fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
     let set = asked.set.iter().map(|pair| match pair.split_once('=') {
+        Some((key, _)) if asked.unset.iter().any(|other| other == key) => {
+            Err(invalid(format!("{key:.64} is both set and unset")))
+        }
         Some((key, value)) => Ok((key.to_owned(), Some(value.to_owned()))),
         None => Err(invalid(format!("set: {pair:.64} is not KEY=VALUE"))),
     });
-    let unset = asked.unset.into_iter().map(|key| Ok((key, None)));
+    let unset = asked.unset.iter().map(|key| Ok((key.clone(), None)));
     Ok(Change {
         n: asked.n,
         r: asked.r,
@@ -246,7 +274,7 @@ fn invalid(why: String) -> Problem {
 pub(super) fn refused(error: DeployError) -> Problem {
     let detail = error.to_string();
     match error {
-        DeployError::Unfit(why) => unfit(why),
+        DeployError::Unfit(why) => unfit(why).hint("nothing was changed; check the configuration, and the component with `host check FILE`"),
         DeployError::Propose(error) => not_agreed(error),
         DeployError::OldMembers => Problem::new(StatusCode::CONFLICT, detail).hint(
             "finish the upgrade of the hosts; until then each node serves its --vnode guests",

@@ -193,6 +193,11 @@ pub(super) fn find(node: &Shared, name: &str) -> Result<Arc<Service>, Problem> {
 }
 
 pub(super) fn not_found(node: &Shared, name: &str) -> Problem {
+    if node.runtime().registry.service(name).is_some() {
+        let detail = format!("the service {name:?} was removed");
+        let hint = format!("its rows are kept; `host service deploy FILE --as {name}` serves them");
+        return Problem::new(StatusCode::NOT_FOUND, detail).hint(hint);
+    }
     let services = node.serving().into_iter();
     let names: Vec<&str> = services.map(|service| service.name()).collect();
     Problem::new(
