@@ -78,12 +78,12 @@ pub enum Key {
 }
 
 string_enum! {
-/// Whether the old version checks the new one. It is `lifted` after enough commands.
-GuardState {
-Off = "off",
-On = "on",
-Lifted = "lifted",
-}
+    /// Whether the old version checks the new one. It is `lifted` after enough commands.
+    GuardState {
+        Off = "off",
+        On = "on",
+        Lifted = "lifted",
+    }
 }
 
 string_enum! {
@@ -292,7 +292,7 @@ string_enum! {
         Watching = "watching",
         TooLittleTraffic = "too little traffic",
         Good = "good",
-Guarding = "guarding",
+        Guarding = "guarding",
     }
 }
 

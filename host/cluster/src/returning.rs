@@ -23,7 +23,6 @@ impl Cluster {
                 replicas: self.replicas_under(&map),
                 map,
                 voters: self.consensus().voters(),
-
                 era,
             }),
             None => Answer::Failed("this node is joining a cluster itself".into()),

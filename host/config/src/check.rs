@@ -8,7 +8,7 @@ const REPLY_OVERHEAD_BYTES: usize = 256;
 
 /// The largest value that a guest can still read: it holds the value and copies of it in a reply.
 fn readable_value_bytes(config: &Config) -> usize {
-    config.memory_per_vnode / 4
+    config.memory_per_vnode / crate::VALUE_COPIES
 }
 
 /// Adjusts size limits that nobody set, so that the largest value can be read back.

@@ -85,8 +85,7 @@ pub struct Config {
     pub memory_per_vnode: usize,
     /// Time that one command may run in a guest. Default 200 ms. Beyond it: `TIMEOUT`.
     pub command_budget: Duration,
-    /// A guest instance that has run no command for this long is stopped; 0 keeps all. Default 60
-    /// s.
+    /// Time without a command after which a guest instance is stopped; 0 keeps all. Default 60 s.
     pub instance_idle_timeout: Duration,
     /// Place of the node (rack, zone) for the claim. Default none.
     pub location: Option<String>,
@@ -211,6 +210,9 @@ fn milliseconds<S: Serializer>(time: &Option<Duration>, to: S) -> Result<S::Ok, 
 
 /// Most replicas that a key may have.
 pub const N_MAX: u16 = 8;
+
+/// A guest needs this many times the size of a value in memory to read it.
+pub const VALUE_COPIES: usize = 4;
 
 /// How many replicas there are, and how many of them a read and a write wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

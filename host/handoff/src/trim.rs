@@ -123,7 +123,8 @@ async fn trim(
                 let owner = To::Vnode(view.ring().owner(replica), replica, Role::Primary);
                 replicas::entrust(&handoff.runtime, service, range, owner, rows.as_bytes()).await?;
             }
-            // Checked with the vnode in hand: once `n` is higher, these rows count as a replica again.
+            // Checked with the vnode in hand: once `n` is higher, these rows count as a replica
+            // again.
             let discard = |vnode: &mut Vnode| (service.n() <= n).then(|| vnode.discard(&rows));
             let Some(discarded) = vnodes::with_vnode(&handoff.runtime, cell, discard).await? else {
                 return Ok(());

@@ -182,6 +182,13 @@ impl Services {
         self.0.get(name)
     }
 
+    /// Whether an operator has removed or purged the service of that name.
+    #[must_use]
+    pub fn is_removed(&self, name: &str) -> bool {
+        self.get(name)
+            .is_some_and(|entry| entry.state != State::Serving)
+    }
+
     /// The services that nodes run vnodes for, in the order in which they were deployed.
     #[must_use]
     pub fn hosted(&self) -> Vec<(&str, &Entry)> {
@@ -277,7 +284,6 @@ impl Services {
             let entry = Entry {
                 generation: adoption.generation,
                 pinned: adoption.pinned,
-
                 ..self.new_entry(deployment)?
             };
             self.0.insert(deployment.name.clone(), entry);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode::service::Service;
 use vnode_cluster::{ProposeError, failpoint};
+use vnode_config::VALUE_COPIES;
 use vnode_ring::service::{Change, Deployment, ServiceError, ServiceEvent, Settings, State};
 use vnode_ring::{MapError, MapEvent, NodeName, Release, RolloutEvent, Terms};
 use vnode_runtime::join_all;
@@ -22,8 +23,6 @@ const PREPARE_WITHIN: Duration = Duration::from_secs(60);
 const APPLY_WITHIN: Duration = Duration::from_secs(45);
 /// How often they are asked.
 const APPLY_POLL: Duration = Duration::from_millis(10);
-/// A guest needs this many times the size of a value to read it.
-const VALUE_COPIES: u64 = 4;
 
 /// Why a request was not carried out, or not everywhere.
 #[derive(Debug, thiserror::Error)]
@@ -204,8 +203,8 @@ impl RolloutManager {
         Ok(())
     }
 
-    /// Checks an event against this node's map before its component is stored. On a refusal, the next
-    /// cleanup removes what was compiled for it.
+    /// Checks an event against this node's map before its component is stored. On a refusal, the
+    /// next cleanup removes what was compiled for it.
     async fn try_event(&self, event: &MapEvent) -> Result<(), ProposeError> {
         let tried = self.runtime.view().map().as_ref().clone().apply(event);
         if tried.is_err() {
@@ -245,7 +244,7 @@ impl RolloutManager {
     ) -> Result<(), DeployError> {
         let (node, asked) = (guest.engine().limits(), change.limits);
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let memory_min = VALUE_COPIES * node.value_bytes_max as u64;
+        let memory_min = (VALUE_COPIES * node.value_bytes_max) as u64;
         let ranges = [
             (
                 "request_timeout",

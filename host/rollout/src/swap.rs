@@ -83,7 +83,6 @@ impl RolloutManager {
         let held = Held::new(self, number);
         self.settled(number).await?;
         failpoint("swap-held");
-
         // A guest must not keep a control thread.
         let swapped = run_blocking(move || {
             let cells = &runtime.scheduler.cells();

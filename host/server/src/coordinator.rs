@@ -49,7 +49,6 @@ impl Coordinator {
         let rollouts = Arc::new(RolloutManager::new(Arc::clone(&runtime), components));
         Arc::new(Coordinator {
             resizer: Arc::new(Resizer::new(Arc::clone(&handoff), keep_ring)),
-
             health: Arc::new(HealthReport::new(
                 Arc::clone(&runtime),
                 Arc::clone(&handoff),

@@ -41,7 +41,6 @@ use vnode_runtime::scheduler::inbox::Message;
 use vnode_runtime::{Limits, Stamps};
 use vnode_store::data_dir::{DataDir, DataDirError};
 use vnode_store::{Acknowledge, Engine, StoreError};
-
 use vnode_wasm::component_store::ComponentStore;
 
 use self::frontends::Frontends;
@@ -55,7 +54,7 @@ use crate::metrics::Metrics;
 use crate::open_files;
 
 pub use crate::shared::{Addresses, Shared};
-pub use guests::{BUILT_IN, GuestError, component, inspect};
+pub use guests::{BUILT_IN, GuestError, component, inspect, lacks_guests};
 
 /// Time for the last HTTP answers of a node that ends.
 const HTTP_END_WITHIN: Duration = Duration::from_secs(1);
@@ -216,7 +215,6 @@ impl Node {
         let (size, hash) =
             membership::ring_of(&config, &mut data_dir, || startup.ring_to_join(&config))?;
         let engine = Arc::new(open_store(&config, &data_dir)?);
-
         let local = membership::LocalNode {
             path: data_dir.cluster_path(),
             node: node.clone(),

@@ -8,7 +8,6 @@ use vnode::service::Service;
 use vnode_cluster::Cluster;
 use vnode_config::Config;
 use vnode_handoff::{HandoffManager, partition_sizes};
-use vnode_ring::service::State;
 use vnode_ring::{NodeName, PlanId};
 use vnode_rollout::RolloutManager;
 use vnode_runtime::Runtime;
@@ -56,12 +55,10 @@ impl Shared {
     /// The services that clients can call here, in the order in which the cluster got them.
     pub(crate) fn serving(&self) -> Vec<&Arc<Service>> {
         let view = self.runtime().view();
-        let entry = |service: &Service| view.map().services().get(service.name());
+        let known = view.map().services();
         let all = self.runtime().services();
-        let mut serving: Vec<_> = all
-            .filter(|one| entry(one).is_none_or(|entry| entry.state == State::Serving))
-            .collect();
-        serving.sort_by_key(|one| entry(one).map_or(u64::MAX, |entry| entry.id));
+        let mut serving: Vec<_> = all.filter(|one| !known.is_removed(one.name())).collect();
+        serving.sort_by_key(|one| known.get(one.name()).map_or(u64::MAX, |entry| entry.id));
         serving
     }
 

@@ -5,11 +5,10 @@ use std::path::Path;
 use serde_json::Value;
 use vnode_api::service::{Removed, Service, ServiceChange, Services};
 
-use super::client::Client;
 use super::output::Session;
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
-use super::rollout::{TAKE_IN, UPLOADING, component};
+use super::rollout::{UPLOADING, component, patient_client};
 use super::service_args;
 use super::services;
 use super::table::Table;
@@ -41,11 +40,6 @@ pub(super) fn run(
         }
         Remove { name, purge, .. } => remove(session, name, *purge),
     }
-}
-
-/// A client that waits for all nodes to apply a change.
-fn patient_client(session: &Session<'_>) -> anyhow::Result<Client> {
-    Ok(session.client_within(session.timeout().unwrap_or(TAKE_IN))?)
 }
 
 fn deploy(
@@ -129,7 +123,7 @@ fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<
         Removed { name, purged: true } => format!("{name} is removed and its rows are deleted\n"),
         Removed { name, .. } => format!(
             "{name} is removed; a deploy under this name serves its rows again\n\
-                 its short command names are free, and go to the next service that has them\n"
+             its short command names are free for the next deploy or upgrade\n"
         ),
     };
     print(session, &body, &text)

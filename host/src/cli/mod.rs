@@ -101,11 +101,8 @@ impl Invocation {
             Some(_) => return Ok(None),
         };
         let config = run.resolve()?;
-        let has_services = config
-            .data_dir(&config.node_name(config.peer))
-            .join("node.toml")
-            .exists();
-        if config.vnodes.is_empty() && config.join.is_none() && !has_services {
+        let path = config.data_dir(&config.node_name(config.peer));
+        if vnode_server::node::lacks_guests(&config, &path) {
             let failure = Failure::usage("no guest to run")
                 .next("name one: `host --vnode kv` (built in) or `host --vnode FILE.wasm`; `host --help` shows the rest");
             return Err(failure.into());

@@ -19,8 +19,8 @@ use super::progress::{Bar, spin_while};
 use super::report::{Exit, Failure};
 use super::writes;
 
-/// Time of the node to check and compile a component.
-pub(super) const TAKE_IN: Duration = Duration::from_secs(120);
+/// Time for the node to compile a component, or for all nodes to apply a change.
+const TAKE_IN: Duration = Duration::from_secs(120);
 /// Shown during that time.
 pub(super) const UPLOADING: &str = "uploading and compiling the component";
 /// How often the node is asked how far it is.
@@ -28,9 +28,14 @@ const EVERY: Duration = Duration::from_millis(100);
 /// How long `--wait` waits at most when nobody says.
 const LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// A client for requests that take long: compiling a component, or changing every node.
+pub(super) fn patient_client(session: &Session<'_>) -> Result<Client, ClientError> {
+    session.client_within(session.timeout().unwrap_or(TAKE_IN))
+}
+
 /// `host guest plan`.
 pub(super) fn plan(session: &mut Session<'_>, file: &Path, terms: &Terms) -> anyhow::Result<Exit> {
-    let client = session.client_within(session.timeout().unwrap_or(TAKE_IN))?;
+    let client = patient_client(session)?;
     let body = spin_while(session, UPLOADING, || send_file(&client, file, terms, true))?;
     if session.wants_json() {
         session.print_json(&body)?;
@@ -44,7 +49,7 @@ pub(super) fn plan(session: &mut Session<'_>, file: &Path, terms: &Terms) -> any
 
 /// `host guest upgrade`.
 pub(super) fn upgrade(session: &mut Session<'_>, upgrade: &Upgrade) -> anyhow::Result<Exit> {
-    let client = session.client_within(session.timeout().unwrap_or(TAKE_IN))?;
+    let client = patient_client(session)?;
     let body = spin_while(session, UPLOADING, || {
         send_file(&client, &upgrade.file, &upgrade.terms, false)
     })?;
@@ -63,7 +68,7 @@ pub(super) fn act(
     restore: bool,
 ) -> anyhow::Result<Exit> {
     let client = match restore {
-        true => session.client_within(session.timeout().unwrap_or(TAKE_IN))?,
+        true => patient_client(session)?,
         false => session.client()?,
     };
     let service = match service {

@@ -14,7 +14,7 @@ use super::client::Client;
 use super::output::Session;
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
-use super::rollout::{TAKE_IN, UPLOADING, component, milliseconds, service_of};
+use super::rollout::{UPLOADING, component, milliseconds, patient_client, service_of};
 use super::table::{Table, size};
 
 /// How often the node is asked what was seen.
@@ -22,7 +22,7 @@ const EVERY: Duration = Duration::from_millis(200);
 
 /// Begins a shadow and waits for its end; without a file shows what runs, or ran last.
 pub(super) fn shadow(session: &mut Session<'_>, wish: &args::Shadow) -> anyhow::Result<Exit> {
-    let client = session.client_within(session.timeout().unwrap_or(TAKE_IN))?;
+    let client = patient_client(session)?;
     let service = match (&wish.service, &wish.file) {
         (Some(service), _) => service.clone(),
         (None, Some(file)) => service_of(&client, file)?,

@@ -13,7 +13,6 @@ use vnode::request::Consistency;
 use vnode::service::Service;
 use vnode_protocol::descriptor::{CommandSpec, Descriptor};
 use vnode_protocol::resp::catalog::{Catalog, GuestCommand};
-use vnode_ring::service::State;
 use vnode_ring::{ClusterMap, PartitionId, RingSize, Versions};
 
 /// The commands of all services.
@@ -52,8 +51,7 @@ impl CommandTable {
         let described = services.iter().zip(&offers);
         let described = described.map(|(service, offer)| offer.descriptor(service));
         let serves = |service: &Arc<Service>| {
-            let entry = map.services().get(service.name());
-            !service.is_retired() && entry.is_none_or(|entry| entry.state == State::Serving)
+            !service.is_retired() && !map.services().is_removed(service.name())
         };
         let offered = |target: GuestCommand| {
             let offer = offers.get(target.service);

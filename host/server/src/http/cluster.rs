@@ -60,7 +60,6 @@ fn members(node: &Shared, view: &View) -> Vec<Member> {
     let members = map.members().iter().map(|(name, member)| {
         let partitions = view.ring().partitions_of(name).count();
         let next = future.iter().filter(|owner| *owner == name).count();
-
         let addresses = &member.card.addresses;
         Member {
             name: name.to_string(),

@@ -93,7 +93,9 @@ async fn deploy(
     check_service_name(&name).map_err(|error| invalid(error.to_string()))?;
     let known = node.runtime().registry.service(&name);
     let name = known.map_or(name, |service| service.name().to_owned());
-    if let Some(removed) = known.filter(|_| services::find(node, &name).is_err()) {
+    if let Some(removed) = known
+        && node.runtime().view().map().services().is_removed(&name)
+    {
         check_same_guest(removed, &guest)?;
     }
     check_capacity(node, &name)?;
@@ -274,7 +276,10 @@ fn invalid(why: String) -> Problem {
 pub(super) fn refused(error: DeployError) -> Problem {
     let detail = error.to_string();
     match error {
-        DeployError::Unfit(why) => unfit(why).hint("nothing was changed; check the configuration, and the component with `host check FILE`"),
+        DeployError::Unfit(why) => unfit(why).hint(
+            "nothing was changed; check the configuration, and the component with \
+             `host check FILE`",
+        ),
         DeployError::Propose(error) => not_agreed(error),
         DeployError::OldMembers => Problem::new(StatusCode::CONFLICT, detail).hint(
             "finish the upgrade of the hosts; until then each node serves its --vnode guests",

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-
 use vnode::service::Service;
 use vnode_api::service::{
     self as api, Command, Demands, ServiceLimits, Services, Vnode, Vnodes, VnodesQuery,
@@ -33,8 +32,8 @@ use crate::vnodes::{self, VnodeStatus};
     ),
 )]
 pub(super) async fn list_services(State(node): Node) -> Json<Services> {
-    let serving = node.serving();
-    let is_removed = |one: &&Arc<Service>| serving.iter().all(|other| other.index != one.index);
+    let (view, serving) = (node.runtime().view(), node.serving());
+    let is_removed = |one: &&Arc<Service>| view.map().services().is_removed(one.name());
     let removed = node.runtime().services().filter(is_removed);
     Json(Services {
         services: serving.iter().map(|one| describe(&node, one)).collect(),
@@ -185,10 +184,8 @@ fn describe_vnode(status: VnodeStatus) -> Vnode {
 
 /// The service with that name, or a 404.
 pub(super) fn find(node: &Shared, name: &str) -> Result<Arc<Service>, Problem> {
-    let service = node
-        .serving()
-        .into_iter()
-        .find(|one| one.name().eq_ignore_ascii_case(name));
+    let (view, service) = (node.runtime().view(), node.runtime().registry.service(name));
+    let service = service.filter(|one| !view.map().services().is_removed(one.name()));
     service.cloned().ok_or_else(|| not_found(node, name))
 }
 

@@ -63,10 +63,7 @@ pub(super) async fn start_shadow(
         Problem::new(rejection.status(), rejection.body_text())
             .hint("the parameters are partitions=3,7 or share=PERCENT, and for_ms=N")
     })?;
-    let body = body.map_err(|rejection| {
-        Problem::new(rejection.status(), rejection.body_text())
-            .hint("the body is the component; component_bytes_max is the most that a node takes")
-    })?;
+    let body = super::deploys::component(body)?;
     let service = services::find(&node, &service)?;
     let guest = load(&node, &service, body).await?;
     let view = node.runtime().view();

@@ -94,7 +94,7 @@ fn names() -> String {
 
 /// Whether a node would have nothing to serve: it has no `--vnode`, no cluster to join, and no data
 /// directory that knows its services.
-fn lacks_guests(config: &Config, path: &Path) -> bool {
+pub fn lacks_guests(config: &Config, path: &Path) -> bool {
     config.vnodes.is_empty() && config.join.is_none() && !path.join("node.toml").exists()
 }
 

@@ -17,7 +17,6 @@ use vnode_cluster::Vnodes;
 use vnode_cluster::join::{Decision, Discovery, JoinError, Target};
 use vnode_cluster::tls::Tls;
 use vnode_config::{Config, Origin};
-
 use vnode_ring::{HashId, NodeName, RingSize};
 use vnode_runtime::peer::net;
 

@@ -9,7 +9,6 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-
 use vnode_cluster::liveness::Liveness;
 use vnode_cluster::peers::Doors;
 use vnode_cluster::task::essential;
