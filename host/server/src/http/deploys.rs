@@ -89,14 +89,15 @@ async fn deploy(
     let change = serde_html_form::from_str(&query.unwrap_or_default());
     let change = to_change(change.map_err(|error| invalid(format!("the query: {error}")))?)?;
     let guest = node.rollouts().load(bytes.clone()).await.map_err(unfit)?;
-    let name = name.unwrap_or_else(|| guest.descriptor().name.clone());
+    let mut name = name.unwrap_or_else(|| guest.descriptor().name.clone());
     check_service_name(&name).map_err(|error| invalid(error.to_string()))?;
-    let known = node.runtime().registry.service(&name);
-    let name = known.map_or(name, |service| service.name().to_owned());
-    if let Some(removed) = known
-        && node.runtime().view().map().services().is_removed(&name)
-    {
+    let (view, known) = (
+        node.runtime().view(),
+        node.runtime().registry.service(&name),
+    );
+    if let Some(removed) = known.filter(|one| view.map().services().is_removed(one.name())) {
         check_same_guest(removed, &guest)?;
+        removed.name().clone_into(&mut name);
     }
     check_capacity(node, &name)?;
     check_fewer_replicas(node, &name, &change).await?;
