@@ -5,7 +5,8 @@ use crate::bindings::vnode::host::types;
 use crate::command::{Command, Context};
 use crate::lifecycle_bindings::exports::vnode::host::lifecycle;
 use crate::migration_bindings::exports::vnode::host::migration;
-use crate::vnode::{Lifecycle, Merge, Migrate, Vnode, not_active};
+use crate::service_bindings::exports::vnode::host::service;
+use crate::vnode::{Consistency, Lifecycle, Merge, Migrate, Vnode, not_active};
 use crate::{Error, Identity, Page, Result, convert};
 
 /// A vnode at work.
@@ -158,6 +159,15 @@ impl<E: Export> wit::Guest for E {
 
     fn merge(key: Vec<u8>, values: Vec<Vec<u8>>) -> Vec<u8> {
         merge::<E::Vnode>(&key, values)
+    }
+}
+
+impl<E: Export> service::Guest for E {
+    fn default_consistency() -> service::Consistency {
+        match E::Vnode::CONSISTENCY {
+            Consistency::Causal => service::Consistency::Causal,
+            Consistency::Strong => service::Consistency::Strong,
+        }
     }
 }
 

@@ -35,15 +35,15 @@ pub use spec::{
 };
 #[doc(hidden)]
 pub use vnode::check;
-pub use vnode::{Lifecycle, Merge, MergeFn, Migrate, Page, Vnode};
+pub use vnode::{Consistency, Lifecycle, Merge, MergeFn, Migrate, Page, Vnode};
 
 /// Everything that a guest usually needs.
 pub mod prelude {
     pub use crate::spec::{any, coverage, coverage_write, each, read, write};
     pub use crate::store::Projection;
     pub use crate::{
-        Bytes, Command, CommandSpec, Error, Identity, Lifecycle, Merge, Migrate, Page, Reply,
-        Result, Vnode, config, log, store,
+        Bytes, Command, CommandSpec, Consistency, Error, Identity, Lifecycle, Merge, Migrate, Page,
+        Reply, Result, Vnode, config, log, store,
     };
 }
 
@@ -108,6 +108,28 @@ pub mod migration_bindings {
         export_macro_name: "export_migration",
         default_bindings_module: "guest_sdk::migration_bindings",
         type_section_suffix: "migrates",
+    });
+}
+
+/// The part of the contract through which a guest declares its consistency.
+#[doc(hidden)]
+#[allow(
+    missing_docs,
+    unsafe_code,
+    unreachable_pub,
+    unused_qualifications,
+    clippy::all,
+    reason = "generated code"
+)]
+pub mod service_bindings {
+    wit_bindgen::generate!({
+        path: "wit",
+        inline: "package vnode:sdk; world declares { export vnode:host/service@0.1.0; }",
+        world: "vnode:sdk/declares",
+        pub_export_macro: true,
+        export_macro_name: "export_service",
+        default_bindings_module: "guest_sdk::service_bindings",
+        type_section_suffix: "declares",
     });
 }
 
@@ -180,6 +202,7 @@ macro_rules! export {
             }
 
             $crate::bindings::export_vnode!(Exported with_types_in $crate::bindings);
+            $crate::service_bindings::export_service!(Exported with_types_in $crate::service_bindings);
             $($more)*
         };
     };

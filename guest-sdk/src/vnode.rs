@@ -35,8 +35,12 @@ pub trait Vnode: Default {
     /// The commands. Flaws in them are compile errors.
     const COMMANDS: &'static [CommandSpec];
 
-    /// What becomes of versions that were written without knowing of each other. A vnode with a command that writes
-    /// must choose.
+    /// How a new service of this vnode is replicated, unless its operator says otherwise. A vnode
+    /// that reads a value and then decides what to write needs [`Consistency::Strong`].
+    const CONSISTENCY: Consistency = Consistency::Causal;
+
+    /// What becomes of versions that were written without knowing of each other. A causal vnode
+    /// with a command that writes must choose.
     const MERGE: Merge = Merge::Nothing;
 
     /// Version for people; none stands for the version of the crate that exports the vnode.
@@ -151,6 +155,17 @@ pub trait Migrate: Vnode {
     }
 }
 
+/// How a service is replicated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Consistency {
+    /// Available on both sides of a network split. Two replicas may run commands on the same old
+    /// value, and [`Merge`] decides what stays.
+    Causal,
+    /// The commands on one `{tag}` run one after another, and each sees all earlier ones, whatever
+    /// fails. The minority side of a split refuses commands.
+    Strong,
+}
+
 /// What becomes of versions of a key that were written without knowing of each other.
 #[derive(Clone, Copy, Debug)]
 pub enum Merge {
@@ -208,9 +223,13 @@ pub const fn check<T: Vnode>() {
     if let Some(why) = spec::flaw(T::COMMANDS) {
         panic!("{}", why);
     }
-    if matches!(T::MERGE, Merge::Nothing) && spec::any_writes(T::COMMANDS) {
+    if matches!(
+        (T::CONSISTENCY, T::MERGE),
+        (Consistency::Causal, Merge::Nothing)
+    ) && spec::any_writes(T::COMMANDS)
+    {
         panic!(
-            "a command writes, so say what becomes of concurrent versions: const MERGE: Merge = Merge::LastWrite, Siblings or Custom(merge)"
+            "a command writes, so say what becomes of concurrent versions: const MERGE: Merge = Merge::LastWrite, Siblings or Custom(merge); or rule them out: const CONSISTENCY: Consistency = Consistency::Strong"
         );
     }
     if *T::SCHEMA.start() > *T::SCHEMA.end() {

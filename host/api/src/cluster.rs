@@ -38,6 +38,8 @@ pub struct Cluster {
     /// is an active member.
     #[schema(required = true, nullable = false)]
     pub ready: Option<bool>,
+    /// The ranges of strong services that are being copied to a node, or taken from one.
+    pub moving_ranges: usize,
     /// The members, by name.
     pub members: Vec<Member>,
     /// Changes that are staged but not committed.

@@ -58,6 +58,29 @@ pub struct Service {
     pub limits: ServiceLimits,
     /// The commands that clients must call as `SERVICE.COMMAND`, because the short name is taken.
     pub qualified_commands: Vec<String>,
+    /// How the service is replicated. A strong service ignores `r`, `w` and `demands`.
+    pub consistency: Consistency,
+    /// For a strong service: its ranges, grouped by their in-sync sets.
+    pub in_sync: Vec<InSyncSet>,
+}
+
+string_enum! {
+    /// How a service is replicated. It is `converting` on its way from causal to strong.
+    Consistency {
+        Causal = "causal",
+        Converting = "converting",
+        Strong = "strong",
+    }
+}
+
+/// The ranges of a strong service that have one in-sync set.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct InSyncSet {
+    /// The nodes that have every acknowledged write, the primary first.
+    pub members: Vec<String>,
+    /// The ranges, each by its partition.
+    pub ranges: Vec<u16>,
 }
 
 /// The limits of one service. Where one is null, that of the node applies.
@@ -77,6 +100,10 @@ pub struct ServiceLimits {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, default)]
 pub struct ServiceChange {
+    /// `causal` or `strong`. Making a service strong converts its rows, and cannot be undone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false, inline)]
+    pub consistency: Option<Consistency>,
     /// Replicas of each key.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]

@@ -118,6 +118,15 @@ pub enum JoinError {
         /// The service.
         service: String,
     },
+    /// Rows of a strong service cannot be merged with another cluster's.
+    #[error(
+        "this node has rows, and {service} is strong here or in that cluster, so they cannot be \
+         merged; let the others join this node, or join with an empty data directory"
+    )]
+    Strong {
+        /// The service.
+        service: String,
+    },
     /// This node's disk or consensus fails.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
@@ -238,6 +247,9 @@ impl Cluster {
         if let Some(service) = self.purged_elsewhere(&about.map, has_rows) {
             return Err(JoinError::Purged { service });
         }
+        if let Some(service) = self.strong_on_either_side(&about.map).filter(|_| has_rows) {
+            return Err(JoinError::Strong { service });
+        }
         self.compare_replicas(&about)?;
         let cluster = about.map.cluster();
         let number = self.number_in(cluster);
@@ -282,6 +294,17 @@ impl Cluster {
                             .any(|one| theirs.runs(one, service))
                 }
             }
+        })
+    }
+
+    /// A service of this node that is not causal in one of the two clusters.
+    fn strong_on_either_side(&self, theirs: &ClusterMap) -> Option<String> {
+        let ours = self.map()?;
+        self.replicas_under(&ours).into_keys().find(|service| {
+            let mut entries = [&ours, theirs]
+                .into_iter()
+                .filter_map(|map| map.services().get(service));
+            entries.any(|entry| entry.settings.mode != vnode_ring::service::Mode::Causal)
         })
     }
 

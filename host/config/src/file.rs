@@ -10,10 +10,10 @@ use toml::de::{DeTable, DeValue};
 
 use super::codec::{Codec, Count, Kind, Replicas, Switch, Time};
 use super::settings::{self, Setting};
-use super::{ConfigError, N_MAX, Origin, ServiceSettings};
+use super::{ConfigError, Consistency, N_MAX, Origin, ServiceSettings};
 
 /// What `[service.NAME]` may have.
-const OF_A_SERVICE: [&str; 9] = [
+const OF_A_SERVICE: [&str; 10] = [
     "n",
     "r",
     "w",
@@ -23,6 +23,7 @@ const OF_A_SERVICE: [&str; 9] = [
     "node_confirms",
     "request_timeout",
     "last_write_wins",
+    "consistency",
 ];
 /// Of the replicas that are waited for.
 type Demanded = Count<0, { N_MAX as usize }>;
@@ -133,6 +134,11 @@ impl Contents {
                 "last_write_wins" => {
                     let text: String = text(Switch::KIND)?;
                     settings.last_write_wins = Switch::parse(&text).map_err(refuse)?;
+                    continue;
+                }
+                "consistency" => {
+                    let text: String = text(Kind::Word)?;
+                    settings.consistency = Some(Consistency::parse(&text).map_err(refuse)?);
                     continue;
                 }
                 "request_timeout" => {

@@ -202,6 +202,36 @@ pub struct ServiceSettings {
     /// Of values written without knowing of each other the one with the later clock is kept and the others are **lost**, whatever
     /// the guest would do with them.
     pub last_write_wins: bool,
+    /// The mode in which `--vnode` first deploys it, in place of the one that its guest declares.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consistency: Option<Consistency>,
+}
+
+/// How a service is replicated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Consistency {
+    /// Eventually consistent, and available on both sides of a split.
+    Causal,
+    /// Linearizable.
+    Strong,
+}
+
+impl Consistency {
+    /// As it is written in a file.
+    pub fn word(self) -> &'static str {
+        match self {
+            Consistency::Causal => "causal",
+            Consistency::Strong => "strong",
+        }
+    }
+
+    fn parse(text: &str) -> Result<Consistency, String> {
+        let found = [Consistency::Causal, Consistency::Strong]
+            .into_iter()
+            .find(|one| one.word() == text);
+        found.ok_or_else(|| format!("expected \"causal\" or \"strong\", found {text:?}"))
+    }
 }
 
 fn milliseconds<S: Serializer>(time: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {

@@ -26,7 +26,7 @@ pub(crate) async fn ask_guests(
 ) -> Result<(), Stop> {
     let hook = Hook::HandoffStarting(to.to_string());
     let mut agreed = Vec::new();
-    for service in runtime.services() {
+    for service in runtime.causal_services() {
         if !service.has_lifecycle() {
             continue;
         }
@@ -48,7 +48,7 @@ pub(crate) async fn ask_guests(
 
 /// Tells the guests of a partition something that they cannot change.
 pub(crate) async fn tell_guests(runtime: &Arc<Runtime>, partition: PartitionId, hook: &Hook) {
-    for service in runtime.services() {
+    for service in runtime.causal_services() {
         if service.has_lifecycle() {
             let number = runtime
                 .scheduler

@@ -117,7 +117,7 @@ impl HandoffManager {
         // A guest that listens has a word in it, whatever it holds.
         let listens = self
             .runtime
-            .services()
+            .causal_services()
             .any(|service| service.has_lifecycle());
         let needs_carrying =
             holds || listens || vnodes::came_with_other_versions(&self.runtime, to, partition);
@@ -191,7 +191,7 @@ impl HandoffManager {
         let next = To::Vnode(to, partition, Role::Fallback);
         sending.enter(Phase::Copying);
         failpoint("copy-begins");
-        for service in self.runtime.services() {
+        for service in self.runtime.causal_services() {
             for pair in self.pairs(service, partition, next) {
                 pair.begin().await?;
             }
@@ -200,7 +200,7 @@ impl HandoffManager {
         failpoint("copy-ends");
         sending.enter(Phase::Dual);
         // What has changed since it was read. Afterwards the trees of both are complete, so that the rest is found at once.
-        for service in self.runtime.services() {
+        for service in self.runtime.causal_services() {
             self.push_ranges(service, partition, next).await?;
         }
         failpoint("trees-equal");
@@ -268,7 +268,7 @@ impl HandoffManager {
             self.log_event(which, "is flip");
         }
         let next = To::Vnode(to, partition, Role::Fallback);
-        let occupied = self.runtime.services().filter(|service| {
+        let occupied = self.runtime.causal_services().filter(|service| {
             let cell = self
                 .runtime
                 .scheduler

@@ -42,13 +42,25 @@ pub fn local(runtime: &Runtime) -> PartitionSizes {
 /// Whether any vnode here holds something.
 pub fn has_rows(runtime: &Runtime) -> bool {
     let mut partitions = runtime.ring_size().partitions();
-    partitions.any(|partition| local_size(runtime, partition).bytes > 0)
+    partitions.any(|partition| local_size(runtime, partition).bytes > 0) || has_strong_rows(runtime)
 }
 
-/// What the vnodes of a partition hold here.
+/// Whether a copy of a strong range here has keys.
+pub fn has_strong_rows(runtime: &Runtime) -> bool {
+    let mut cells = runtime.scheduler.cells().views(runtime.ring_size());
+    cells.any(|cell| {
+        cell.figures.store.live > 0
+            && runtime
+                .service_at(cell.service)
+                .is_some_and(|one| one.is_strong())
+    })
+}
+
+/// What the causal vnodes of a partition hold here.
 pub fn local_size(runtime: &Runtime, partition: PartitionId) -> Amount {
     let mut held = Amount::default();
-    for number in runtime.scheduler.cells_of(partition) {
+    for service in runtime.causal_services() {
+        let number = runtime.scheduler.cell(service.index.into(), partition);
         if let Some(cell) = runtime.scheduler.cells().lock(number) {
             let store = &cell.figures().store;
             held.objects += store.live;

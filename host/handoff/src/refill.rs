@@ -87,7 +87,7 @@ async fn round(handoff: &HandoffManager) -> Result<(), String> {
 
 fn gaps(handoff: &HandoffManager) -> BTreeMap<PartitionId, Replicas<'_>> {
     let mut gaps = BTreeMap::<_, Replicas<'_>>::new();
-    for service in handoff.runtime.services() {
+    for service in handoff.runtime.causal_services() {
         for replica in service.gaps.all() {
             gaps.entry(replica.partition)
                 .or_default()

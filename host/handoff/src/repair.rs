@@ -179,7 +179,7 @@ pub(crate) async fn pull(
             while !handoff.may_go_on().await? {}
         }
     }
-    for service in handoff.runtime.services() {
+    for service in handoff.runtime.causal_services() {
         make_durable(&handoff.runtime, service, which.partition).await?;
     }
     handoff.log_event(
@@ -194,7 +194,11 @@ pub(crate) async fn pull(
 fn sources(handoff: &HandoffManager, partition: PartitionId) -> Vec<Source> {
     let view = handoff.runtime.view();
     let mut sources = Vec::new();
-    for service in handoff.runtime.services().filter(|service| service.n() > 1) {
+    for service in handoff
+        .runtime
+        .causal_services()
+        .filter(|service| service.n() > 1)
+    {
         for range in ownership::ranges_of(&handoff.runtime, service, partition) {
             let others = view.holders(range, service.n()).iter();
             for holder in others.filter(|other| other.partition != partition) {

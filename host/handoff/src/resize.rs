@@ -12,6 +12,7 @@
 
 mod copying;
 pub(crate) mod placement;
+mod strong;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -248,7 +249,7 @@ impl Resizer {
 
     /// Whether the services here have the replicas that the resize was planned for.
     fn fits(&self, resize: &Resize) -> bool {
-        let mut services = self.runtime.services();
+        let mut services = self.runtime.causal_services();
         let other = services.find(|service| service.n() != resize.n);
         let reason = other.map(|service| {
             let (name, n, wanted) = (service.name(), service.n(), resize.n);
@@ -326,6 +327,11 @@ impl Resizer {
         let mut done = BTreeSet::new();
         for successor in owned.into_iter().chain(others) {
             for service in self.runtime.services() {
+                if service.is_strong() {
+                    self.inherit_range(service, (from, to), successor, &mut done)
+                        .await?;
+                    continue;
+                }
                 let service = usize::from(service.index);
                 for source in split.sources(successor) {
                     let number = self.runtime.scheduler.cell(service, source);

@@ -44,7 +44,7 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
         return Err("rows are being renumbered for a resized ring".into());
     }
     let mut dropped = 0;
-    for service in handoff.runtime.services() {
+    for service in handoff.runtime.causal_services() {
         let purge = Purge {
             handoff,
             survey: &survey,

@@ -48,7 +48,7 @@ pub fn report(handoff: &HandoffManager) -> Report {
         || !hints::due(&handoff.runtime).is_empty();
     // Before the services, so that one which is installed meanwhile is in either.
     report.unserved = handoff.unserved().services().clone();
-    for service in handoff.runtime.services() {
+    for service in handoff.runtime.causal_services() {
         let has_rows = |partition: &PartitionId| {
             let cell = handoff.runtime.scheduler.cells().lock(
                 handoff

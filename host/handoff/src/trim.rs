@@ -38,7 +38,7 @@ pub(crate) fn pending(handoff: &HandoffManager) -> Vec<(&Arc<Service>, Partition
     let vnodes = owned.flat_map(|one| {
         handoff
             .runtime
-            .services()
+            .causal_services()
             .map(move |service| (service, one))
     });
     let has_surplus = |(service, partition): &(&Arc<Service>, PartitionId)| {

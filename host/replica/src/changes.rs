@@ -128,9 +128,11 @@ impl Replica {
                 return Ok::<_, ReplicaError>(false);
             }
             let row = cursor::row(at);
-            // A removed row needs no copy.
-            if let Some(object) = self.store.get(row)? {
-                rows.pass_on(row, object);
+            match self.store.get(row)? {
+                Some(object) => rows.pass_on(row, object),
+                // Only in strong mode does a delete leave no tombstone.
+                None if self.log.is_some() => rows.remove(row, false)?,
+                None => {}
             }
             Ok(true)
         })?;

@@ -9,6 +9,8 @@
 //! - `read` answers their queries: digests, pages of rows, tombstones and tree leaves.
 //! - `trees` keeps the hash trees for anti-entropy, and `changes` tracks writes during a resize.
 //! - `surplus` detects rows of ranges that the partition does not replicate.
+//! - `log`, `overwrite`, `memo` and `internal` serve strong services: positions, copying without
+//!   merging, replies for safe retries, and the rows that hold those.
 //! - `id` and `gaps` name replicas and list those that are incomplete.
 
 mod changes;
@@ -16,7 +18,11 @@ pub mod cursor;
 mod error;
 mod gaps;
 mod id;
+mod internal;
+mod log;
+mod memo;
 mod merge;
+mod overwrite;
 mod read;
 mod replica;
 mod restore;
@@ -29,6 +35,8 @@ mod writer;
 pub use self::error::ReplicaError;
 pub use self::gaps::Gaps;
 pub use self::id::{ReplicaId, position};
+pub use self::internal::is_internal;
+pub use self::memo::{MEMO_RETENTION, Memo};
 pub use self::merge::SchemasSeen;
 pub use self::read::{Compared, Digests};
 pub use self::replica::Replica;

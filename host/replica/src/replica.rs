@@ -7,6 +7,8 @@ use vnode_store::{Batch, Commit, Liveness, Mark, Page, RowKey, Scan, Store, Stor
 
 use crate::ReplicaError;
 use crate::changes::ChangeTracker;
+use crate::log::Log;
+use crate::memo::Sweep;
 use crate::trees::Trees;
 use crate::writer::{Update, Writer};
 
@@ -35,6 +37,9 @@ pub struct Replica {
     pub(crate) scratch: Vec<u8>,
     /// The store may hold rows of ranges that this partition does not replicate.
     pub(crate) surplus: bool,
+    /// Set in strong mode.
+    pub(crate) log: Option<Log>,
+    pub(crate) sweep: Sweep,
 }
 
 impl Replica {
@@ -60,6 +65,8 @@ impl Replica {
             changes: ChangeTracker::default(),
             scratch: Vec::new(),
             surplus: false,
+            log: None,
+            sweep: Sweep::default(),
         };
         replica.check_surplus();
         Ok(replica)
@@ -110,6 +117,8 @@ impl Replica {
         // With one replica of each key, a partition holds no rows of other ranges.
         match self.n == 1 && !self.surplus && range == self.partition {
             true => Some(self.store.stats().live),
+            // Trees count internal rows too.
+            false if self.log.is_some() || self.is_dry_run() && self.n == 1 => None,
             false => self.trees.live_rows(range),
         }
     }
@@ -212,6 +221,14 @@ impl Replica {
 
     /// Applies the staged changes atomically. Returns `None` if there are none, or in a dry run.
     pub fn commit(&mut self) -> Result<Option<Commit>, StoreError> {
+        match self.log.is_some() && !self.staged.is_empty() {
+            true => self.commit_to_log(),
+            false => self.commit_locally(),
+        }
+    }
+
+    /// The same for changes that are not replicated, even in strong mode.
+    pub fn commit_locally(&mut self) -> Result<Option<Commit>, StoreError> {
         if self.staged.is_empty() || self.is_dry_run() {
             return Ok(None);
         }

@@ -19,10 +19,15 @@ impl Replica {
         now_ms: u64,
     ) -> Result<bool, ReplicaError> {
         let current = self.store.get(row)?.map(ObjectRef::parse).transpose()?;
-        let Some(current) = current.filter(|object| object.digest() == expected) else {
+        // A strong service keeps no tombstone of a deleted key.
+        if current.map_or(0, |object| object.digest()) != expected
+            || current.is_none() && self.log.is_none()
+        {
             return Ok(false);
-        };
-        let (before, latest, mut object) = (current.is_live(), current.hlc(), current.to_object());
+        }
+        let before = current.is_some_and(|object| object.is_live());
+        let latest = current.map(|object| object.hlc()).unwrap_or_default();
+        let mut object = current.map(|object| object.to_object()).unwrap_or_default();
         let earlier = earlier.map(Object::decode).transpose()?.unwrap_or_default();
         let versions = earlier.live_versions();
         let mut values: Vec<_> = versions

@@ -45,11 +45,14 @@ impl Replica {
         let scan = Scan {
             from: Bound::Included(RowKey { hash, key: b"" }),
             to_hash: u64::MAX,
-            max_rows: 1,
+            max_rows: 2,
             max_bytes: usize::MAX,
         };
-        let mut found = None;
+        let (mut found, position) = (None, self.position_row());
         let scanned = self.store.scan(&scan, &mut |row, _| {
+            if row == position {
+                return ControlFlow::Continue(());
+            }
             found = Some(row.hash);
             ControlFlow::Break(())
         });

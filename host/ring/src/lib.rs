@@ -12,6 +12,7 @@
 //! - [`rollout`]: how a service goes from one version of its guest to another, stage by stage, and back.
 //! - [`view`]: what one node knows of its cluster at one moment, and where that sends a command.
 //! - [`quorum`]: when enough replicas have answered a request, and when they no longer can.
+//! - [`strong`]: the primary-backup protocol of strong services.
 //! - [`split`]: how a ring doubles and halves while every key keeps its nodes.
 //! - [`tree`]: where two replicas of a range differ, without sending the range.
 //! - [`coverage`]: the vnodes that together hold every key once.
@@ -34,6 +35,7 @@ pub mod ring;
 pub mod rollout;
 pub mod service;
 pub mod split;
+pub mod strong;
 pub mod tree;
 pub mod view;
 

@@ -13,8 +13,10 @@ pub mod plan;
 mod recovery;
 pub mod resize;
 mod services;
+mod strong;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +34,7 @@ use crate::member::{Card, Member, MemberStatus, WEIGHT};
 use crate::ring::{NodeName, Ring};
 use crate::rollout::{Release, RolloutEvent, Versions};
 use crate::service::{ServiceEvent, Services};
+use crate::strong::{Groups, Proposal};
 
 /// Members of a cluster at most, those that join among them. All nodes keep all of them in memory and in their logs.
 pub const MEMBERS_MAX: usize = 1024;
@@ -65,6 +68,8 @@ pub struct ClusterMap {
     /// From its commit until nobody has rows of the other ring any more.
     resize: Option<Resize>,
     services: Services,
+    /// By the names of the strong services. Shared, since every event clones the map.
+    groups: BTreeMap<String, Arc<Groups>>,
 }
 
 /// Something that happens to a map.
@@ -138,6 +143,8 @@ pub enum MapEvent {
     },
     /// A change to the services. The first release cannot decode this event either.
     Service(Box<ServiceEvent>),
+    /// A node reconfigures ranges of strong services. Outdated changes are ignored.
+    Reconfigured(Vec<Proposal>),
 }
 
 impl ClusterMap {
@@ -170,6 +177,7 @@ impl ClusterMap {
             versions: BTreeMap::new(),
             resize: None,
             services: Services::default(),
+            groups: BTreeMap::new(),
         }
     }
 
@@ -309,6 +317,7 @@ impl ClusterMap {
         next.happen(event)?;
         next.let_go();
         resize::finish(&mut next);
+        next.fit_groups(next.epoch().max(self.epoch() + 1));
         if next != *self {
             let epoch = next.epoch().max(self.epoch() + 1);
             next.ring = next.ring.at_epoch(epoch);
@@ -401,10 +410,15 @@ impl ClusterMap {
             }
             MapEvent::Rollout { service, event } => self.apply_rollout_event(service, event),
             MapEvent::Service(event) => self.apply_service_event(event),
+            MapEvent::Reconfigured(proposals) => {
+                self.reconfigure(proposals);
+                Ok(())
+            }
             MapEvent::Resize(event) => resize::happen(self, event),
             MapEvent::Recovered(epoch) => {
                 self.ring = self.ring.at_epoch(*epoch);
                 self.next_attempt = self.next_attempt.max(*epoch);
+                self.renew_groups();
                 Ok(())
             }
         }
@@ -550,7 +564,9 @@ impl ClusterMap {
     /// Leaving nodes that own nothing any more, and are to own nothing, may exit.
     fn let_go(&mut self) {
         let owns = |node: &NodeName| {
-            self.ring.owners().contains(node) || self.transfers.values().any(|t| t.to == *node)
+            self.ring.owners().contains(node)
+                || self.transfers.values().any(|t| t.to == *node)
+                || self.holds_strong_rows(node)
         };
         let done: Vec<NodeName> = self
             .members

@@ -33,7 +33,7 @@ impl Quorum {
     /// Refuses an `n` outside 1 to [`REPLICAS_MAX`], a `need` of 0, and any requirement above `n`.
     pub fn check(&self) -> Result<(), QuorumError> {
         let n = self.n;
-        if !(1..=REPLICAS_MAX).contains(&n.into()) {
+        if !(1..=REPLICAS_MAX).contains(&u16::from(n)) {
             return Err(QuorumError::Replicas { n });
         }
         if self.need == 0 {

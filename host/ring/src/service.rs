@@ -11,8 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::error::ServiceError;
-pub use self::settings::{CONFIG_BYTES_MAX, Change, Limits, N_MAX, Settings};
+pub use self::settings::{CONFIG_BYTES_MAX, Change, Limits, Mode, N_MAX, Settings};
 use crate::rollout::{Release, RolloutEvent, Versions};
+use crate::strong::MemberId;
 
 /// The most services that have rows at one time.
 pub const SERVICES_MAX: usize = 256;
@@ -40,6 +41,8 @@ pub struct Entry {
     /// The replicas of each key that have existed since before its first write. 0 if it ran on some
     /// node before the cluster had it.
     pub founding_replicas: u16,
+    /// The epoch at which an operator last changed its settings.
+    pub(crate) changed_at: u64,
     /// The commands that it answers without its name in front.
     short_names: BTreeSet<String>,
     upgrade: Option<Upgrade>,
@@ -130,6 +133,9 @@ pub enum ServiceEvent {
     },
     /// The rollout of a service with this id has compared enough commands.
     GuardLifted(String, u64),
+    /// The owner of each range of a converting service has gathered its rows. Ignored if the
+    /// settings have changed after this epoch, or the ring has other owners than these.
+    Converted(String, u64, Vec<MemberId>),
 }
 
 /// The name under which a service's rows are stored and sent. It changes with every purge, so a
@@ -206,6 +212,11 @@ impl Services {
             .filter(|entry| entry.is_hosted() && entry.generation == generation)
     }
 
+    /// The name of that service.
+    pub(crate) fn name_stored_as<'a>(&self, stored: &'a str) -> Option<&'a str> {
+        self.stored_as(stored).map(|_| split_storage_name(stored).0)
+    }
+
     /// For the storage name of a purged service: the numbers of the members that must delete its
     /// rows. Rows on a node that joined later are its own, and stay.
     #[must_use]
@@ -266,6 +277,10 @@ impl Services {
         }
         if let Some(kept) = known.filter(|known| known.is_hosted()) {
             entry.id = kept.id;
+            entry.settings = entry
+                .settings
+                .succeeding(&kept.settings)
+                .map_err(ServiceError::Setting)?;
             entry.founding_replicas = entry.founding_replicas.min(kept.founding_replicas);
         }
         self.0.insert(name.clone(), entry);
@@ -310,6 +325,7 @@ impl Services {
             settings: deployment.settings.clone(),
             pinned: false,
             founding_replicas: 0,
+            changed_at: 0,
             short_names: self.unclaimed(name, &deployment.commands),
             upgrade: None,
             purged_on: BTreeSet::new(),

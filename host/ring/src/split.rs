@@ -34,6 +34,18 @@ impl Split {
         fits.then_some(Split { from, to, n })
     }
 
+    /// The way for vnodes that hold one range each, as those of strong services do.
+    #[must_use]
+    pub fn of_ranges(from: RingSize, to: RingSize) -> Option<Split> {
+        Split::new(from, to, 1)
+    }
+
+    /// The same way for those.
+    #[must_use]
+    pub fn of_single_ranges(&self) -> Split {
+        Split { n: 1, ..*self }
+    }
+
     /// Whether the ring becomes larger.
     #[must_use]
     pub fn doubles(&self) -> bool {

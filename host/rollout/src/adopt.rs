@@ -9,7 +9,7 @@ use std::time::Duration;
 use vnode::service::Service;
 use vnode_cluster::ProposeError;
 use vnode_cluster::features::FeatureLevel;
-use vnode_ring::service::{Adoption, Deployment, Entry, ServiceEvent, State};
+use vnode_ring::service::{Adoption, Deployment, Entry, Mode, ServiceEvent, Settings, State};
 use vnode_ring::{MemberStatus, View};
 
 use crate::RolloutManager;
@@ -81,7 +81,7 @@ impl RolloutManager {
         });
         let named: Vec<_> = named.collect();
         for (service, flags, entry) in &named {
-            if !entry.pinned && entry.settings != **flags {
+            if !entry.pinned && differs(flags, entry) {
                 let changed =
                     ServiceEvent::FlagsChanged(service.name().to_owned(), (*flags).clone());
                 self.commit(changed).await?;
@@ -94,11 +94,24 @@ impl RolloutManager {
     }
 }
 
+/// Whether flags differ from the cluster's settings. They choose the mode only for a new service.
+fn differs(flags: &Settings, entry: &Entry) -> bool {
+    Settings {
+        mode: entry.settings.mode,
+        ..flags.clone()
+    } != entry.settings
+}
+
 fn adoption(service: &Service) -> Adoption {
     let (guest, settings) = (&service.base_version().guest, service.settings());
     Adoption {
         generation: service.generation(),
-        pinned: service.flags() != Some(&settings),
+        pinned: service.flags().is_none_or(|flags| {
+            Settings {
+                mode: settings.mode,
+                ..flags.clone()
+            } != settings
+        }),
         deployment: Deployment {
             name: service.name().to_owned(),
             release: guest.release(),
@@ -134,7 +147,17 @@ fn log_overrides(view: &View, service: &Service, entry: &Entry) {
             own.digest(),
         );
     }
-    if entry.pinned && service.flags() != Some(&entry.settings) {
+    if service
+        .flags()
+        .is_some_and(|flags| flags.mode == Mode::Strong)
+        && entry.settings.mode == Mode::Causal
+    {
+        tracing::warn!(
+            "{name} stays causal although its guest or settings ask for strong; \
+             `host service set {name} --consistency strong` converts it"
+        );
+    }
+    if entry.pinned && service.flags().is_none_or(|flags| differs(flags, entry)) {
         tracing::info!(
             "the cluster's settings of {name} override this node's flags; `host service show {name}` \
              lists them"

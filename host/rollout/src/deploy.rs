@@ -9,10 +9,11 @@ use tokio::time::Instant;
 use vnode::service::Service;
 use vnode_cluster::{ProposeError, failpoint};
 use vnode_config::VALUE_COPIES;
-use vnode_ring::service::{Change, Deployment, ServiceError, ServiceEvent, Settings, State};
-use vnode_ring::{MapError, MapEvent, NodeName, Release, RolloutEvent, Terms};
+use vnode_ring::service::{Change, Deployment, Mode, ServiceError, ServiceEvent, Settings, State};
+use vnode_ring::{MapError, MapEvent, NodeName, Release, RolloutEvent, Terms, View};
 use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc::{self, Rpc};
+use vnode_runtime::strong::health::{self, RangeCounts};
 use vnode_wasm::Guest;
 
 use crate::RolloutManager;
@@ -106,7 +107,8 @@ impl RolloutManager {
         failpoint("deploy-prepared");
         let epoch = self.commit(event).await?;
         failpoint("deploy-committed");
-        self.await_applied(name, epoch).await
+        self.await_applied(name, epoch).await?;
+        self.await_strong(name).await
     }
 
     /// Changes the settings of a service, and returns once every node that is up uses them.
@@ -121,6 +123,7 @@ impl RolloutManager {
         let settings = entry
             .settings
             .changed(&change)
+            .and_then(|changed| changed.succeeding(&entry.settings))
             .map_err(ServiceError::Setting)?;
         let at_hand = view.map().versions().get(name).map(|all| all.at_hand());
         for release in at_hand.unwrap_or_default() {
@@ -132,7 +135,8 @@ impl RolloutManager {
         let epoch = self
             .commit(ServiceEvent::Changed(name.to_owned(), change))
             .await?;
-        self.await_applied(name, epoch).await
+        self.await_applied(name, epoch).await?;
+        self.await_strong(name).await
     }
 
     /// Stops a service on every node that is up, and with `purge` deletes its rows.
@@ -308,6 +312,27 @@ impl RolloutManager {
             }
         }
         Ok(())
+    }
+
+    /// Waits until a service is converted, and until the ranges of a strong one serve.
+    async fn await_strong(&self, name: &str) -> Result<(), DeployError> {
+        let is_done = |view: &Arc<View>| {
+            let mode = view
+                .map()
+                .services()
+                .get(name)
+                .map(|entry| entry.settings.mode);
+            let serves = |(service, counts): &(&str, RangeCounts)| {
+                *service != name || counts.unavailable == 0
+            };
+            mode != Some(Mode::Converting) && health::counts(view).iter().all(serves)
+        };
+        let mut views = self.runtime.router.views();
+        let done = tokio::time::timeout(APPLY_WITHIN, views.wait_for(is_done)).await;
+        done.map(drop).map_err(|_| DeployError::Behind {
+            node: self.runtime.view().me().clone(),
+            why: format!("{name} does not serve all its ranges yet"),
+        })
     }
 
     /// Waits until every member that is up has applied the map of this epoch to a service.

@@ -15,7 +15,7 @@ use vnode_ring::service::Entry;
 use vnode_ring::{ClusterMap, RingSize, Versions, View};
 use vnode_runtime::blocking::run_blocking;
 use vnode_runtime::scheduler::vnodes;
-use vnode_runtime::{Runtime, registry};
+use vnode_runtime::{Runtime, registry, strong};
 use vnode_store::{Engine, Page, StoreError};
 
 use crate::{RolloutManager, versions};
@@ -235,7 +235,10 @@ async fn close(runtime: &Arc<Runtime>, service: &Service) {
         }
         while !scheduler.cells().is_vacant(number) {
             scheduler.vnode_returned(number).await;
-            let vnode = scheduler.cells().remove(number);
+            let mut vnode = scheduler.cells().remove(number);
+            if let Some(vnode) = &mut vnode {
+                strong::retire(runtime, number, vnode);
+            }
             // Freeing the rows of a memory store takes time.
             drop(run_blocking(move || drop(vnode)).await);
         }

@@ -14,16 +14,16 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::guard::Guard;
 use vnode::guard::undo::Undo;
-use vnode::replica::{Fetched, fetched};
-use vnode::request::{Held, Work};
+use vnode::replica::{Fetched, fetched, is_done};
+use vnode::request::{Held, Replies, Work};
 use vnode::service::Service;
 use vnode_ring::service::Guarding;
 use vnode_ring::{Holder, NodeName, PartitionId, Stage, Versions};
-use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc::messages::UndoRpc;
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::replicas::{self, To, page_words};
 use vnode_runtime::scheduler::vnodes::with_vnode;
+use vnode_runtime::{join_all, strong};
 use vnode_store::{Batch, Changes, RowKey};
 
 use crate::{RolloutManager, driver};
@@ -196,6 +196,9 @@ impl RolloutManager {
         keys: &[(Vec<u8>, Undo)],
     ) -> Result<(), Failure> {
         let (runtime, view) = (&*self.runtime, self.runtime.view());
+        if service.is_strong() {
+            return self.restore_strong(service, guard, range, keys).await;
+        }
         let holders = view.holders(range, service.n());
         // Only the coordinator sees every later write before it restores.
         let coordinator = view.coordinator(range, service.n());
@@ -244,6 +247,35 @@ impl RolloutManager {
         for holder in holders {
             replicas::entrust(runtime, service, range, To::Holder(*holder), &rows).await?;
         }
+        Ok(())
+    }
+
+    /// In a strong service a restore is one more batch of the range's primary.
+    async fn restore_strong(
+        &self,
+        service: &Arc<Service>,
+        guard: &Guard,
+        range: PartitionId,
+        keys: &[(Vec<u8>, Undo)],
+    ) -> Result<(), Failure> {
+        let (runtime, view) = (&*self.runtime, self.runtime.view());
+        if view.map().in_sync(service.name(), range).next() != Some(view.me()) {
+            return Ok(());
+        }
+        let cell = runtime.scheduler.cell(service.index.into(), range);
+        let restore = |vnode: &mut Vnode| {
+            let (mut replies, rows) = (
+                Replies::default(),
+                vnode.restore(keys, runtime.clock.now_ms())?,
+            );
+            let confirmed = vnode.confirm(&mut replies);
+            strong::deliver(runtime, cell, replies);
+            Ok::<_, Failure>((rows, confirmed))
+        };
+        let (rows, confirmed) = with_vnode(runtime, cell, restore).await??;
+        let answer = confirmed.await.map_err(|_| Failure::Draining)?;
+        is_done(&answer).ok_or_else(|| Failure::of_answer(&answer))?;
+        Changes::new(&rows).for_each(|change| guard.undo().mark_restored(change.row.key));
         Ok(())
     }
 }

@@ -293,6 +293,13 @@ impl RolloutManager {
                 service.name()
             ));
         }
+        if guest.is_strong() && !running.guest.is_strong() && !service.is_strong() {
+            return Err(format!(
+                "it declares strong consistency, and {0} is causal; convert the service first with \
+                 `host service set {0} --consistency strong`",
+                service.name()
+            ));
+        }
         let configured = guest.configured(service.name(), &service.settings());
         self.try_start(configured, service.n()).await
     }

@@ -7,6 +7,8 @@
 //! 3. [`scheduler`] runs the vnode, which calls the guest and commits its write.
 //! 4. [`replication`] sends the rows to the other replicas and holds the reply for a quorum.
 //! 5. [`peer`] carries them to the other nodes.
+//!
+//! For a strong service, [`strong`] takes the place of steps 2 and 4.
 
 pub mod blocking;
 pub mod client;
@@ -18,6 +20,7 @@ pub mod registry;
 pub mod replication;
 pub mod router;
 pub mod scheduler;
+pub mod strong;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,6 +68,8 @@ pub struct Runtime {
     pub repairs: RepairMetrics,
     /// Which replicas are complete.
     pub replica_state: Arc<ReplicaState>,
+    /// This node as a member of the in-sync sets of strong services.
+    pub strong: strong::Controller,
     /// Limits and timeouts.
     pub limits: Limits,
     /// Decides when a commit may be acknowledged.
@@ -99,6 +104,7 @@ impl Runtime {
             clock: Clock::new(stamps.clock),
             peer_health: PeerHealth::new(Arc::clone(&engine)),
             repairs: RepairMetrics::default(),
+            strong: strong::Controller::default(),
             replica_state: Arc::new(replica_state),
             limits,
             acknowledge,
@@ -122,6 +128,11 @@ impl Runtime {
     /// Short for [`ServiceRegistry::services`].
     pub fn services(&self) -> registry::Services<'_> {
         self.registry.services()
+    }
+
+    /// The services whose rows follow the partitions: all but the strong ones.
+    pub fn causal_services(&self) -> impl Iterator<Item = &Arc<Service>> + Clone {
+        self.services().filter(|service| !service.is_strong())
     }
 
     /// Short for [`ServiceRegistry::at`].

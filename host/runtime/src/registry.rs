@@ -161,6 +161,7 @@ pub fn install(
     slot.get_or_init(|| Arc::clone(service));
     follow(runtime, view.map());
     runtime.replica_state.follow(&view);
+    crate::strong::follow(runtime, &view);
     refresh_commands(runtime, view.map());
     true
 }

@@ -9,6 +9,7 @@ mod aggregation;
 pub mod call;
 pub mod coverage;
 pub(crate) mod forward;
+pub mod once;
 pub mod options;
 pub mod remote_coverage;
 mod renumber;

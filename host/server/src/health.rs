@@ -2,6 +2,7 @@
 
 pub mod gossip;
 pub(crate) mod readiness;
+mod strong;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -127,6 +128,7 @@ impl HealthReport {
                 "start the voters that are down: a majority has to be up; if it is lost for good, stop a surviving node and run `host recover --data DIR`",
             ));
         }
+        problems.extend(strong::problems(&view));
         problems.extend(paused_rollouts(&view));
         let moving = view.map().transfers().len();
         if let Some(why) = self.handoff.transfers().paused()

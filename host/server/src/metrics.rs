@@ -3,6 +3,8 @@
 //! Counters live where they are counted, one set for each executor and service, and are added up here when somebody
 //! asks. Nothing here waits for an executor, so metrics come even while every guest loops.
 
+mod strong;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -165,6 +167,7 @@ impl Collector for NodeCollector {
         self.commands(&mut encoder)?;
         self.durations(&mut encoder)?;
         self.transfers(&mut encoder)?;
+        strong::encode(&self.coordinator.runtime.view(), &mut encoder)?;
         self.node(&mut encoder)
     }
 }

@@ -38,7 +38,7 @@ use vnode_handoff::resize::KeepRing;
 use vnode_ring::{IndexError, NodeName, RingError};
 use vnode_runtime::clock::now_ms;
 use vnode_runtime::scheduler::inbox::Message;
-use vnode_runtime::{Limits, Stamps};
+use vnode_runtime::{Limits, Stamps, strong};
 use vnode_store::data_dir::{DataDir, DataDirError};
 use vnode_store::{Acknowledge, Engine, StoreError};
 use vnode_wasm::component_store::ComponentStore;
@@ -226,7 +226,14 @@ impl Node {
         let membership = startup.run(opened)?;
         membership::keep_ring(&mut data_dir, membership.first_view().ring().size())?;
         let data_dir = Arc::new(Mutex::new(data_dir));
-        let create = || services::at_start(&config, &membership.first_view(), &guests, &components);
+        let create = || {
+            services::at_start(
+                &config,
+                &membership.first_view(),
+                &guests,
+                (&components, &engine),
+            )
+        };
         let services = guests::on_large_stack(&config, create)?;
         if services.is_empty()
             && config.join.is_none()
@@ -304,6 +311,8 @@ impl Node {
     /// timeout is left to a crash-safe store.
     pub fn drain(self) -> Result<(), NodeError> {
         let coordinator = Arc::clone(&self.shared.coordinator);
+        self.control
+            .block_on(strong::control::resign(&coordinator.runtime));
         coordinator.runtime.router.drain();
         self.frontends.close_resp();
         let timeout = self.shared.config.limits.drain_timeout;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde_json::Value;
-use vnode_api::service::{Removed, Service, ServiceChange, Services};
+use vnode_api::service::{Consistency, Removed, Service, ServiceChange, Services};
 
 use super::output::Session;
 use super::progress::spin_while;
@@ -11,7 +11,7 @@ use super::report::{Exit, Failure};
 use super::rollout::{UPLOADING, component, patient_client};
 use super::service_args;
 use super::services;
-use super::table::Table;
+use super::table::{Table, optional};
 
 /// Runs one command of `host service`.
 pub(super) fn run(
@@ -71,6 +71,7 @@ fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
         "STATE",
         "VERSION",
         "SHA256",
+        "CONSISTENCY",
         ">N",
         ">R",
         ">W",
@@ -78,14 +79,17 @@ fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     ]);
     for (state, services) in [("serving", all.services), ("removed", all.removed)] {
         for service in services {
+            let is_strong = service.consistency == Consistency::Strong;
+            let quorum = |count: u32| optional((!is_strong).then_some(count));
             table.row([
                 service.name,
                 state.to_owned(),
                 service.version,
                 format!("{:.12}", service.digest),
+                service.consistency.to_string(),
                 service.n.to_string(),
-                service.r.to_string(),
-                service.w.to_string(),
+                quorum(service.r),
+                quorum(service.w),
                 service.commands.len().to_string(),
             ]);
         }

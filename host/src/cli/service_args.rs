@@ -59,6 +59,10 @@ pub enum Service {
 /// The settings of a service.
 #[derive(Args, Debug)]
 pub struct ServiceSettings {
+    /// How the service is replicated [default: as its guest declares]. Setting strong converts the
+    /// rows of a causal service, during which its commands wait, and cannot be undone
+    #[arg(long, value_name = "MODE", value_parser = ["causal", "strong"])]
+    consistency: Option<String>,
     /// Set a key of the guest's configuration; repeatable
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
@@ -103,6 +107,7 @@ impl ServiceSettings {
         // 0 has a meaning of its own, so less than a millisecond is rounded up.
         let limit = |time: Duration| milliseconds(time).max(u64::from(!time.is_zero()));
         ServiceChange {
+            consistency: self.consistency.as_deref().map(Into::into),
             n: self.n,
             r: self.r,
             w: self.w,

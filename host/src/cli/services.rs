@@ -1,7 +1,7 @@
 //! `host guest show`, and the table of commands that `host inspect` prints too.
 
 use vnode_api::rollout::Rollout;
-use vnode_api::service::{Command, KeyRange, Service, Services, Versions};
+use vnode_api::service::{Command, Consistency, KeyRange, Service, Services, Versions};
 
 use super::client::Client;
 use super::output::Session;
@@ -39,6 +39,17 @@ pub(super) fn full_text(
         settings_text(service),
         commands(&service.commands)
     );
+    for set in &service.in_sync {
+        let members = match set.members.split_first() {
+            Some((primary, [])) => format!("{primary} (primary)"),
+            Some((primary, backups)) => format!("{primary} (primary), {}", backups.join(", ")),
+            None => "no node".into(),
+        };
+        text.push_str(&format!(
+            "in sync    {members}: {} ranges\n",
+            set.ranges.len()
+        ));
+    }
     if let Some(versions) = &service.versions {
         text.push_str(&versions_text(client, &service.name, versions)?);
     }
@@ -80,8 +91,12 @@ pub(super) fn settings_text(service: &Service) -> String {
         limits,
         ..
     } = service;
+    let replication = match &service.consistency {
+        Consistency::Strong | Consistency::Converting => format!("n={n} {}", service.consistency),
+        _ => format!("n={n} r={r} w={w}   merge {merge}"),
+    };
     let mut text = format!(
-        "n={n} r={r} w={w}   merge {merge}   schema writes {}, reads from {}\n",
+        "{replication}   schema writes {}, reads from {}\n",
         service.schema_writes, service.schema_reads_from
     );
     let mut line = |label: &str, items: Vec<String>| {

@@ -36,7 +36,8 @@ fn default_file() -> String {
     }
     text.push_str(
         "\n# Replication of one service, by its name; omitted values come from its guest, then from n, r and w above.\n\
-         # [service.kv]\n# n = 3\n# r = 2\n# w = 2\n\
+         # [service.kv]\n# consistency = \"causal\"   # or \"strong\"; applies when --vnode first deploys it\n\
+         # n = 3\n# r = 2\n# w = 2\n\
          # pr = 0   # how many of the r replies must come from primaries; pw likewise for w\n# pw = 0\n\
          # dw = 0   # how many of the w replicas must have the write on disk\n\
          # node_confirms = 0   # distinct nodes that must confirm a write; 0 means w, or all reachable ones if fewer\n\
@@ -109,6 +110,10 @@ pub(super) fn show(session: &mut Session<'_>, run: &RunArgs) -> anyhow::Result<E
         let rest = [
             ("request_timeout", time.map(|time| time.to_string())),
             ("last_write_wins", lossy),
+            (
+                "consistency",
+                settings.consistency.map(|one| one.word().to_owned()),
+            ),
         ];
         let numbers = [
             ("n", number(quorum.n)),

@@ -193,6 +193,12 @@ fn settled(client: &Client) -> Result<Look, ClientError> {
             "{fills} of {all} partitions are still filled from other replicas"
         ));
     }
+    if view.moving_ranges > 0 {
+        open.push(format!(
+            "{} ranges of strong services are still being copied",
+            view.moving_ranges
+        ));
+    }
     if resizes {
         open.push("the ring is being resized".into());
     }

@@ -21,6 +21,7 @@ use super::call::{Call, Part, scope};
 use super::failure::Failure;
 use super::request::{Replies, Request};
 use super::service::{CommandStats, Ended};
+use super::strong::Terms;
 use super::touched::Meeting;
 use super::{Guest, Ran, Vnode, fail, finish, seeds};
 
@@ -158,6 +159,8 @@ impl Vnode {
         // What a command has seen must not be gone after a crash either.
         let seen = instance.state().replica().last_commit();
         let rest = call.requests.split_off(answered);
+        let last = call.requests.last().filter(|_| self.strong.is_some());
+        let terms = last.map(|last| Terms::of(last, replies));
         let mut written = match (call.requests.first(), &committed) {
             (Some(first), Ok(Some(commit))) if first.replicates() => {
                 let first = (first.range, first.consistency, first.arrived);
@@ -213,6 +216,9 @@ impl Vnode {
             }
         }
         replies.written.extend(written);
+        if let Some(terms) = terms {
+            self.hold(terms, replies);
+        }
         if undone {
             // The instance must not remember it.
             self.end();

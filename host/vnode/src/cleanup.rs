@@ -11,6 +11,11 @@ use super::failure::Failure;
 impl Vnode {
     /// Removes those of these rows that are still as given.
     pub fn discard(&mut self, rows: &Batch) -> Result<(), Failure> {
+        if self.service.is_strong() {
+            return Err(Failure::Moving {
+                partition: self.partition,
+            });
+        }
         let actor = self.actor();
         let done = self.commit_staged(|replica| {
             rows.changes().try_for_each(|change| match change.object {

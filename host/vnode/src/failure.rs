@@ -152,6 +152,22 @@ pub enum Failure {
         /// The setting that says so.
         limit: &'static str,
     },
+    /// A strong range does not serve, and the command has had no effect.
+    #[error(
+        "range {partition} has no primary that reaches its in-sync set; a majority of the cluster must be up and connected; nothing was written"
+    )]
+    NoPrimary {
+        /// The range.
+        partition: PartitionId,
+    },
+    /// A write to a strong range is on its way to the in-sync set.
+    #[error(
+        "the in-sync set of range {partition} has not confirmed the write, which may still take effect"
+    )]
+    Unconfirmed {
+        /// The range.
+        partition: PartitionId,
+    },
 }
 
 impl From<ReplicaError> for Failure {
@@ -235,15 +251,17 @@ impl Failure {
             Failure::Deadline { .. }
             | Failure::Timeout { .. }
             | Failure::Resized
+            | Failure::Unconfirmed { .. }
             | Failure::PeerGone { .. } => "TIMEOUT",
             Failure::Busy { .. } | Failure::PeerBusy { .. } | Failure::Full { .. } => "BUSY",
             Failure::TooBig(_) => "TOOBIG",
             Failure::Draining | Failure::Moving { .. } | Failure::Unreachable { .. } => "TRYAGAIN",
             Failure::NoReplicas(_) => "NOREPLICAS",
             Failure::NotActive(_) => "NOTACTIVE",
-            Failure::NobodyUp { .. } | Failure::Incomplete(_) | Failure::Unanswered(_) => {
-                "CLUSTERDOWN"
-            }
+            Failure::NobodyUp { .. }
+            | Failure::NoPrimary { .. }
+            | Failure::Incomplete(_)
+            | Failure::Unanswered(_) => "CLUSTERDOWN",
             Failure::Down { .. }
             | Failure::Store { .. }
             | Failure::Usage(_)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use vnode_replica::Memo;
 use vnode_wasm::{CoveragePage, Done, GuestError, Instance, Prepared, TypedCommand};
 
 use crate::Vnode;
@@ -15,6 +16,8 @@ pub(crate) struct Job<'a> {
     pub(crate) command: &'a TypedCommand,
     /// For a page of a coverage command: its cursor.
     pub(crate) page: Option<Option<&'a [u8]>>,
+    /// Where its reply is stored, in the same commit as its writes.
+    pub(crate) memo: Option<Memo>,
 }
 
 /// Why a job has no result.
@@ -49,6 +52,16 @@ impl<'a> Job<'a> {
         }
         let mut items = Vec::new();
         let prepared = instance.prepare(self.command, budget, &mut items)?;
+        if let (Ok(()), Some(memo)) = (&prepared, &self.memo) {
+            let staged =
+                instance
+                    .state()
+                    .replica_mut()
+                    .stage_memo(memo, &items, self.command.scope.now_ms);
+            staged.map_err(|error| {
+                GuestError::TooBig(format!("cannot store the reply for its token: {error}"))
+            })?;
+        }
         Ok(prepared.map(|()| CoveragePage {
             items,
             count: 1,

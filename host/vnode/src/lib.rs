@@ -8,6 +8,7 @@
 //! - `batch` runs many commands in one [`call`], which several vnodes may share.
 //! - `shadow` dry-runs another version beside the serving one; [`comparison`] keeps the results.
 //! - [`guard`] runs the old and the new version of a rollout on every command.
+//! - [`strong`] replicates the range of a strong service.
 //! - `life` starts, restarts, upgrades and stops the guest.
 //! - [`replica`] serves other replicas, `resize` copies rows to the vnodes of a resized ring, and
 //!   `cleanup` removes surplus rows. These work on the vnode's [`Replica`] and run no guest code.
@@ -38,6 +39,7 @@ pub mod seeds;
 pub mod service;
 mod shadow;
 mod shared_instances;
+pub mod strong;
 mod touched;
 pub mod trace;
 
@@ -56,9 +58,10 @@ use self::failure::Failure;
 use self::guard::{Candidate, Guard};
 use self::guest_version::GuestVersion;
 use self::job::{Job, Stopped};
-use self::request::{Consistency, HeldReplies, Replies, ReplyTo, Request, Written};
+use self::request::{Consistency, HeldReplies, Replies, ReplyTo, Request, Work, Written};
 use self::service::{CommandStats, Ended, Service};
 use self::shadow::Shadow;
+use self::strong::{Strong, Terms};
 use crate::request::Given;
 
 pub use self::call::Call;
@@ -107,6 +110,8 @@ pub struct Vnode {
     guard: Option<Arc<Guard>>,
     /// While this is set, `guest` is an instance of the old version.
     candidate: Option<Box<Candidate>>,
+    /// Set while it takes part in the protocol of a strong service.
+    strong: Option<Box<Strong>>,
     /// Its guest has run since the last check for idleness.
     used: bool,
     /// Its guest was stopped in good order or never started, so the next start is no restart.
@@ -155,6 +160,7 @@ impl Vnode {
             shadow: None,
             guard: None,
             candidate: None,
+            strong: None,
             used: true,
             resting: true,
             withheld: false,
@@ -238,6 +244,9 @@ impl Vnode {
         stats: &[CommandStats],
         budget: Duration,
     ) -> Option<Ran> {
+        if !self.admit(mailbox, replies) {
+            return Some(Ran::All);
+        }
         self.attend(mailbox, replies);
         if mailbox.is_empty() {
             return Some(Ran::All);
@@ -274,6 +283,7 @@ impl Vnode {
     /// Whether a command goes through the typed interface.
     fn runs_typed(&self, request: &Request) -> bool {
         request.alone
+            || matches!(request.work, Work::Once | Work::Claim)
             || self.guest_version.is_typed(request.command)
             || self.guard_needs_typed(request.command)
     }
@@ -291,7 +301,7 @@ impl Vnode {
     /// budget that is smaller than the command's own.
     pub fn run_one(
         &mut self,
-        mut request: Box<Request>,
+        request: Box<Request>,
         replies: &mut Replies,
         stats: &[CommandStats],
         budget: Duration,
@@ -300,6 +310,19 @@ impl Vnode {
             self.attend(&mut VecDeque::from([request]), replies);
             return None;
         }
+        match self.strong {
+            Some(_) => self.run_strong(request, replies, stats, budget),
+            None => self.run_typed(request, replies, stats, budget),
+        }
+    }
+
+    fn run_typed(
+        &mut self,
+        mut request: Box<Request>,
+        replies: &mut Replies,
+        stats: &[CommandStats],
+        budget: Duration,
+    ) -> Option<Box<Request>> {
         self.note_version(&mut request);
         let full = self.budget();
         let Some(spec) = self.guest_version.command(request.command) else {
@@ -318,10 +341,15 @@ impl Vnode {
             number: request.command,
             command: &command,
             page: None,
+            memo: strong::memo_of(&request),
         };
         let ended = match self.execute(&job, budget) {
             Ok(Done::Ok(reply, commit)) => Ok((reply.items, commit)),
-            Ok(Done::Refused { code, message }) => Err(Failure::Refused { code, message }),
+            Ok(Done::Refused { code, message }) => {
+                let (refusal, mut reply) = (Failure::Refused { code, message }, Vec::new());
+                refusal.write(&mut reply);
+                self.remember(&request, &reply).and(Err(refusal))
+            }
             Ok(Done::Store(error)) => {
                 // It must not remember what did not happen.
                 self.end();
@@ -397,6 +425,9 @@ impl Vnode {
         replies: &mut Replies,
     ) -> Result<Given, Failure> {
         let partition = self.partition;
+        if !self.admit(&mut VecDeque::new(), replies) {
+            return Err(Failure::Moving { partition });
+        }
         let job = Job {
             number: self
                 .service
@@ -404,13 +435,17 @@ impl Vnode {
                 .unwrap_or(u16::MAX),
             command,
             page: Some(cursor),
+            memo: None,
         };
         match self.execute(&job, budget) {
             Ok(Done::Ok(mut page, commit)) => {
                 if self.candidate.is_some() {
                     page.version = self.guest_version.version().to_string();
                 }
-                let said = commit.and_then(|commit| self.replicate_page(command, commit, replies));
+                let said = match self.strong {
+                    Some(_) => Some(self.confirm(replies)),
+                    None => commit.and_then(|commit| self.replicate_page(command, commit, replies)),
+                };
                 Ok((page, commit, said))
             }
             Ok(Done::Refused { code, message }) => Err(Failure::Refused { code, message }),
@@ -421,6 +456,16 @@ impl Vnode {
                 Err(Failure::of_guest(error, partition, &command.name, budget))
             }
         }
+    }
+
+    /// Returns where it is said that the in-sync set of a strong range has all that was just
+    /// written or read.
+    pub fn confirm(&mut self, replies: &mut Replies) -> oneshot::Receiver<Vec<u8>> {
+        let terms = Terms::within(self.service.request_timeout(), replies);
+        let (said, heard) = oneshot::channel();
+        replies.answer(ReplyTo::Task(said), None, false, b"+OK\r\n");
+        self.hold(terms, replies);
+        heard
     }
 
     /// Has other replicas hear of what a page wrote. Returns where it is said that they have.

@@ -153,7 +153,11 @@ impl Vnode {
         let told = self.actor();
         while let Some(front) = mailbox.pop_front_if(|front| !front.work.runs()) {
             match front.work {
-                Work::Command | Work::Each => {}
+                Work::Command | Work::Each | Work::Once | Work::Claim | Work::Notify => {}
+                Work::Replicate => {
+                    let partition = self.partition;
+                    replies.fail(front.reply_to, &Failure::Moving { partition });
+                }
                 Work::Merge => {
                     self.service.note_activity();
                     mailbox.push_front(front);

@@ -14,6 +14,7 @@ use vnode_wasm::{CoveragePage, Placement};
 
 use super::args::CommandArgs;
 use super::failure::Failure;
+use crate::strong::Exchange;
 use crate::trace::Trace;
 
 /// How many replicas a command has and waits for, and for how long. The names are riak's.
@@ -145,6 +146,14 @@ pub enum Work {
     Tombstones,
     /// Remove these tombstones, which nobody needs any more: pairs of words as in a fetch.
     Reap,
+    /// Run the command unless a request with the same id has, and repeat that one's reply then.
+    Once,
+    /// Store the only word as the reply for this id, unless there is one, and answer with that.
+    Claim,
+    /// Serve the primary of a strong range: one word, a [`vnode_ring::strong::Request`].
+    Replicate,
+    /// Take an [`Event`](super::strong::Event) from the vnode's own node: one word.
+    Notify,
 }
 
 impl Work {
@@ -154,7 +163,13 @@ impl Work {
             Work::Fetch | Work::Page | Work::Leaves | Work::Leaf | Work::Tombstones => true,
             Work::Command | Work::Each | Work::Look => false,
             Work::Merge | Work::Forget | Work::Reap => false,
+            Work::Once | Work::Claim | Work::Replicate | Work::Notify => false,
         }
+    }
+
+    /// Whether it belongs to the protocol of strong services, which bounds its own messages.
+    pub fn is_protocol(self) -> bool {
+        matches!(self, Work::Replicate | Work::Notify)
     }
 
     /// Whether doing it twice is the same as doing it once.
@@ -169,12 +184,12 @@ impl Work {
 
     /// Whether it is about one of the guest's commands.
     pub fn is_named(self) -> bool {
-        self.runs() || self == Work::Look
+        matches!(self, Work::Command | Work::Each | Work::Once | Work::Look)
     }
 
-    /// Whether the guest runs.
+    /// Whether it takes its turn among the commands, and may run the guest.
     pub fn runs(self) -> bool {
-        matches!(self, Work::Command | Work::Each)
+        matches!(self, Work::Command | Work::Each | Work::Once | Work::Claim)
     }
 }
 
@@ -340,6 +355,8 @@ pub enum ReplyTo {
     },
     /// Nobody.
     Nobody,
+    /// The vnode of a strong range on this node.
+    Primary(Box<Exchange>),
 }
 
 impl ReplyTo {
@@ -363,6 +380,10 @@ pub struct Replies {
     pub looked: Vec<Looked>,
     /// Commands whose writes the store here refused, and why. Another replica may take them.
     pub unstored: Vec<(Box<Request>, Failure)>,
+    /// Encoded requests of a strong range's primary.
+    pub to_followers: Vec<(Exchange, Vec<u8>)>,
+    /// Commands of a strong range that has another primary.
+    pub redirected: Vec<Box<Request>>,
 }
 
 /// What one run of commands wrote.
@@ -531,6 +552,24 @@ impl Replies {
             && self.written.is_empty()
             && self.looked.is_empty()
             && self.unstored.is_empty()
+            && self.to_followers.is_empty()
+            && self.redirected.is_empty()
+    }
+
+    /// The number of replies.
+    pub(crate) fn count(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Takes out the replies that were added after the first `count`.
+    pub(crate) fn take_since(&mut self, count: usize) -> HeldReplies {
+        let (mut held, mut end) = (HeldReplies::default(), self.bytes.len());
+        for reply in self.entries.drain(count..) {
+            end = end.min(reply.range.start);
+            held.add(reply.to, self.bytes.get(reply.range).unwrap_or_default());
+        }
+        self.bytes.truncate(end);
+        held
     }
 
     /// Takes all replies out, each with its bytes, and keeps the memory.

@@ -9,7 +9,7 @@ pub mod traffic;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU16, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -17,13 +17,14 @@ use vnode_config::Replication;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_replica::Gaps;
 use vnode_ring::HashId;
-use vnode_ring::service::{Entry, Settings, storage_name};
+use vnode_ring::service::{Entry, Mode, Settings, storage_name};
 use vnode_wasm::{Guest, Placement, Schemas};
 
 pub use self::stats::{CommandStats, DURATION_BUCKETS_US, Ended};
 use self::traffic::Traffic;
 use super::guard::Guard;
 use super::guest_version::{Counters, GuestVersion};
+use super::strong::coordination::Coordination;
 
 /// A service that this node serves. Shared by all its vnodes.
 pub struct Service {
@@ -39,11 +40,14 @@ pub struct Service {
     pub traffic: Traffic,
     /// Its replicas on this node that may lack rows.
     pub gaps: Gaps,
+    /// Used while it is strong.
+    pub coordination: Coordination,
     generation: u32,
     storage_name: String,
     flags: Option<Settings>,
     /// Mirrors the settings for the data threads.
     n: AtomicU16,
+    mode: AtomicU8,
     /// It has run a command or taken rows in since this was last asked.
     active: AtomicBool,
     retired: AtomicBool,
@@ -113,7 +117,7 @@ impl Service {
         let placement = Placement {
             service: spec.name.as_str().into(),
             hash: spec.hash,
-            n: spec.settings.replicas(),
+            n: settings::causal_replicas(&spec.settings),
         };
         let mut known = Known {
             name: spec.name,
@@ -131,6 +135,8 @@ impl Service {
             replication: settings::replication(&known.settings),
             schemas: Arc::default(),
             gaps: Gaps::default(),
+            coordination: Coordination::default(),
+            mode: AtomicU8::new(known.settings.mode as u8),
             traffic: Traffic::new(first.guest.limits().value_bytes_max),
             generation: spec.generation,
             storage_name: storage_name(&known.name, spec.generation),
@@ -197,17 +203,48 @@ impl Service {
     /// is pinned. If they change, every version is replaced by one that vnodes have to switch to.
     pub fn follow(&self, entry: &Entry) {
         let flags = self.flags.as_ref().filter(|_| !entry.pinned);
-        let wanted = flags.unwrap_or(&entry.settings);
+        let mode = entry.settings.mode;
+        let wanted = &Settings {
+            mode,
+            ..flags.unwrap_or(&entry.settings).clone()
+        };
         let mut known = self.known.write();
+        self.mode.store(mode as u8, Ordering::Release);
         if known.settings == *wanted {
             return;
         }
         known.settings.clone_from(wanted);
-        self.n.store(wanted.replicas(), Ordering::Relaxed);
+        self.n
+            .store(settings::causal_replicas(wanted), Ordering::Relaxed);
         let (replication, within) = (settings::replication(wanted), known.timeout());
         for version in &mut known.guest_versions {
             let guest = version.guest.configured(self.name(), wanted);
             *version = Arc::new(version.reconfigured(guest, replication, within));
+        }
+    }
+
+    /// How it is replicated.
+    #[inline]
+    pub fn mode(&self) -> Mode {
+        match self.mode.load(Ordering::Acquire) {
+            mode if mode == Mode::Causal as u8 => Mode::Causal,
+            mode if mode == Mode::Converting as u8 => Mode::Converting,
+            _ => Mode::Strong,
+        }
+    }
+
+    /// Whether its ranges are replicated by their primaries, and causal replication must leave its
+    /// rows alone.
+    #[inline]
+    pub fn is_strong(&self) -> bool {
+        self.mode() == Mode::Strong
+    }
+
+    /// Has a service that its flags make strong wait for the cluster map, in which it may turn out
+    /// to have causal rows on other nodes.
+    pub fn await_adoption(&self) {
+        if self.is_strong() {
+            self.mode.store(Mode::Converting as u8, Ordering::Release);
         }
     }
 
@@ -305,7 +342,8 @@ impl Service {
         u16::try_from(commands.position(|command| command.name == name)?).ok()
     }
 
-    /// Replicas of each of its keys.
+    /// The consecutive partitions that hold each of its keys. That is one in a strong service, whose
+    /// copies are the same partition on different nodes.
     pub fn n(&self) -> u16 {
         self.n.load(Ordering::Relaxed)
     }

@@ -32,6 +32,7 @@ pub mod interface {
     pub(super) const BATCH: &str = "vnode:host/batch@0.1.0";
     pub(super) const LIFECYCLE: &str = "vnode:host/lifecycle@0.1.0";
     pub(super) const MIGRATION: &str = "vnode:host/migration@0.1.0";
+    pub(super) const SERVICE: &str = "vnode:host/service@0.1.0";
     pub(super) const OFFERED: [&str; 3] = [
         "vnode:host/types@0.1.",
         "vnode:host/store@0.1.",
@@ -122,6 +123,7 @@ pub struct Guest {
     batch: Option<optional_exports::BatchExportIndices>,
     lifecycle: Option<optional_exports::LifecycleExportIndices>,
     migration: Option<Migration>,
+    is_strong: bool,
     digest: String,
     bytes: usize,
     imports: Vec<String>,
@@ -174,8 +176,10 @@ impl Guest {
         let migration = has(interface::MIGRATION)
             .then(|| Migration::probe(engine, &scratch, &descriptor))
             .transpose()?;
+        let is_strong = has(interface::SERVICE) && declares_strong(engine, &scratch)?;
         Ok(Guest {
             origin: None,
+            is_strong,
             limits: Arc::clone(engine.limits()),
             config: Arc::default(),
             engine: engine.clone(),
@@ -274,6 +278,11 @@ impl Guest {
     /// Names of what it exports.
     pub fn exports(&self) -> &[String] {
         &self.exports
+    }
+
+    /// Whether it declares that a service of it is to be strong.
+    pub fn is_strong(&self) -> bool {
+        self.is_strong
     }
 
     /// Whether it has the batch interface.
@@ -471,6 +480,25 @@ fn link<T: wasi::Stderr + 'static>(
         .define_unknown_imports_as_traps(component)
         .map_err(types)?;
     linker.instantiate_pre(component).map_err(types)
+}
+
+fn declares_strong(engine: &Engine, pre: &bindings::GuestPre<Scratch>) -> Result<bool, LoadError> {
+    let indices = optional_exports::ServiceExportIndices::new(pre.instance_pre()).map_err(types)?;
+    let mut scratch = Scratch::store(engine, engine.limits().command_budget);
+    let mut call = || {
+        let instance = pre.instance_pre().instantiate(&mut scratch)?;
+        let exports = indices.load(&mut scratch, &instance)?;
+        exports
+            .vnode_host_service()
+            .call_default_consistency(&mut scratch)
+    };
+    match call() {
+        Ok(declared) => Ok(declared == optional_exports::Consistency::Strong),
+        Err(error) => {
+            let said = scratch.into_data().into_said();
+            Err(LoadError::Describe(GuestError::from_wasmtime(&error, said)))
+        }
+    }
 }
 
 fn describe(engine: &Engine, pre: &bindings::GuestPre<Scratch>) -> Result<Descriptor, LoadError> {

@@ -26,7 +26,16 @@ mod migration {
     });
 }
 
+mod service {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world service-export { export vnode:host/service@0.1.0; }",
+    });
+}
+
 pub(super) use batch::{BatchExport, BatchExportIndices};
 pub(super) use lifecycle::{LifecycleExport, LifecycleExportIndices};
 pub(super) use migration::exports::vnode::host::migration::Row;
 pub(super) use migration::{MigrationExport, MigrationExportIndices};
+pub(super) use service::ServiceExportIndices;
+pub(super) use service::exports::vnode::host::service::Consistency;

@@ -110,6 +110,9 @@ where
     }
 
     fn emit(&mut self, key: &[u8], object: &[u8]) -> ControlFlow<()> {
+        if vnode_replica::is_internal(key, object) {
+            return ControlFlow::Continue(());
+        }
         self.value.clear();
         let live = match &mut self.values {
             Some(values) => values.read(key, object, &mut self.value),

@@ -312,7 +312,10 @@ impl Values {
         let mut older: BTreeMap<u32, Vec<Row>> = BTreeMap::new();
         let mut objects = Vec::new();
         for change in Changes::new(rows) {
-            let object = change.object.map(ObjectRef::parse).transpose()?;
+            let object = change
+                .object
+                .filter(|object| !vnode_replica::is_internal(change.row.key, object));
+            let object = object.map(ObjectRef::parse).transpose()?;
             let Some(object) = object else { continue };
             let mut differs = false;
             for version in object.versions() {

@@ -4,6 +4,7 @@ use tokio::time::Instant;
 use vnode::Vnode;
 use vnode::failure::Failure;
 use vnode_cluster::{failpoint, fails};
+use vnode_ring::strong::Page;
 use vnode_ring::{PartitionId, Split};
 use vnode_runtime::replication::throttle::Turns;
 use vnode_runtime::replication::transfer::Amount;
@@ -41,6 +42,9 @@ impl Resizer {
         source: PartitionId,
         split: &Split,
     ) -> Result<Option<Commit>, Failure> {
+        if self.is_strong(number) {
+            return self.copy_range(number, source, split).await.map(|()| None);
+        }
         let (mut place, mut last) = (Vec::new(), None);
         let mut turns = Turns::default();
         loop {
@@ -107,6 +111,16 @@ impl Resizer {
         split: &Split,
         rows: &Batch,
     ) -> Result<Option<Commit>, Failure> {
+        if self.is_strong(number) {
+            let page = Page {
+                spans: Vec::new(),
+                rows: rows.as_bytes().to_vec(),
+            };
+            return self
+                .pass_page(number, source, split, &page)
+                .await
+                .map(|()| None);
+        }
         let mut shares: Vec<(PartitionId, Batch)> = Vec::new();
         for change in Changes::new(rows.as_bytes()) {
             let Some(object) = change.object else {
@@ -141,6 +155,11 @@ impl Resizer {
         source: PartitionId,
         split: &Split,
     ) -> Result<(), Failure> {
+        if self.is_strong(number) {
+            // Its targets have their positions, and those are earlier in the journal.
+            vnode_runtime::strong::retire_in_place(&self.runtime, number).await?;
+            return self.remove_vnode(number, source).await;
+        }
         let last = self.copy_all(number, source, split).await?;
         if let Some(commit) = last {
             self.wait_for_disk(commit).await?;

@@ -1,6 +1,7 @@
 //! The serialized form of a cluster map.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +14,7 @@ use crate::member::Member;
 use crate::ring::{NodeName, Ring};
 use crate::rollout::Versions;
 use crate::service::Services;
+use crate::strong::Groups;
 
 /// A map as it is written down, before its invariants have been checked.
 #[derive(Serialize, Deserialize)]
@@ -35,17 +37,17 @@ pub(super) struct Parts {
 enum Tail {
     Empty,
     Resize(Resize),
-    Services(Option<Resize>, Services),
+    Services(Option<Resize>, Services, BTreeMap<String, Arc<Groups>>),
 }
 
 impl TryFrom<Parts> for ClusterMap {
     type Error = String;
 
     fn try_from(parts: Parts) -> Result<ClusterMap, String> {
-        let (resize, services) = match parts.tail {
-            Tail::Empty => (None, Services::default()),
-            Tail::Resize(resize) => (Some(resize), Services::default()),
-            Tail::Services(resize, services) => (resize, services),
+        let (resize, services, groups) = match parts.tail {
+            Tail::Empty => (None, Services::default(), BTreeMap::new()),
+            Tail::Resize(resize) => (Some(resize), Services::default(), BTreeMap::new()),
+            Tail::Services(resize, services, groups) => (resize, services, groups),
         };
         let map = ClusterMap {
             cluster: parts.cluster,
@@ -59,6 +61,7 @@ impl TryFrom<Parts> for ClusterMap {
             versions: parts.versions,
             resize,
             services,
+            groups,
         };
         map.check()?;
         Ok(map)
@@ -79,7 +82,7 @@ impl From<ClusterMap> for Parts {
             versions: map.versions,
             tail: match map.services.is_empty() {
                 true => map.resize.map_or(Tail::Empty, Tail::Resize),
-                false => Tail::Services(map.resize, map.services),
+                false => Tail::Services(map.resize, map.services, map.groups),
             },
         }
     }

@@ -181,6 +181,9 @@ pub enum ResizeError {
         /// Who.
         node: NodeName,
     },
+    /// A range of a strong service still serves.
+    #[error("not every range of the strong services has stopped for the resize yet")]
+    NotSealed,
 }
 
 /// Refuses what has to wait for a resize.
@@ -414,6 +417,9 @@ fn flip(map: &mut ClusterMap) -> Result<(), MapError> {
     if let Some(node) = waits_for(map).next() {
         return Err(ResizeError::NotFilled { node: node.clone() }.into());
     }
+    if map.transfers.is_empty() && !map.is_sealed() {
+        return Err(ResizeError::NotSealed.into());
+    }
     let (Some(resize), true) = (&mut map.resize, map.transfers.is_empty()) else {
         let count = map.transfers.len();
         return Err(ResizeError::Transfers { count }.into());
@@ -429,6 +435,8 @@ fn flip(map: &mut ClusterMap) -> Result<(), MapError> {
     resize.stage = ResizeStage::Cleaning {
         left: map.members.keys().cloned().collect(),
     };
+    let from = resize.from;
+    map.resize_groups(from);
     Ok(())
 }
 
@@ -446,8 +454,14 @@ impl ClusterMap {
     /// The resize that may flip now.
     #[must_use]
     pub fn flips(&self) -> Option<&Resize> {
-        let resize = self.resize.as_ref().filter(|resize| resize.is_filling());
-        resize.filter(|_| self.transfers.is_empty() && waits_for(self).next().is_none())
+        self.resize.as_ref().filter(|_| self.is_sealed())
+    }
+
+    /// Whether all members have copied their rows for a resize.
+    pub(super) fn is_filled(&self) -> bool {
+        self.resize.as_ref().is_some_and(Resize::is_filling)
+            && self.transfers.is_empty()
+            && waits_for(self).next().is_none()
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{ClusterMap, MapError, resize};
 use crate::member::{Member, MemberStatus};
 use crate::rollout::{self, RolloutEvent, Surroundings, Versions};
-use crate::service::{Entry, Guarding, ServiceError, ServiceEvent, Services};
+use crate::service::{Deployment, Entry, Guarding, Mode, ServiceError, ServiceEvent, Services};
 
 impl ClusterMap {
     /// The services of the cluster. There are none while a member runs release 0.1.0: each node
@@ -46,15 +46,29 @@ impl ClusterMap {
             ServiceEvent::Adopted(services) => {
                 resize::check_none(self)?;
                 for service in services {
-                    self.services.adopt(service, &mut self.versions)?;
+                    let mut service = service.clone();
+                    let Deployment { name, settings, .. } = &mut service.deployment;
+                    // Other members that run it may have causal rows.
+                    let running = self.members.values().filter(|one| self.runs(one, name));
+                    if settings.mode != Mode::Causal {
+                        settings.mode = if running.count() > 1 {
+                            Mode::Converting
+                        } else {
+                            Mode::Strong
+                        };
+                    }
+                    self.services.adopt(&service, &mut self.versions)?;
                 }
             }
             ServiceEvent::Changed(name, change) => {
-                if change.n.is_some() {
+                if change.n.is_some() || change.mode.is_some() {
                     resize::check_none(self)?;
                 }
+                let epoch = self.epoch() + 1;
                 let entry = self.services.hosted_mut(name)?;
+                entry.changed_at = epoch;
                 let changed = entry.settings.changed(change);
+                let changed = changed.and_then(|changed| changed.succeeding(&entry.settings));
                 entry.settings = changed.map_err(ServiceError::Setting)?;
                 entry.pinned = true;
                 entry.founding_replicas = entry.founding_replicas.min(entry.settings.replicas());
@@ -63,7 +77,9 @@ impl ClusterMap {
                 resize::check_none(self)?;
                 let entry = self.services.hosted_mut(name)?;
                 if !entry.pinned {
+                    let mode = entry.settings.mode;
                     entry.settings.clone_from(settings);
+                    entry.settings.mode = mode;
                 }
             }
             ServiceEvent::Removed(name) => {
@@ -99,6 +115,20 @@ impl ClusterMap {
                 self.services.begin_upgrade(service, rollout, commands)?;
             }
             ServiceEvent::GuardLifted(name, rollout) => self.services.lift_guard(name, *rollout)?,
+            ServiceEvent::Converted(name, epoch, holders) => {
+                resize::check_none(self)?;
+                let is_current = self.transfers.is_empty() && *holders == self.owner_ids();
+                let Entry {
+                    settings,
+                    changed_at,
+                    ..
+                } = self.services.hosted_mut(name)?;
+                if is_current && *changed_at <= *epoch && settings.mode == Mode::Converting {
+                    settings.mode = Mode::Strong;
+                    let n = settings.replicas();
+                    self.add_converted(name, n);
+                }
+            }
         }
         Ok(())
     }

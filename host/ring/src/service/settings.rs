@@ -35,6 +35,20 @@ pub struct Settings {
     pub limits: Limits,
     /// What the guest reads through `wasi:config`.
     pub config: BTreeMap<String, String>,
+    /// How it is replicated. A strong service ignores the quorums.
+    pub mode: Mode,
+}
+
+/// How a service is replicated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mode {
+    /// Quorums of replicas, whose concurrent versions are merged.
+    #[default]
+    Causal,
+    /// Causal rows that are being gathered to become strong. Commands wait meanwhile.
+    Converting,
+    /// One primary for each range; see [`strong`](crate::strong).
+    Strong,
 }
 
 /// Limits of one service. Where one is `None`, or above a node's own, the node's applies.
@@ -63,6 +77,7 @@ pub struct Change {
     pub limits: Limits,
     /// `None` removes a key.
     pub config: BTreeMap<String, Option<String>>,
+    pub mode: Option<Mode>,
 }
 
 impl Settings {
@@ -101,10 +116,32 @@ impl Settings {
                 memory_bytes: limit(new.memory_bytes, old.memory_bytes),
             },
             config,
+            mode: change.mode.unwrap_or(self.mode),
         };
         changed.check_replication()?;
         changed.check_config()?;
         Ok(changed)
+    }
+
+    /// These settings for a service that has rows under the settings `before`: causal rows must be
+    /// converted before they are strong.
+    ///
+    /// # Errors
+    /// When a strong service would become causal.
+    pub fn succeeding(mut self, before: &Settings) -> Result<Settings, String> {
+        self.mode = match (before.mode, self.mode) {
+            (Mode::Strong, Mode::Causal) => {
+                return Err(
+                    "a strong service cannot become causal; deploy a causal service under \
+                            another name and copy the rows"
+                        .into(),
+                );
+            }
+            (Mode::Strong, _) => Mode::Strong,
+            (_, Mode::Causal) => Mode::Causal,
+            _ => Mode::Converting,
+        };
+        Ok(self)
     }
 
     /// [`n`](Self::n) in the type that the ring uses.

@@ -20,6 +20,7 @@ use crate::client::connection::Pending;
 use crate::client::{Found, Parsed, Place, Task, Time, node_commands, shows_clients};
 use crate::registry::command_table::CommandTable;
 use crate::router::call;
+use crate::router::once::Token;
 use crate::router::options::{self, RequestOptions, WithOptions};
 use crate::router::reply::Reply;
 use crate::router::route::{self, Route};
@@ -179,8 +180,8 @@ impl Task {
                     .await;
                 held.map_or_else(Reply::from, Reply::Whole)
             }
-            Waits::Vnodes(_) => match options::parse(&self.runtime, &words) {
-                Ok(command) => self.call(command).await,
+            Waits::Vnodes(_) => match options::parse_with_token(&self.runtime, &words) {
+                Ok((command, token)) => self.call(command, token).await,
                 Err(failure) => failure.into(),
             },
             Waits::Replies(target) => {
@@ -190,7 +191,7 @@ impl Task {
                     wishes: RequestOptions::default(),
                     traced: false,
                 };
-                self.call(command).await
+                self.call(command, None).await
             }
             Waits::Replicas => {
                 // Boxed, or the task of every connection would have to be as large.
@@ -202,7 +203,7 @@ impl Task {
     }
 
     /// Runs a command through the coordinator and waits for its reply.
-    async fn call(&self, command: WithOptions) -> Reply {
+    async fn call(&self, command: WithOptions, token: Option<Token>) -> Reply {
         let command_table = self.executor.borrow().command_table();
         let writes = command_table
             .spec(command.target)
@@ -211,7 +212,9 @@ impl Task {
             self.note_writes(&command);
         }
         let wants_trace = command.traced;
-        let (reply, steps) = self.meanwhile(call::execute(&self.runtime, command)).await;
+        let (reply, steps) = self
+            .meanwhile(call::execute_once(&self.runtime, command, token))
+            .await;
         if writes {
             let pipeline = &mut self.connection.state.borrow_mut().pipeline;
             pipeline.write_answered(reply.error().unwrap_or_default());
@@ -300,6 +303,14 @@ impl Task {
         let mut state = self.connection.state.borrow_mut();
         if state.slots.is_empty() {
             state.key_order.clear();
+        }
+        if self
+            .runtime
+            .service_at(target.service)
+            .is_some_and(|service| service.is_strong())
+        {
+            let epoch = self.executor.borrow().view.map().epoch();
+            return state.key_order.crosses_epoch(epoch);
         }
         let several = spec.key_positions(words.len()).nth(1).is_some();
         if state.key_order.blocks(place.hash, spec.writes(), several) {

@@ -13,6 +13,8 @@ pub(crate) struct KeyOrder {
     keys: BTreeMap<u64, bool>,
     /// One of them has several keys.
     several: bool,
+    /// The epoch at which those of strong services were routed.
+    epoch: Option<u64>,
 }
 
 impl KeyOrder {
@@ -22,6 +24,12 @@ impl KeyOrder {
         let meets = earlier.is_some_and(|wrote| *wrote || writes);
         let full = self.keys.len() >= LOOKING_KEYS_MAX;
         meets || self.several || full || (several && !self.keys.is_empty())
+    }
+
+    /// Whether a strong command that is routed at `epoch` has to wait for those before it, which may
+    /// be on their way from an earlier primary.
+    pub(crate) fn crosses_epoch(&mut self, epoch: u64) -> bool {
+        *self.epoch.get_or_insert(epoch) != epoch
     }
 
     /// Remembers a command.
@@ -34,6 +42,7 @@ impl KeyOrder {
     pub(crate) fn clear(&mut self) {
         self.keys.clear();
         self.several = false;
+        self.epoch = None;
     }
 }
 

@@ -8,7 +8,7 @@ use vnode::service::Service;
 use vnode_protocol::resp::Protocol;
 use vnode_protocol::resp::builtin::NodeCommand;
 use vnode_protocol::resp::value::Value;
-use vnode_ring::{NodeName, ReplicaKind, preflist};
+use vnode_ring::ReplicaKind;
 
 use crate::Runtime;
 use crate::client::info::NodeInfo;
@@ -87,8 +87,7 @@ fn replicas(runtime: &Runtime, words: &CommandArgs) -> Result<Value, Failure> {
         .hash
         .hash(placement.service.as_bytes(), words.get(1));
     let view = runtime.view();
-    let up = |node: &NodeName| view.is_up(node);
-    let replicas = preflist(view.ring(), &up, &hash, service.n());
+    let replicas = replicas::preflist(&view, service, &hash, service.n());
     let replicas = replicas.into_iter().map(|replica| {
         Value::Array(vec![
             Value::Int(i64::from(replica.partition.number())),

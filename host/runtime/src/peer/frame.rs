@@ -207,6 +207,9 @@ impl<'a> Reader<'a> {
             [8] => Work::Leaf,
             [9] => Work::Tombstones,
             [10] => Work::Reap,
+            [11] => Work::Once,
+            [12] => Work::Claim,
+            [13] => Work::Replicate,
             _ => return Err(BadFrame("a request is for no known work")),
         };
         let traced = self.array()? == [1];
@@ -442,6 +445,11 @@ pub(crate) fn put_command(
             Work::Leaf => 8,
             Work::Tombstones => 9,
             Work::Reap => 10,
+            Work::Once => 11,
+            Work::Claim => 12,
+            Work::Replicate => 13,
+            // It never leaves its node.
+            Work::Notify => u8::MAX,
         };
         out.extend_from_slice(&[role, work, request.trace.is_some().into()]);
         let of = request.consistency;

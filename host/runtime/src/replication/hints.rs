@@ -80,7 +80,7 @@ fn not_owned(runtime: &Runtime) -> Vec<Hint> {
         view.ring().owner(*partition) != view.me() && !is_incoming(runtime, *partition)
     });
     let here = foreign.flat_map(|partition| {
-        runtime.services().filter_map(move |service| {
+        runtime.causal_services().filter_map(move |service| {
             let number = runtime
                 .scheduler
                 .cell(usize::from(service.index), partition);

@@ -10,7 +10,7 @@ use vnode::replica::{Fetched, fetched, is_done, page, page_checksum};
 use vnode::request::{Consistency, Held, ReplyTo, Request, Work};
 use vnode::service::Service;
 use vnode::trace::signed;
-use vnode_ring::{Holder, NodeName, Object, PartitionId, Role};
+use vnode_ring::{Holder, KeyHash, NodeName, Object, PartitionId, ReplicaKind, Role, View};
 
 use crate::scheduler::inbox::Message;
 use crate::{PATIENCE, Runtime};
@@ -64,6 +64,46 @@ pub struct Replica {
     pub version: Option<String>,
 }
 
+/// The vnodes that hold a range, in the order of preference: for a strong service its in-sync set.
+pub fn holders(view: &View, service: &Service, range: PartitionId) -> Vec<Holder> {
+    if !service.is_strong() {
+        return view.preferred(range, service.n());
+    }
+    let holder = |member| {
+        let node = u16::try_from(view.nodes().binary_search(member).ok()?).ok()?;
+        Some(Holder {
+            partition: range,
+            node,
+            role: Role::Primary,
+        })
+    };
+    view.map()
+        .in_sync(service.name(), range)
+        .filter_map(holder)
+        .collect()
+}
+
+/// The replicas of a key as users see them, in the same order.
+pub fn preflist(
+    view: &View,
+    service: &Service,
+    hash: &KeyHash,
+    n: u16,
+) -> Vec<vnode_ring::Replica> {
+    if !service.is_strong() {
+        return vnode_ring::preflist(view.ring(), &|node| view.is_up(node), hash, n);
+    }
+    let partition = view.ring().size().first_replica(hash);
+    let members = view.map().in_sync(service.name(), partition).cloned();
+    members
+        .map(|node| vnode_ring::Replica {
+            partition,
+            node,
+            kind: ReplicaKind::Primary,
+        })
+        .collect()
+}
+
 /// What each replica of a key holds right now, in the order of preference.
 pub async fn inspect(
     runtime: &Runtime,
@@ -75,13 +115,21 @@ pub async fn inspect(
     let range = view.ring().size().range_of(hash);
     let held = Held { hash, digest: 0 };
     let mut replicas = Vec::new();
-    for holder in &view.preferred(range, service.n()) {
+    for holder in &holders(&view, service, range) {
         let words = CommandArgs::copy([key, &held.to_bytes()]);
         let asked = Asked {
             traced: true,
             ..Asked::of(Work::Fetch, words)
         };
-        let answer = send(runtime, service, range, To::Holder(*holder), asked).await;
+        let node = view
+            .nodes()
+            .get(usize::from(holder.node))
+            .unwrap_or(view.me());
+        let to = match service.is_strong() {
+            true => To::Vnode(node, range, Role::Fallback),
+            false => To::Holder(*holder),
+        };
+        let answer = send(runtime, service, range, to, asked).await;
         let (version, values) = match &answer {
             Ok(answer) => {
                 let (version, answer) = signed(answer);
@@ -89,9 +137,8 @@ pub async fn inspect(
             }
             Err(failure) => (None, Err(failure.clone())),
         };
-        let node = view.nodes().get(usize::from(holder.node));
         replicas.push(Replica {
-            node: node.unwrap_or(view.me()).clone(),
+            node: node.clone(),
             partition: holder.partition,
             role: holder.role,
             values,

@@ -354,12 +354,12 @@ impl ReplicaState {
         self.quarantined
             .store(record.suspect_before_ms.is_some(), Ordering::Release);
         for service in &state.services {
-            service.gaps.replace(
-                record
-                    .complete
-                    .gaps(view, service.storage_name(), service.n())
-                    .collect(),
-            );
+            let gaps = record
+                .complete
+                .gaps(view, service.storage_name(), service.n());
+            service
+                .gaps
+                .replace(gaps.filter(|_| !service.is_strong()).collect());
         }
         let complete =
             state.runs_all() && state.services.iter().all(|service| service.gaps.is_empty());

@@ -66,7 +66,7 @@ struct Pass<'a> {
 
 impl<'a> Pass<'a> {
     async fn run(mut self) {
-        for service in self.runtime.services() {
+        for service in self.runtime.causal_services() {
             for range in self.runtime.ring_size().partitions() {
                 if let Err(error) = self.collect(service, range).await {
                     tracing::debug!(service = service.name(), %range, %error, "tombstones stay for now");

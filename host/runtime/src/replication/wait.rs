@@ -33,6 +33,8 @@ pub(crate) struct WriteSet {
     ranges: BTreeMap<(u16, PartitionId), RangeWrites>,
     /// One of them went to a service without replicas.
     unreplicated: bool,
+    /// The fewest backups that a write to a strong service has gone to.
+    backups: Option<usize>,
 }
 
 impl WriteSet {
@@ -44,6 +46,11 @@ impl WriteSet {
         origin: Holder,
         consistency: &Consistency,
     ) {
+        if service.is_strong() {
+            let backups = view.map().in_sync(service.name(), range).skip(1).count();
+            self.backups = Some(self.backups.map_or(backups, |least| least.min(backups)));
+            return;
+        }
         self.unreplicated |= service.n() == 1;
         if self.unreplicated {
             return;
@@ -63,22 +70,25 @@ impl WriteSet {
 
     /// Whether there is nothing that a replica could confirm.
     pub(crate) fn is_empty(&self) -> bool {
-        self.unreplicated || self.ranges.is_empty()
+        self.unreplicated || self.ranges.is_empty() && self.backups.is_none()
     }
 
     /// On how many nodes besides the first every write is known to be.
     pub(crate) fn replicas(&mut self, runtime: &Runtime) -> usize {
-        let view = runtime.view();
+        let (view, backups) = (runtime.view(), self.backups);
         let ranges = self.ranges(runtime, &view);
         let counts = ranges.map(|(range, writes)| writes.replicas(&range.up));
-        counts.min().unwrap_or(0)
+        counts.chain(backups).min().unwrap_or(0)
     }
 
     /// The most that [`Self::replicas`] can be with the present placement.
     pub(crate) fn replicas_max(&mut self, runtime: &Runtime) -> usize {
-        let view = runtime.view();
+        let (view, copies) = (runtime.view(), self.backups.map(|backups| backups + 1));
         let ranges = self.ranges(runtime, &view);
-        let nodes = ranges.map(|(range, _)| range.owner_nodes()).min();
+        let nodes = ranges
+            .map(|(range, _)| range.owner_nodes())
+            .chain(copies)
+            .min();
         nodes.unwrap_or(0).saturating_sub(1)
     }
 

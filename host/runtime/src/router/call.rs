@@ -16,6 +16,7 @@ use vnode_ring::{PartitionId, Role};
 
 use crate::registry::command_table::CommandTable;
 use crate::router::aggregation::Aggregation;
+use crate::router::once::{self, Token};
 use crate::router::options::{RequestOptions, WithOptions};
 use crate::router::reply::{self, Reply};
 use crate::router::route::{self, Route};
@@ -62,10 +63,20 @@ pub async fn run_traced(
 
 /// Runs a command and counts its outcome. There are steps only if it is traced.
 pub async fn execute(runtime: &Arc<Runtime>, command: WithOptions) -> (Reply, Vec<Step>) {
+    execute_once(runtime, command, None).await
+}
+
+/// The same for a command that may have an idempotency token.
+pub async fn execute_once(
+    runtime: &Arc<Runtime>,
+    command: WithOptions,
+    token: Option<Token>,
+) -> (Reply, Vec<Step>) {
     let _under_way = runtime.router.begin_call();
     let call = Call {
         options: command.wishes,
         recorder: command.traced.then(Recorder::default),
+        token,
     };
     let reply = dispatch(runtime, command.target, command.words, &call).await;
     let reply = reply.unwrap_or_else(Reply::from);
@@ -117,6 +128,9 @@ async fn dispatch(
     if runtime.router.is_draining() {
         return Err(Failure::Draining);
     }
+    if service.is_strong() {
+        call.options.check_strong()?;
+    }
     let running = Running {
         runtime,
         command_table: &command_table,
@@ -128,10 +142,17 @@ async fn dispatch(
             .over(runtime.registry.consistency(&command_table, target))?,
         call,
     };
-    match route::locate(runtime, &command_table, target, &words)? {
-        Route::One { partition, hash } => {
-            Ok(Reply::Whole(running.on_vnode(partition, hash, words).await))
+    let route = route::locate(runtime, &command_table, target, &words)?;
+    if let Some(token) = call.token {
+        Token::check(service, spec)?;
+        if spec.writes() {
+            running.claim(token, &words).await?;
         }
+    }
+    match route {
+        Route::One { partition, hash } => Ok(Reply::Whole(
+            running.on_vnode((partition, hash), 0, words).await,
+        )),
         Route::EachKey => running.on_each_key(&words).await,
         Route::Coverage => Ok(running.on_ring(&words).await),
     }
@@ -149,6 +170,21 @@ struct Running<'a> {
 }
 
 impl Running<'_> {
+    /// Claims a token for this command, unless it has been claimed for the same one before.
+    async fn claim(&self, token: Token, words: &CommandArgs) -> Result<(), Failure> {
+        let (hash, own) = (token.hash(), once::fingerprint(self.spec, words));
+        let place = (self.command_table.ring_size().range_of(hash), hash);
+        let claim = CommandArgs::copy([own.as_slice()]);
+        match self
+            .send(place, (Work::Claim, token.id(None)), claim)
+            .await?
+        {
+            first if first == own => Ok(()),
+            error if error.starts_with(b"-") => Err(Failure::of_answer(&error)),
+            _ => Err(once::reused()),
+        }
+    }
+
     async fn on_ring(&self, words: &CommandArgs) -> Reply {
         let (runtime, begun) = (self.runtime, Instant::now());
         let answer = coverage::run(runtime, self.target, self.spec, words, self.call);
@@ -189,6 +225,7 @@ impl Running<'_> {
         let call = &Call {
             options: self.call.options,
             recorder: None,
+            token: None,
         };
         let untraced = Running { call, ..*self };
         while let Some(replies) = untraced.on_next_keys(words, &mut done).await {
@@ -202,8 +239,14 @@ impl Running<'_> {
         let room = self.runtime.limits.output_buffer_bytes_max / 2;
         let window = (room / self.traffic.reply_reservation()).clamp(1, KEYS_AT_ONCE);
         let mut pending = Vec::new();
-        for positions in self.spec.calls(words.len()).skip(*done).take(window) {
-            pending.push(self.on_key(CommandArgs::copy(positions.map(|at| words.get(at)))));
+        for (nth, positions) in self
+            .spec
+            .calls(words.len())
+            .enumerate()
+            .skip(*done)
+            .take(window)
+        {
+            pending.push(self.on_key(nth, CommandArgs::copy(positions.map(|at| words.get(at)))));
         }
         if pending.is_empty() {
             return None;
@@ -213,18 +256,30 @@ impl Running<'_> {
         Some(join_all(pending).await)
     }
 
-    async fn on_key(&self, words: CommandArgs) -> Vec<u8> {
+    async fn on_key(&self, nth: usize, words: CommandArgs) -> Vec<u8> {
         match route::locate(self.runtime, self.command_table, self.target, &words) {
-            Ok(Route::One { partition, hash }) => self.on_vnode(partition, hash, words).await,
+            Ok(Route::One { partition, hash }) => {
+                self.on_vnode((partition, hash), nth, words).await
+            }
             Ok(_) => reply::encode(&Failure::Usage("the command needs its keys".into())),
             Err(failure) => reply::encode(&failure),
         }
     }
 
-    async fn on_vnode(&self, partition: PartitionId, hash: u64, words: CommandArgs) -> Vec<u8> {
+    /// Runs the nth part of the command.
+    async fn on_vnode(
+        &self,
+        (partition, hash): (PartitionId, u64),
+        nth: usize,
+        words: CommandArgs,
+    ) -> Vec<u8> {
         let (runtime, begun) = (self.runtime, Instant::now());
         self.traffic.saw_value(words.bytes());
-        let mut answer = self.send(partition, hash, words).await;
+        let work = match self.call.token.filter(|_| self.spec.writes()) {
+            Some(token) => (Work::Once, token.id(Some(nth))),
+            None => (Work::Command, runtime.router.next_id()),
+        };
+        let mut answer = self.send((partition, hash), work, words).await;
         if let Some(recorder) = &self.call.recorder {
             answer = trace::record_answer(runtime, recorder, partition, begun, answer);
         }
@@ -240,8 +295,8 @@ impl Running<'_> {
     /// Sends one request and waits for its reply.
     async fn send(
         &self,
-        partition: PartitionId,
-        hash: u64,
+        (partition, hash): (PartitionId, u64),
+        (work, id): (Work, u64),
         words: CommandArgs,
     ) -> Result<Vec<u8>, Failure> {
         let (runtime, target) = (self.runtime, self.target);
@@ -254,12 +309,12 @@ impl Running<'_> {
             hash,
             words,
             now_ms: runtime.clock.now_ms(),
-            id: runtime.router.next_id(),
+            id,
             alone: false,
             role: Role::Primary,
-            work: Work::Command,
+            work,
             consistency: self.consistency,
-            trace: self.call.recorder.as_ref().map(|_| Box::default()),
+            trace: (self.call.recorder.is_some() && work.is_named()).then(Box::default),
             tries: 0,
             arrived: Instant::now(),
             reply_to: ReplyTo::Task(reply_to),
@@ -295,4 +350,5 @@ pub(crate) struct Call {
     pub(crate) options: RequestOptions,
     /// Takes down who had a part, if somebody wants to hear.
     pub(crate) recorder: Option<Recorder>,
+    pub(crate) token: Option<Token>,
 }

@@ -18,11 +18,11 @@ use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_protocol::resp::write;
-use vnode_ring::{Holder, NodeName, PartitionId, View};
+use vnode_ring::{Holder, NodeName, PartitionId, Role, View};
 use vnode_store::Acknowledge;
 use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 
-use crate::replication::anti_entropy;
+use crate::replication::{anti_entropy, replicas};
 use crate::router::aggregation::Aggregation;
 use crate::router::call::{self, Call};
 use crate::router::remote_coverage::{self, PageRpc, RemoteCoverage};
@@ -258,7 +258,18 @@ fn replica_for(
     range: PartitionId,
 ) -> Option<Covered> {
     let view = runtime.view();
-    let n = runtime.service_at(target.service)?.n();
+    let service = runtime.service_at(target.service)?;
+    if service.is_strong() {
+        // While a range has no primary, any vnode refuses its pages until they are retried.
+        let primary = replicas::holders(&view, service, range).first().copied();
+        let here = Holder {
+            partition: range,
+            node: view.my_position()?,
+            role: Role::Primary,
+        };
+        return Covered::new(&view, range, &primary.unwrap_or(here));
+    }
+    let n = service.n();
     let holder = runtime
         .peer_health
         .leader(&view, range, n)
@@ -442,8 +453,9 @@ pub async fn answer_page(runtime: &Arc<Runtime>, asked: PageRpc) -> Vec<u8> {
 async fn page_for(runtime: &Arc<Runtime>, asked: PageRpc) -> Result<CoveragePage, Failure> {
     let view = runtime.view();
     let partition = asked.partition;
-    let owned = view.owns(partition);
     let service = runtime.registry.stored_as(&asked.service);
+    let owned = view.owns(partition)
+        || service.is_some_and(|one| one.is_strong() && view.ring().size().contains(partition));
     let (true, Some(service)) = (owned, service) else {
         return Err(Failure::Moving { partition });
     };

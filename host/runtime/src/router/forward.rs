@@ -40,6 +40,9 @@ impl Executor {
         if !self.is_numbered(&request) {
             return self.renumber(request);
         }
+        if self.needs_primary(&request) {
+            return self.send_to_primary(request);
+        }
         match self.holder_of(&request) {
             Some(holder) => {
                 self.replicator
@@ -182,6 +185,9 @@ impl Executor {
             let failure = Failure::Usage(format!("there is no partition {}", request.partition));
             return self.replies.fail(request.reply_to, &failure);
         }
+        if self.needs_primary(&request) {
+            return self.send_to_primary(request);
+        }
         if request.role == Role::Primary && !self.view.owns(request.partition) {
             return self.reject(request);
         }
@@ -238,6 +244,9 @@ impl Executor {
     pub(crate) fn lost(&mut self, node: &NodeName, mut request: Box<Request>, happened: Happened) {
         let reads = self.spec_of(&request).is_some_and(|spec| !spec.writes());
         let again = reads || request.work.may_repeat();
+        if self.needs_primary(&request) && (happened == Happened::No || again) {
+            return self.await_primary(request);
+        }
         request.tries = request.tries.saturating_add(1);
         if request.work == Work::Merge {
             // The time that it has lost is not taken from whoever takes it in now.
@@ -286,6 +295,7 @@ impl Executor {
                 _ => self.submit(held.request),
             }
         }
+        self.retry_primaries();
         // Commands that wait here for a vnode which is not the owner's any more are turned away by its cell.
         for number in self.staged.waiting() {
             self.schedule(number);
@@ -298,6 +308,7 @@ impl Executor {
         Replicator::expire_requests(self, now);
         self.outbound.mend();
         Replicator::recheck_replicas(self, now);
+        self.retry_primaries();
         let mut late = self.outbound.late(now);
         let (over, held): (Vec<Held>, Vec<Held>) = std::mem::take(&mut self.held)
             .into_iter()
@@ -316,7 +327,10 @@ impl Executor {
 
     /// Whether something waits for another node.
     pub(crate) fn waits_for_others(&self) -> bool {
-        !self.held.is_empty() || !self.outbound.idle() || !self.replicator.is_idle()
+        !self.held.is_empty()
+            || !self.outbound.idle()
+            || !self.replicator.is_idle()
+            || self.strong.has_commands()
     }
 
     /// Takes over what clients may ask for now, and lets other nodes know the names of what is new.

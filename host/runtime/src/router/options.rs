@@ -6,6 +6,7 @@ use vnode::request::Consistency;
 use vnode_protocol::resp::catalog::{GuestCommand, Target};
 
 use crate::Runtime;
+use crate::router::once::Token;
 
 /// What differs from what the service says.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,6 +72,27 @@ impl RequestOptions {
         Ok(requested)
     }
 
+    /// Refuses quorums for a command of a strong service.
+    pub(crate) fn check_strong(self) -> Result<(), Failure> {
+        let RequestOptions {
+            timeout_ms,
+            partial,
+            ..
+        } = self;
+        match self
+            == (RequestOptions {
+                timeout_ms,
+                partial,
+                ..RequestOptions::default()
+            }) {
+            true => Ok(()),
+            false => Err(Failure::Usage(
+                "a strong service has no quorums: every command waits for its whole in-sync set"
+                    .into(),
+            )),
+        }
+    }
+
     fn set(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
         let text = std::str::from_utf8(value).ok()?;
         let place = match name.to_ascii_lowercase().as_slice() {
@@ -109,7 +131,23 @@ pub struct WithOptions {
 /// # Errors
 /// What is wrong with the words.
 pub fn parse(runtime: &Runtime, words: &CommandArgs) -> Result<WithOptions, Failure> {
-    let mut options = RequestOptions::default();
+    match parse_with_token(runtime, words)? {
+        (command, None) => Ok(command),
+        _ => Err(Failure::Usage(
+            "an idempotency token is not accepted here".into(),
+        )),
+    }
+}
+
+/// The same, with the token of `VNODE.WITH ID token`.
+///
+/// # Errors
+/// What is wrong with the words.
+pub fn parse_with_token(
+    runtime: &Runtime,
+    words: &CommandArgs,
+) -> Result<(WithOptions, Option<Token>), Failure> {
+    let (mut options, mut token) = (RequestOptions::default(), None);
     let (mut traced, mut at) = (false, 0);
     loop {
         let word = words.get(at);
@@ -117,7 +155,7 @@ pub fn parse(runtime: &Runtime, words: &CommandArgs) -> Result<WithOptions, Fail
             traced = true;
             at += 1;
         } else if word.eq_ignore_ascii_case(b"vnode.with") {
-            at = parse_options(words, at + 1, &mut options)?;
+            at = parse_options(words, at + 1, &mut options, &mut token)?;
         } else {
             break;
         }
@@ -128,12 +166,15 @@ pub fn parse(runtime: &Runtime, words: &CommandArgs) -> Result<WithOptions, Fail
         .catalog()
         .find(words.get(at))
     {
-        Some(Target::Guest(target)) => Ok(WithOptions {
-            target,
-            words: CommandArgs::copy(words.iter().skip(at)),
-            wishes: options,
-            traced,
-        }),
+        Some(Target::Guest(target)) => Ok((
+            WithOptions {
+                target,
+                words: CommandArgs::copy(words.iter().skip(at)),
+                wishes: options,
+                traced,
+            },
+            token,
+        )),
         _ => Err(Failure::Usage(format!(
             "'{}' is no command of a guest; VNODE.HELP lists what can stand here",
             String::from_utf8_lossy(words.get(at))
@@ -146,6 +187,7 @@ fn parse_options(
     words: &CommandArgs,
     mut at: usize,
     options: &mut RequestOptions,
+    token: &mut Option<Token>,
 ) -> Result<usize, Failure> {
     loop {
         let name = words.get(at);
@@ -163,7 +205,12 @@ fn parse_options(
             ));
         }
         let value = words.get(at + 1);
-        if options.set(name, value).is_none() {
+        if name.eq_ignore_ascii_case(b"id") {
+            if value == b"--" {
+                return Err(Failure::Usage("VNODE.WITH: 'ID' needs a token".into()));
+            }
+            *token = Some(Token::new(value)?);
+        } else if options.set(name, value).is_none() {
             let shown = String::from_utf8_lossy(name);
             let wrong = match value {
                 b"--" if options.set(name, b"1").is_some() => {
@@ -176,7 +223,7 @@ fn parse_options(
                 }
             };
             return Err(Failure::Usage(format!(
-                "{wrong}; it takes N R W PR PW DW NODE_CONFIRMS TIMEOUT, each with a number, and PARTIAL"
+                "{wrong}; it takes N R W PR PW DW NODE_CONFIRMS TIMEOUT, each with a number, and PARTIAL, and ID with a token"
             )));
         }
         at += 2;

@@ -32,6 +32,14 @@ impl Executor {
         let size = self.view.ring().size();
         match request.work {
             Work::Command | Work::Look => self.route_again(request, size),
+            Work::Once | Work::Claim => {
+                let range = size.range_of(request.hash);
+                self.submit(Box::new(Request {
+                    range,
+                    partition: range,
+                    ..*request
+                }));
+            }
             Work::Each | Work::Merge | Work::Fetch => match self.split() {
                 Some(split) => self.divide(request, &split, size),
                 None => self.refuse_moving(request),

@@ -207,7 +207,9 @@ fn run(loan: Loan) {
         Work::Commands(requests) => {
             let begun = Instant::now();
             rest.extend(requests);
-            while let Some(request) = rest.pop_front() {
+            while vnode.admit(&mut rest, &mut replies)
+                && let Some(request) = rest.pop_front()
+            {
                 if request.is_late(Instant::now()) {
                     refuse_late(vnode.guest_version(), request, &mut replies, &loan.stats);
                     continue;

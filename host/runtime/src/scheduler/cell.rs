@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use vnode::failure::Failure;
 use vnode::guard::{Assignment, GuardState};
 use vnode::request::{Request, Work as Todo};
+use vnode::strong::Status;
 use vnode::{Figures, Vnode};
 use vnode_ring::Role;
 use vnode_store::Ahead;
@@ -60,6 +61,9 @@ pub struct VnodeCell {
     surplus: bool,
     /// How the vnode was guarded when it last came back.
     guard: GuardState,
+    /// Set if the vnode was strong then. Its range does not follow the partition, so the cell
+    /// ignores who owns that.
+    strong: Option<Status>,
 }
 
 /// What is not taken in.
@@ -86,7 +90,7 @@ impl VnodeCell {
         commands: &mut VecDeque<Box<Request>>,
         max: usize,
     ) -> Rejected {
-        let elsewhere = match (self.closed, self.owned) {
+        let elsewhere = match (self.closed, self.takes_commands()) {
             (true, _) => {
                 self.mailbox.append(commands);
                 std::mem::take(&mut self.mailbox)
@@ -107,10 +111,33 @@ impl VnodeCell {
         } else {
             self.mailbox.append(commands);
         }
+        let beyond = self
+            .mailbox
+            .split_off(max.min(self.mailbox.len()))
+            .into_iter();
+        let (mut protocol, too_many) = beyond.partition(|request| request.work.is_protocol());
+        self.mailbox.append(&mut protocol);
         Rejected {
-            too_many: self.mailbox.split_off(max.min(self.mailbox.len())),
+            too_many,
             elsewhere,
         }
+    }
+
+    fn takes_commands(&self) -> bool {
+        self.owned || self.strong.is_some()
+    }
+
+    /// What can run while commands wait; `None` if they do not.
+    fn exempt(&self) -> Option<fn(Todo) -> bool> {
+        match self.strong {
+            Some(status) => status.is_paused.then_some(|work: Todo| !work.runs()),
+            None => self.frozen.then_some(Todo::only_shows),
+        }
+    }
+
+    /// How the vnode of a strong service stood when it last came back.
+    pub fn strong_status(&self) -> Option<Status> {
+        self.strong
     }
 
     /// The node owns the partition from now on.
@@ -124,6 +151,10 @@ impl VnodeCell {
     /// Another node owns the partition from now on. Returns the commands that now belong elsewhere.
     #[must_use = "whoever sent a command waits for its answer"]
     pub fn disown(&mut self) -> VecDeque<Box<Request>> {
+        if self.strong.is_some() {
+            (self.owned, self.frozen) = (false, false);
+            return VecDeque::new();
+        }
         self.shut();
         self.kept_until = None;
         primaries(&mut self.mailbox)
@@ -177,7 +208,7 @@ impl VnodeCell {
 
     /// Takes a page of a coverage command in. One that asks the wrong node gets it back: what lies here may not be all.
     pub(crate) fn add_page(&mut self, page: Box<PageRequest>) -> Result<(), Box<PageRequest>> {
-        match self.owned && !self.closed {
+        match self.takes_commands() && !self.closed {
             true => self.pages.push_back(page),
             false => return Err(page),
         }
@@ -194,9 +225,9 @@ impl VnodeCell {
         self.held = held;
     }
 
-    /// Whether the node owns the partition.
+    /// Whether the node owns the partition, or is in the in-sync set of a strong range.
     pub fn is_owned(&self) -> bool {
-        self.owned
+        self.strong.map_or(self.owned, |status| status.is_member)
     }
 
     /// Whether commands wait.
@@ -247,7 +278,7 @@ impl VnodeCell {
     /// What has waited for too long at `now` and is to be refused, if nothing here runs in turn: nobody knows how long that lasts. Nor
     /// does a page stay that nobody waits for any more.
     pub(crate) fn take_late(&mut self, now: Instant) -> VecDeque<Box<Request>> {
-        if !self.frozen && !self.filling {
+        if self.exempt().is_none() && !self.filling {
             return VecDeque::new();
         }
         self.pages.retain(|page| !page.reply.is_closed());
@@ -265,8 +296,8 @@ impl VnodeCell {
         if self.held || self.filling || self.closed {
             return None;
         }
-        if self.frozen {
-            return self.take_frozen();
+        if let Some(exempt) = self.exempt() {
+            return self.take_exempt(exempt);
         }
         if !self.has_work() {
             return None;
@@ -290,14 +321,14 @@ impl VnodeCell {
         Some((vnode, Errand::Run(std::mem::take(&mut self.mailbox))))
     }
 
-    /// The vnode, if it is here, and what waits for it that changes nothing.
-    fn take_frozen(&mut self) -> Option<(Box<Vnode>, Errand)> {
-        if !self.mailbox.iter().any(|request| request.work.only_shows()) {
+    /// The vnode, if it is here, and those of its requests that need not wait.
+    fn take_exempt(&mut self, exempt: fn(Todo) -> bool) -> Option<(Box<Vnode>, Errand)> {
+        if !self.mailbox.iter().any(|request| exempt(request.work)) {
             return None;
         }
         let vnode = self.vnode.take()?;
         let all = std::mem::take(&mut self.mailbox).into_iter();
-        let (shows, rest) = all.partition(|request| request.work.only_shows());
+        let (shows, rest) = all.partition(|request| exempt(request.work));
         self.mailbox = rest;
         Some((vnode, Errand::Run(shows)))
     }
@@ -325,6 +356,7 @@ impl VnodeCell {
         vnode.note(&mut self.figures);
         self.surplus = vnode.has_surplus();
         self.guard = vnode.guard_state();
+        self.strong = vnode.strong_status();
         self.vnode = Some(vnode);
         self.lent = false;
     }
@@ -338,11 +370,11 @@ impl VnodeCell {
 
     /// Whether somebody has to take the vnode again.
     pub(crate) fn has_work(&self) -> bool {
-        match self.frozen {
+        match self.exempt() {
             _ if self.closed => !self.mailbox.is_empty(),
             _ if self.held || self.filling => false,
-            true => self.mailbox.iter().any(|request| request.work.only_shows()),
-            false => !self.mailbox.is_empty() || !self.pages.is_empty(),
+            Some(exempt) => self.mailbox.iter().any(|request| exempt(request.work)),
+            None => !self.mailbox.is_empty() || !self.pages.is_empty(),
         }
     }
 }

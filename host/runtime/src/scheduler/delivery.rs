@@ -8,6 +8,7 @@ use crate::peer::inbound::InboundLinks;
 use crate::peer::outbound::OutboundLinks;
 use crate::replication::quorum::Replicator;
 use crate::scheduler::inbox::{ReplyBatch, Waiter};
+use crate::strong::routing::Waiting;
 
 /// Puts a reply where it belongs.
 pub(super) struct Delivery<'a> {
@@ -16,6 +17,7 @@ pub(super) struct Delivery<'a> {
     pub(super) inbound: &'a mut InboundLinks,
     pub(super) outbound: &'a OutboundLinks,
     pub(super) replicator: &'a mut Replicator,
+    pub(super) strong: &'a mut Waiting,
     pub(super) reply_batches: &'a mut [ReplyBatch],
 }
 
@@ -53,6 +55,7 @@ impl Delivery<'_> {
                 here if here == self.index => self.replicator.on_answer(flight, holder, reply),
                 there => self.send(there, Waiter::Flight(flight, holder), reply),
             },
+            ReplyTo::Primary(exchange) => self.strong.on_answer(&exchange, reply),
             ReplyTo::Nobody => {}
         }
     }

@@ -46,6 +46,7 @@ use crate::scheduler::event_loop::{Pauses, drive};
 use crate::scheduler::inbox::{Inbox, Message, ReplyBatch, Waiter};
 use crate::scheduler::load::{self, Gift, Meter};
 use crate::scheduler::staged::StagedForAll;
+use crate::strong::routing::Waiting;
 use crate::{Runtime, client};
 
 /// Time that a call of a guest may keep an executor's thread. A command that needs more is run again on a slow thread.
@@ -100,6 +101,7 @@ pub struct Executor {
     pub(crate) outbound: OutboundLinks,
     pub(crate) held: VecDeque<Held>,
     pub(crate) replicator: Replicator,
+    pub(crate) strong: Waiting,
     /// Commands that were of late under way at once between this node and another one.
     pub(crate) crowd: usize,
     pub(crate) service_names: Vec<ServiceNames>,
@@ -135,6 +137,7 @@ impl Executor {
             outbound: OutboundLinks::default(),
             held: VecDeque::new(),
             replicator: Replicator::new(index, &runtime.view()),
+            strong: Waiting::default(),
             crowd: 0,
             service_names: forward::service_names(&runtime),
             command_table: Rc::new(CommandTable::clone(&command_table_source)),
@@ -185,7 +188,7 @@ impl Executor {
         }
         let mailbox_max = self.runtime.limits.mailbox_commands_max;
         match self.staged.of(number, self.runtime.scheduler.cells()) {
-            Some(staged) if staged.commands.len() < mailbox_max => {
+            Some(staged) if staged.commands.len() < mailbox_max || request.work.is_protocol() => {
                 staged.commands.push_back(request);
                 self.schedule(number);
             }
@@ -207,6 +210,12 @@ impl Executor {
     }
 
     pub(super) fn refuse_late(&mut self, request: Box<Request>) {
+        if self.needs_primary(&request) {
+            let partition = request.range;
+            return self
+                .replies
+                .fail(request.reply_to, &Failure::NoPrimary { partition });
+        }
         let Some(guest_version) = self
             .command_table
             .guest_version(usize::from(request.service))
@@ -313,6 +322,7 @@ impl Executor {
     pub(super) fn pass(&mut self) {
         let runtime = Arc::clone(&self.runtime);
         let now = Instant::now();
+        self.stage_answers();
         for _ in 0..ROUNDS {
             self.run_due(&runtime, now);
             self.settle_own();
@@ -320,6 +330,7 @@ impl Executor {
             Replicator::process_answers(self);
             // A request to an unreachable node fails at once, and that failure is an answer too.
             self.settle_own();
+            self.stage_answers();
             if self.is_through() {
                 break;
             }
@@ -355,7 +366,7 @@ impl Executor {
 
     /// Whether another pass would find nothing to do.
     pub(super) fn is_through(&self) -> bool {
-        self.due.is_empty() && !self.replicator.has_answers()
+        self.due.is_empty() && !self.replicator.has_answers() && !self.strong.has_answers()
     }
 
     /// Whether few clients have something to say, here and at the nodes that this one works with.
@@ -388,6 +399,7 @@ impl Executor {
             inbound: &mut self.inbound,
             outbound: &self.outbound,
             replicator: &mut self.replicator,
+            strong: &mut self.strong,
             reply_batches: &mut self.reply_batches,
         };
         let acknowledge = &self.acknowledge;
@@ -414,6 +426,12 @@ impl Executor {
         if !replies.looked.is_empty() {
             Replicator::on_keys_looked_up(self, std::mem::take(&mut replies.looked));
         }
+        for (exchange, message) in replies.to_followers.drain(..) {
+            self.send_to_follower(exchange, message);
+        }
+        for request in replies.redirected.drain(..) {
+            self.redirect(request);
+        }
         for (request, failure) in std::mem::take(&mut replies.unstored) {
             let mut error = Vec::new();
             failure.write(&mut error);
@@ -432,6 +450,7 @@ impl Executor {
             inbound: &mut self.inbound,
             outbound: &self.outbound,
             replicator: &mut self.replicator,
+            strong: &mut self.strong,
             reply_batches: &mut self.reply_batches,
         };
         // Commits of several vnodes are parked in the order of their commits, but for those that came home late.
@@ -465,6 +484,7 @@ impl Executor {
             inbound: &mut self.inbound,
             outbound: &self.outbound,
             replicator: &mut self.replicator,
+            strong: &mut self.strong,
             reply_batches: &mut self.reply_batches,
         };
         delivery.deliver(to, reply);

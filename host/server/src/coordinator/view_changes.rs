@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use vnode_cluster::Vnodes;
 use vnode_handoff::transfers::Phase;
-use vnode_handoff::transitions;
+use vnode_handoff::{partition_sizes, transitions};
 use vnode_ring::{NodeName, PartitionId, View};
 use vnode_rollout::driver;
-use vnode_runtime::registry;
 use vnode_runtime::replication::hints;
 use vnode_runtime::replication::transfer::Which;
+use vnode_runtime::{registry, strong};
 
 use crate::coordinator::Coordinator;
 
@@ -30,6 +30,7 @@ impl Vnodes for Coordinator {
         let (old, view) = (self.runtime.view(), Arc::new(view));
         registry::follow(&self.runtime, view.map());
         self.runtime.replica_state.follow(&view);
+        strong::follow(&self.runtime, &view);
         self.handoff
             .transfers()
             .set_cluster_limits(view.map().transfer_limits());
@@ -97,7 +98,9 @@ impl Vnodes for Coordinator {
     }
 
     fn holds_hints(&self) -> bool {
-        !hints::due(&self.runtime).is_empty() || self.handoff.has_unserved_rows()
+        !hints::due(&self.runtime).is_empty()
+            || self.handoff.has_unserved_rows()
+            || partition_sizes::has_strong_rows(&self.runtime)
     }
 
     fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool {

@@ -20,7 +20,10 @@ pub(crate) fn checks(runtime: &Runtime) -> Vec<(&'static str, bool)> {
             "vnodes",
             !vnodes.any(|one| one.owned && one.figures.down.is_some()),
         ),
-        ("replicas", runtime.replica_state.is_ready()),
+        (
+            "replicas",
+            runtime.replica_state.is_ready() && runtime.strong.is_ready(&view),
+        ),
     ]
 }
 

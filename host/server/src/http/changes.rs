@@ -183,7 +183,7 @@ fn affordable(node: &Shared, partitions: u16) -> Result<u16, Problem> {
 
 /// Replicas of every service. A ring is divided by that number, so there has to be one.
 fn replicas_of_all(node: &Shared) -> Result<u16, Problem> {
-    let mut services = node.runtime().services();
+    let mut services = node.runtime().causal_services();
     let n = services.next().map_or(1, |service| service.n());
     match services.find(|service| service.n() != n) {
         None => Ok(n),

@@ -12,6 +12,8 @@ use vnode_cluster::FeatureLevel;
 use vnode_ring::service;
 use vnode_ring::{ClusterMap, GuestCard, NodeName, ResizeStage, View};
 
+use vnode_runtime::strong::health;
+
 use super::Node;
 use crate::peer_address::PEER_HEADER;
 use crate::shared::Shared;
@@ -32,9 +34,15 @@ pub(super) async fn cluster(State(node): Node) -> impl IntoResponse {
 fn describe(node: &Shared) -> Json<Cluster> {
     let view = node.runtime().view();
     let map = view.map();
+    let moving_ranges = health::counts(&view)
+        .iter()
+        .map(|(_, counts)| counts.moving)
+        .sum();
     let ready = map.transfers().is_empty()
         && map.resize().is_none()
         && view.unheard().is_empty()
+        && moving_ranges == 0
+        && node.runtime().strong.is_ready(&view)
         && !node.runtime().router.is_draining()
         && !node.cluster.is_orphaned();
     Json(Cluster {
@@ -48,6 +56,7 @@ fn describe(node: &Shared) -> Json<Cluster> {
         n: map.n(),
         resize: map.resize().map(resize),
         ready: Some(ready),
+        moving_ranges,
         members: members(node, &view),
         staged: map.staged().iter().map(Into::into).collect(),
     })

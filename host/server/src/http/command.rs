@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
@@ -23,6 +23,7 @@ use vnode_protocol::resp::catalog::{GuestCommand, Target};
 use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_runtime::router::once::Token;
 use vnode_runtime::router::options::{RequestOptions, WithOptions};
 use vnode_runtime::router::reply::{Items, Reply};
 use vnode_runtime::router::{call, coverage};
@@ -45,6 +46,12 @@ const STREAM_PARTS: usize = 4;
     params(
         ("service" = String, Path, description = "The name of the service"),
         ("command" = String, Path, description = "The name of the command, in any case"),
+        (
+            "Idempotency-Key" = Option<String>,
+            Header,
+            nullable = false,
+            description = "In a strong service, a repeated request gets the first reply and is applied once",
+        ),
     ),
     request_body = CommandRequest,
     responses(
@@ -56,6 +63,7 @@ const STREAM_PARTS: usize = 4;
         (status = 400, description = "The arguments are wrong, or the guest returned an error"),
         (status = 404, description = "The service or the command does not exist"),
         (status = 413, description = "The request or the reply exceeds a size limit"),
+        (status = 422, description = "The Idempotency-Key was used for another request"),
         (status = 500, description = "The guest trapped"),
         (status = 503, description = "The node is busy, or too few replicas are up"),
         (status = 504, description = "The command timed out and may still have run"),
@@ -65,6 +73,7 @@ const STREAM_PARTS: usize = 4;
 pub(super) async fn run_command(
     State(node): Node,
     Path((service, command)): Path<(String, String)>,
+    headers: HeaderMap,
     body: Result<Sent<CommandRequest, REQUEST_BYTES_MAX>, Problem>,
 ) -> Result<Response, Problem> {
     let Sent(mut call) =
@@ -72,15 +81,22 @@ pub(super) async fn run_command(
     let target = target(&node, &service, &command)?;
     let limits = &node.runtime().limits.requests;
     let words = arguments::into_words(&command, std::mem::take(&mut call.args), limits)?;
+    let token = headers
+        .get("idempotency-key")
+        .map(|token| Token::new(token.as_bytes()));
+    let token = token.transpose().map_err(|failure| {
+        Problem::new(StatusCode::BAD_REQUEST, failure.to_string())
+            .hint("send a UUID as the Idempotency-Key")
+    })?;
     if call.stream {
-        if call.trace || options(&call) != RequestOptions::default() {
-            let detail = "a stream has no quorum, time limit or trace of its own";
+        if call.trace || token.is_some() || options(&call) != RequestOptions::default() {
+            let detail = "a stream has no quorum, time limit, trace or Idempotency-Key of its own";
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail)
                 .hint("with \"stream\" send \"args\" alone"));
         }
         return stream(node, target, words);
     }
-    let (reply, replicas) = answer(&node, target, words, &call).await?;
+    let (reply, replicas) = answer(&node, target, words, (&call, token)).await?;
     let reply = match reply {
         Reply::Whole(reply) => reply,
         Reply::Array(pieces) => return Ok(long_array(pieces, replicas)),
@@ -140,9 +156,9 @@ async fn answer(
     node: &Shared,
     target: GuestCommand,
     words: CommandArgs,
-    call: &CommandRequest,
+    (call, token): (&CommandRequest, Option<Token>),
 ) -> Result<(Reply, Option<Vec<TraceStep>>), Problem> {
-    let running = call::execute(
+    let running = call::execute_once(
         node.runtime(),
         WithOptions {
             target,
@@ -150,6 +166,7 @@ async fn answer(
             wishes: options(call),
             traced: call.trace,
         },
+        token,
     );
     let (reply, steps) = match call.timeout_ms {
         None => running.await,
@@ -204,6 +221,10 @@ fn refused(code: String, message: String) -> Problem {
         "TIMEOUT" => (
             StatusCode::GATEWAY_TIMEOUT,
             "the command may have run; check its effect before sending it again",
+        ),
+        "IDREUSED" => (
+            StatusCode::UNPROCESSABLE_ENTITY,
+            "send a new Idempotency-Key for each operation",
         ),
         "TOOBIG" => (StatusCode::PAYLOAD_TOO_LARGE, SMALLER),
         "OOM" => (

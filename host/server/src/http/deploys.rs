@@ -13,7 +13,7 @@ use vnode_api::rollout::Component;
 use vnode_api::service::{self as api, RemoveQuery, Removed, ServiceChange};
 use vnode_handoff::trim;
 use vnode_protocol::descriptor::check_service_name;
-use vnode_ring::service::{Change, Limits};
+use vnode_ring::service::{Change, Limits, Mode};
 use vnode_rollout::deploy::DeployError;
 use vnode_wasm::Guest;
 
@@ -100,8 +100,8 @@ async fn deploy(
         removed.name().clone_into(&mut name);
     }
     check_capacity(node, &name)?;
-    check_fewer_replicas(node, &name, &change).await?;
-    let defaults = settings::from_flags(&node.config, &name, guest.descriptor().quorum);
+    check_replicas(node, &name, &change).await?;
+    let defaults = settings::from_flags(&node.config, &name, &guest);
     let deployed = node
         .rollouts()
         .deploy(&name, (guest, bytes), &defaults, &change);
@@ -132,24 +132,22 @@ fn check_capacity(node: &Shared, name: &str) -> Result<(), Problem> {
     checked.map_err(|shortage| invalid(shortage.to_string()).hint(shortage.hint()))
 }
 
-/// Refuses a lower `n` while a replica that remains may lack a write. It waits a little for that.
-async fn check_fewer_replicas(node: &Shared, name: &str, change: &Change) -> Result<(), Problem> {
-    let present = node
+/// Refuses a lower `n`, or a conversion, while a replica may lack a write. It waits a little for that.
+async fn check_replicas(node: &Shared, name: &str, change: &Change) -> Result<(), Problem> {
+    let service = node
         .runtime()
         .registry
         .service(name)
-        .map(|one| u32::from(one.n()));
-    if change
-        .n
-        .zip(present)
-        .is_none_or(|(n, present)| n >= present)
-    {
-        return Ok(());
-    }
+        .filter(|one| one.mode() == Mode::Causal);
+    let what = match service {
+        Some(_) if change.mode == Some(Mode::Strong) => "a conversion",
+        Some(service) if change.n.is_some_and(|n| n < service.n().into()) => "fewer replicas",
+        _ => return Ok(()),
+    };
     let deadline = Instant::now() + CATCH_UP_WITHIN;
     while let Err(why) = trim::check_ready(node.handoff()).await {
         if Instant::now() >= deadline {
-            let detail = format!("fewer replicas could miss acknowledged writes: {why}");
+            let detail = format!("{what} could miss acknowledged writes: {why}");
             return Err(Problem::new(StatusCode::CONFLICT, detail).hint(
                 "nothing was changed; start every member, and retry after `host cluster wait`",
             ));
@@ -184,7 +182,7 @@ pub(super) async fn change_service(
         return Err(problem.hint(r#"send JSON such as {"n": 3, "set": ["KEY=VALUE"]}"#));
     }
     let change = to_change(change)?;
-    check_fewer_replicas(&node, &name, &change).await?;
+    check_replicas(&node, &name, &change).await?;
     let changed = node.rollouts().change(&service, change);
     changed.await.map_err(refused)?;
     Ok(Json(services::describe(&node, &service)))
@@ -238,7 +236,16 @@ fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
         None => Err(invalid(format!("set: {pair:.64} is not KEY=VALUE"))),
     });
     let unset = asked.unset.iter().map(|key| Ok((key.clone(), None)));
+    let mode = asked.consistency.as_ref().map(|asked| match asked {
+        api::Consistency::Causal => Ok(Mode::Causal),
+        api::Consistency::Strong => Ok(Mode::Strong),
+        other => Err(invalid(format!(
+            "consistency is causal or strong, not {:.64}",
+            other.as_str()
+        ))),
+    });
     Ok(Change {
+        mode: mode.transpose()?,
         n: asked.n,
         r: asked.r,
         w: asked.w,

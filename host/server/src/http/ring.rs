@@ -5,7 +5,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use vnode_api::ring::{PendingMove, Preflist, PreflistQuery, Replica, ReplicaKind, Ring};
-use vnode_ring::NodeName;
+
 
 use super::cluster::names;
 use super::problem::Problem;
@@ -78,8 +78,7 @@ pub(super) async fn preflist(
     let placement = &service.placement;
     let key = query.key.as_bytes();
     let hash = placement.hash.hash(placement.service.as_bytes(), key);
-    let up = |node: &NodeName| view.is_up(node);
-    let replicas = vnode_ring::preflist(view.ring(), &up, &hash, n);
+    let replicas = vnode_runtime::replication::replicas::preflist(&view, service, &hash, n);
     Ok(Json(Preflist {
         key: query.key,
         service: placement.service.to_string(),

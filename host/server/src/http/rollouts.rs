@@ -135,7 +135,7 @@ pub(super) async fn load(
     let checked = node.rollouts().check_version(service, &guest).await;
     checked.map_err(unfit)?;
     let n = guest.descriptor().quorum.n;
-    let has = u32::from(service.n());
+    let has = service.settings().n;
     let view = node.runtime().view();
     let is_pinned = view
         .map()
@@ -180,7 +180,7 @@ fn terms(
     let few = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
     Ok(Terms {
         n: service.n(),
-        w: few(service.settings().w),
+        w: few(service.settings().w).min(service.n()),
         canary_percent,
         all_at_once: query.all_at_once,
         soak_ms: query

@@ -1,5 +1,6 @@
 //! The services of a node and their vnodes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json;
@@ -11,6 +12,8 @@ use vnode_api::service::{
 };
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_ring::View;
+use vnode_ring::service::Mode;
 
 use super::problem::Problem;
 use super::{Node, rollouts};
@@ -120,9 +123,36 @@ pub(super) fn describe(node: &Shared, service: &Service) -> api::Service {
             command_budget_ms: settings.limits.command_budget_ms,
             memory_bytes: settings.limits.memory_bytes,
         },
+        consistency: match settings.mode {
+            Mode::Causal => api::Consistency::Causal,
+            Mode::Converting => api::Consistency::Converting,
+            Mode::Strong => api::Consistency::Strong,
+        },
+        in_sync: in_sync_sets(&view, service),
         config: settings.config,
         qualified_commands: qualified.map(|spec| spec.name.clone()).collect(),
     }
+}
+
+fn in_sync_sets(view: &View, service: &Service) -> Vec<api::InSyncSet> {
+    let mut sets = BTreeMap::<Vec<String>, Vec<u16>>::new();
+    for range in view
+        .ring()
+        .size()
+        .partitions()
+        .filter(|_| service.is_strong())
+    {
+        let members = view
+            .map()
+            .in_sync(service.name(), range)
+            .map(ToString::to_string);
+        sets.entry(members.collect())
+            .or_default()
+            .push(range.number());
+    }
+    let sets = sets.into_iter();
+    sets.map(|(members, ranges)| api::InSyncSet { members, ranges })
+        .collect()
 }
 
 /// List the vnodes of a node

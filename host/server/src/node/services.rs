@@ -7,7 +7,8 @@ use tokio::time::Instant;
 use vnode::service::{Service, ServiceSpec, settings};
 use vnode_config::Config;
 use vnode_ring::View;
-use vnode_ring::service::Settings;
+use vnode_ring::service::{Mode, Settings};
+use vnode_store::Engine;
 use vnode_wasm::Guest;
 use vnode_wasm::component_store::ComponentStore;
 
@@ -20,8 +21,7 @@ const INSTALL_POLL: Duration = Duration::from_millis(10);
 
 /// The settings that the node's flags give a guest of `--vnode`.
 pub(super) fn flags_of(config: &Config, guest: &Guest) -> Settings {
-    let descriptor = guest.descriptor();
-    settings::from_flags(config, &descriptor.name, descriptor.quorum)
+    settings::from_flags(config, &guest.descriptor().name, guest)
 }
 
 /// Creates the services for the guests of `--vnode`, and for those in the map whose component is in
@@ -30,7 +30,7 @@ pub(super) fn at_start(
     config: &Config,
     view: &View,
     guests: &[Arc<Guest>],
-    components: &ComponentStore,
+    (components, engine): (&ComponentStore, &Engine),
 ) -> Vec<Arc<Service>> {
     let (map, mut services) = (view.map(), Vec::new());
     let mut add = |name: &str, guest: &Arc<Guest>, flags: Option<Settings>| {
@@ -44,17 +44,30 @@ pub(super) fn at_start(
         }
         let agreed = entry.filter(|entry| entry.pinned || flags.is_none());
         let settings = agreed.map(|entry| &entry.settings).or(flags.as_ref());
+        let mut settings = settings.cloned().unwrap_or_default();
+        match entry {
+            Some(entry) => settings.mode = entry.settings.mode,
+            // It has run on this store before, and only an operator converts its rows.
+            None if engine.partitions().iter().any(|(stored, _)| stored == name) => {
+                settings.mode = Mode::Causal
+            }
+            None => {}
+        }
         let spec = ServiceSpec {
             name: name.to_owned(),
             generation: entry.map_or(0, |entry| entry.generation),
             hash: view.ring().hash(),
-            settings: settings.cloned().unwrap_or_default(),
+            settings,
             flags,
             request_timeout: config.limits.request_timeout,
             executors: config.executor_count(),
         };
         let index = u16::try_from(services.len()).unwrap_or(u16::MAX);
-        services.push(Arc::new(Service::from_spec(index, guest, spec)));
+        let service = Service::from_spec(index, guest, spec);
+        if entry.is_none() {
+            service.await_adoption();
+        }
+        services.push(Arc::new(service));
     };
     for guest in guests {
         add(

@@ -91,8 +91,13 @@ pub async fn run_with(
     };
     let opening = SmallRng::from_rng(&mut rng);
     let membership = membership::open(&config, local, &guests, opening).await?;
-    let services = services::at_start(&config, &membership.first_view(), &guests, &components);
     let engine = Arc::new(Engine::simulated_in(storage, path));
+    let services = services::at_start(
+        &config,
+        &membership.first_view(),
+        &guests,
+        (&components, &engine),
+    );
     let acknowledge = engine.acknowledge();
     let parts = Parts {
         config,

@@ -6,11 +6,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use vnode_cluster::damping::Sight;
 use vnode_cluster::driver::tend_voters;
-use vnode_handoff::{hinted, ownership, refill, resize, trim};
+use vnode_handoff::{convert, hinted, ownership, refill, resize, trim};
 use vnode_rollout::{adopt, driver, schemas, services};
 use vnode_runtime::replication::state::persist;
 use vnode_runtime::replication::{anti_entropy, lineage, tombstone_gc};
 use vnode_runtime::scheduler::{idle, restart};
+use vnode_runtime::strong;
 
 use super::Shared;
 use crate::health::gossip;
@@ -45,6 +46,14 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("service purge", rollouts, services::purge);
     supervisor.spawn("schema migration", runtime, schemas::keep_up);
     supervisor.spawn("rollouts", rollouts, driver::drive);
+    supervisor.spawn("strong ranges", runtime, strong::control::run);
+    let rollouts = Arc::clone(rollouts);
+    supervisor.spawn("service conversion", handoff, move |handoff| {
+        let rollouts = Arc::clone(&rollouts);
+        convert::run(handoff, move |service, epoch| {
+            rollouts.has_applied(service, epoch)
+        })
+    });
 }
 
 /// Has the cluster adopt the services of `--vnode`. A node on its own has done so on return.

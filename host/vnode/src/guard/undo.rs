@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use vnode_ring::ObjectRef;
+use vnode_ring::strong::Admission;
 use vnode_store::RowKey;
 use vnode_wasm::{Done, Instance, Prepared, Refusal};
 
@@ -115,6 +116,11 @@ impl Vnode {
     /// Puts back those of these keys that nobody has written since. Returns the rows that it wrote,
     /// packed as in a [`Batch`](vnode_store::Batch).
     pub fn restore(&mut self, keys: &[(Vec<u8>, Undo)], now_ms: u64) -> Result<Vec<u8>, Failure> {
+        if self.service.is_strong() && !matches!(self.admission(), Admission::Run(_)) {
+            return Err(Failure::Moving {
+                partition: self.partition,
+            });
+        }
         let placement = self.service.placement.clone();
         let commit = self.commit_staged(|replica| {
             keys.iter().try_for_each(|(key, undo)| {

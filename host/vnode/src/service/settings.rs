@@ -2,19 +2,36 @@
 
 use std::time::Duration;
 
-use vnode_config::{Config, Demands, Replication};
-use vnode_protocol::descriptor::Quorum;
-use vnode_ring::service::{N_MAX, Settings};
+use vnode_config::{Config, Consistency, Demands, Replication};
+
+use vnode_ring::service::{Mode, N_MAX, Settings};
+use vnode_wasm::Guest;
 
 const _: () = assert!(N_MAX == vnode_config::N_MAX);
 
-/// The settings that a node's flags give a service whose guest asks for `quorum`.
-pub fn from_flags(config: &Config, service: &str, quorum: Quorum) -> Settings {
+/// The settings that a node's flags give a service of this guest.
+pub fn from_flags(config: &Config, service: &str, guest: &Guest) -> Settings {
     let own = config.services.get(service).copied().unwrap_or_default();
-    let mut settings = of_replication(config.service_replication(service, quorum));
+    let mut settings =
+        of_replication(config.service_replication(service, guest.descriptor().quorum));
     settings.last_write_wins = own.last_write_wins;
     settings.limits.request_timeout_ms = own.request_timeout.map(milliseconds);
+    if own
+        .consistency
+        .map_or(guest.is_strong(), |own| own == Consistency::Strong)
+    {
+        settings.mode = Mode::Strong;
+    }
     settings
+}
+
+/// See [`Service::n`](super::Service::n).
+pub(super) fn causal_replicas(settings: &Settings) -> u16 {
+    if settings.mode == Mode::Strong {
+        1
+    } else {
+        settings.replicas()
+    }
 }
 
 pub(super) fn of_replication(replication: Replication) -> Settings {
@@ -31,7 +48,16 @@ pub(super) fn of_replication(replication: Replication) -> Settings {
     }
 }
 
+/// A strong service has no quorums: its commands run as if there were one replica.
 pub(super) fn replication(settings: &Settings) -> Replication {
+    if settings.mode != Mode::Causal {
+        return Replication {
+            n: 1,
+            r: 1,
+            w: 1,
+            demands: Demands::default(),
+        };
+    }
     Replication {
         n: settings.n,
         r: settings.r,

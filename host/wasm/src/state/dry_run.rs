@@ -88,8 +88,17 @@ impl VnodeState {
     /// The writes of the last commit.
     pub fn left(&self) -> Result<Written, Refusal> {
         let changes = self.replica.committed().changes();
-        let written = changes.filter_map(|change| Some((change.row.key, change.object?)));
-        let written = written.map(|(key, object)| Ok((key.to_vec(), values(object)?)));
+        let is_internal = |key, object| vnode_replica::is_internal(key, object);
+        let changes = changes.filter(|one| {
+            !one.object
+                .is_some_and(|object| is_internal(one.row.key, object))
+        });
+        let written = changes.map(|one| {
+            Ok((
+                one.row.key.to_vec(),
+                one.object.map_or(Ok(Vec::new()), values)?,
+            ))
+        });
         written.collect()
     }
 }

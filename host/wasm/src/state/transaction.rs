@@ -124,7 +124,10 @@ impl VnodeState {
     ) -> Result<Option<Vec<u8>>, Refusal> {
         let (first, last) = self.ring_size().hash_range(self.scope.range);
         let start = cursor::encode(first, b"");
-        let from = from.unwrap_or(&start);
+        // A guest may pass any cursor, but sees only the command's range.
+        let from = from
+            .filter(|from| *from > start.as_slice())
+            .unwrap_or(&start);
         let written = self
             .writes
             .range::<[u8], _>((Bound::Excluded(from), Bound::Unbounded))

@@ -261,7 +261,7 @@ impl VnodeTable {
                 figures: cell.figures.clone(),
                 mailbox: cell.mailbox.len(),
                 lent: cell.lent,
-                owned: cell.owned,
+                owned: cell.is_owned(),
             })
         })
     }
@@ -279,6 +279,9 @@ impl VnodeTable {
     /// stays, and would start it again if there were a command.
     pub fn rest(&self, number: usize, owner: &NodeName, budget: Duration) {
         self.with(number, |vnode| {
+            if vnode.service().is_strong() {
+                return;
+            }
             // It owns nothing now, whatever it says.
             drop(vnode.hear(&Hook::HandoffFinished(owner.to_string()), budget));
             vnode.terminate("another node serves the partition", budget);

@@ -1,0 +1,104 @@
+//! Resizing the ranges of strong services. Their vnodes hold one range each, and pages replace
+//! the rows of a target instead of being merged.
+//!
+//! Every range is sealed before the flip. A node whose copies are at the sealed positions gives the
+//! new range its first position. Any other node's copy gets none, and is overwritten if needed.
+
+use std::collections::BTreeSet;
+
+use tokio::time::Instant;
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode::strong::Event;
+use vnode::strong::coordination::Identity;
+use vnode_cluster::failpoint;
+use vnode_ring::strong::Page;
+use vnode_ring::{PartitionId, RingSize, Split};
+use vnode_runtime::replication::throttle::Turns;
+use vnode_runtime::scheduler::vnodes::with_vnode;
+use vnode_runtime::strong;
+
+use super::{Resizer, placement};
+
+impl Resizer {
+    pub(super) fn is_strong(&self, cell: usize) -> bool {
+        let service = self
+            .runtime
+            .service_at(self.runtime.scheduler.cells().service_of(cell));
+        service.is_some_and(|service| service.is_strong())
+    }
+
+    /// Copies all rows of a vnode to its targets.
+    pub(super) async fn copy_range(
+        &self,
+        cell: usize,
+        source: PartitionId,
+        split: &Split,
+    ) -> Result<(), Failure> {
+        let (mut rest, mut turns) = (None, Turns::default());
+        while rest.as_ref().is_none_or(|spans: &Vec<_>| !spans.is_empty()) {
+            let begun = Instant::now();
+            let page =
+                with_vnode(&self.runtime, cell, |vnode| vnode.next_page(&mut rest)).await??;
+            self.pass_page(cell, source, split, &page).await?;
+            failpoint("resize-page");
+            turns.after(begun.elapsed()).await;
+        }
+        Ok(())
+    }
+
+    /// Gives a page of a vnode to each of its targets.
+    pub(super) async fn pass_page(
+        &self,
+        cell: usize,
+        source: PartitionId,
+        split: &Split,
+        page: &Page,
+    ) -> Result<(), Failure> {
+        let service = self.runtime.scheduler.cells().service_of(cell);
+        for target in split.of_single_ranges().heirs(source) {
+            let target = self.runtime.scheduler.cell(service, target);
+            while !with_vnode(&self.runtime, target, |vnode| vnode.inherit_page(page)).await?? {}
+        }
+        Ok(())
+    }
+
+    /// Completes a range of the new ring and lets it serve. `done` has the sources that are copied.
+    pub(super) async fn inherit_range(
+        &self,
+        service: &Service,
+        (from, to): (RingSize, RingSize),
+        range: PartitionId,
+        done: &mut BTreeSet<usize>,
+    ) -> Result<(), Failure> {
+        let (runtime, view) = (&*self.runtime, self.runtime.view());
+        let cell_of = |partition| runtime.scheduler.cell(service.index.into(), partition);
+        // Rows that a node has brought from another cluster's ring are of no use.
+        let is_resize = view
+            .map()
+            .resize()
+            .is_some_and(|resize| (resize.from, resize.to) == (from, to));
+        if let Some(split) = Split::of_ranges(from, to).filter(|_| is_resize) {
+            let (cluster, mut sources) = (Identity::cluster_of(view.map()), Vec::new());
+            for source in split.sources(range) {
+                let (cell, mut position) = (cell_of(source), None);
+                if !runtime.scheduler.cells().is_vacant(cell) {
+                    if done.insert(cell) {
+                        self.copy_to_targets(cell, source, &split).await?;
+                    }
+                    position = with_vnode(runtime, cell, |vnode| vnode.position(cluster)).await??;
+                }
+                sources.push((source, position));
+            }
+            let groups = view.map().groups().get(service.name());
+            let position = groups.and_then(|groups| groups.inherited(&sources));
+            with_vnode(runtime, cell_of(range), |vnode| {
+                vnode.inherit_position(cluster, position)
+            })
+            .await??;
+        }
+        placement::let_serve(runtime, cell_of(range));
+        strong::notify(runtime, service, range, &Event::Changed);
+        Ok(())
+    }
+}

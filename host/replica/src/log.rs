@@ -1,0 +1,151 @@
+//! The replica of a strong service: it holds one range, and every commit has a position.
+
+use std::mem;
+
+use vnode_ring::strong::{self, Position};
+use vnode_ring::{Actor, Dot, Hlc};
+use vnode_store::{Batch, Change, RowKey, StoreError};
+
+use crate::{Replica, internal};
+
+/// The key of the row with the position. Its hash is outside the range, so it is not replicated.
+const POSITION_KEY: &[u8] = b"\xffhost:position";
+
+/// The state of a replica in strong mode.
+pub(crate) struct Log {
+    /// Positions mean nothing in another cluster.
+    cluster: u64,
+    pub(crate) position: Option<Position>,
+    /// The term in which commands may commit, while the node is the primary.
+    term: Option<u64>,
+    /// Commits that have not been taken for replication yet.
+    written: Vec<strong::Batch>,
+}
+
+impl Replica {
+    pub(crate) fn position_row(&self) -> RowKey<'static> {
+        let (first, _) = self.ring_size.hash_range(self.partition);
+        RowKey {
+            hash: first ^ (1 << 63),
+            key: POSITION_KEY,
+        }
+    }
+
+    /// The stored position. The outer `None` means that the replica has never been strong.
+    pub fn stored_position(
+        &mut self,
+        cluster: u64,
+    ) -> Result<Option<Option<Position>>, StoreError> {
+        let stored = self.get_internal(self.position_row())?;
+        let position = |bytes| {
+            strong::decode::<(u64, Option<Position>)>(bytes)
+                .filter(|(of, _)| *of == cluster)?
+                .1
+        };
+        Ok(stored.map(position))
+    }
+
+    /// Stages a position, which then is stored atomically with the staged rows.
+    pub fn stage_position(
+        &mut self,
+        cluster: u64,
+        position: Option<Position>,
+    ) -> Result<(), StoreError> {
+        let stamp = (
+            Dot {
+                actor: Actor(1),
+                seq: 1,
+            },
+            Hlc::default(),
+        );
+        self.stage_internal(
+            self.position_row(),
+            stamp,
+            &strong::encode(&(cluster, position)),
+        )
+    }
+
+    /// Switches to strong mode, and returns the stored position.
+    pub fn open_log(&mut self, cluster: u64) -> Result<Option<Position>, StoreError> {
+        let position = self.stored_position(cluster)?.flatten();
+        self.log = Some(Log {
+            cluster,
+            position,
+            term: None,
+            written: Vec::new(),
+        });
+        self.trees.clear();
+        self.set_replicas(1);
+        Ok(position)
+    }
+
+    /// Switches to causal mode, as on a node that joins a cluster where its service is causal.
+    pub fn close_log(&mut self) -> Result<(), StoreError> {
+        self.log = None;
+        self.roll_back();
+        self.staged.remove(self.position_row(), false)?;
+        self.commit().map(drop)
+    }
+
+    /// Lets commands commit in a term, or no longer.
+    pub fn set_term(&mut self, term: Option<u64>) {
+        if let Some(log) = &mut self.log {
+            log.term = term;
+        }
+    }
+
+    /// The commits of commands since the last call.
+    pub fn take_written(&mut self) -> impl Iterator<Item = strong::Batch> {
+        self.log.iter_mut().flat_map(|log| log.written.drain(..))
+    }
+
+    /// Commits the staged changes of a command as the next batch of the log.
+    pub(crate) fn commit_to_log(&mut self) -> Result<Option<vnode_store::Commit>, StoreError> {
+        let log = self.log.as_ref();
+        let Some(position) = log.and_then(|log| Some(log.position?.next(log.term?))) else {
+            self.roll_back();
+            return Err(StoreError::Closed);
+        };
+        self.replace_tombstones()?;
+        let rows = self.staged.as_bytes().into();
+        let commit = self.commit_at(Some(position))?;
+        if let Some(log) = &mut self.log {
+            log.written.push(strong::Batch { position, rows });
+        }
+        Ok(commit)
+    }
+
+    /// Commits the staged changes together with a position.
+    pub(crate) fn commit_at(
+        &mut self,
+        position: Option<Position>,
+    ) -> Result<Option<vnode_store::Commit>, StoreError> {
+        let cluster = self.log.as_ref().ok_or(StoreError::Closed)?.cluster;
+        self.stage_position(cluster, position)?;
+        let commit = self.commit_locally()?;
+        if let Some(log) = &mut self.log {
+            log.position = position;
+        }
+        Ok(commit)
+    }
+
+    /// Turns staged deletes into removals. A stale copy is overwritten, so it needs no tombstones.
+    fn replace_tombstones(&mut self) -> Result<(), StoreError> {
+        let is_kept = |change: &Change<'_>| {
+            change.live.after
+                || change
+                    .object
+                    .is_some_and(|object| internal::is_internal(change.row.key, object))
+        };
+        if self.staged.changes().all(|change| is_kept(&change)) {
+            return Ok(());
+        }
+        let staged = mem::replace(&mut self.staged, Batch::new());
+        staged
+            .changes()
+            .try_for_each(|change| match change.object.filter(|_| is_kept(&change)) {
+                Some(object) => self.staged.put(change.row, object, change.live),
+                None => self.staged.remove(change.row, change.live.before),
+            })
+    }
+}

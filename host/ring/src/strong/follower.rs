@@ -1,0 +1,201 @@
+//! What a primary knows of one other copy, and what it sends there next.
+
+use super::window::Window;
+use super::{Answer, Body, Position, Report, Rows, Rule, Span, applies};
+
+/// A backup, or a copy that is catching up to become one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Follower {
+    stage: Stage,
+    /// The number of its last request.
+    seq: u64,
+    in_flight: Option<InFlight>,
+    /// Its last report in this term.
+    pub(super) report: Option<Report>,
+    /// Replies up to this ticket need not wait for it any longer.
+    pub(super) confirmed: u64,
+    /// It is not in the set, but replies wait for it because it may be added (rule 7).
+    pub(super) is_newcomer: bool,
+    /// Ticks for which it has kept the primary waiting.
+    waited: u16,
+    /// Its last request failed, and the next one waits for a tick.
+    is_paused: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+enum Stage {
+    #[default]
+    Unknown,
+    Reported,
+    Comparing,
+    /// Outside of `spans` it has the rows of position `at`.
+    Overwriting {
+        at: Position,
+        spans: Vec<Span>,
+    },
+    /// It is at `at`, and gets the batches from there on.
+    Streaming {
+        at: Position,
+        in_sync: bool,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct InFlight {
+    /// The primary's last ticket and its position when it sent the request.
+    ticket: u64,
+    position: Option<Position>,
+}
+
+/// The primary's side of the next request.
+pub(super) struct Source<'a> {
+    pub(super) window: &'a Window,
+    /// Its rows are known to include every acknowledged write.
+    pub(super) is_complete: bool,
+    pub(super) ticket: u64,
+    pub(super) settled: u64,
+}
+
+impl Follower {
+    /// The nth follower of a term. Its numbers are above those of any earlier one for the same node.
+    pub(super) fn new(nth: u32) -> Follower {
+        Follower {
+            seq: u64::from(nth) << 40,
+            ..Follower::default()
+        }
+    }
+
+    /// Whether it has followed the primary's batches in this term.
+    pub(super) fn is_in_sync(&self) -> bool {
+        matches!(self.stage, Stage::Streaming { in_sync: true, .. })
+    }
+
+    /// Whether it has everything and owes no answer.
+    pub(super) fn is_idle(&self) -> bool {
+        self.is_in_sync() && self.in_flight.is_none()
+    }
+
+    pub(super) fn is_slow(&self, patience: u16) -> bool {
+        self.waited >= patience
+    }
+
+    /// The position after which it needs the window's batches.
+    pub(super) fn at(&self) -> Option<Position> {
+        match self.stage {
+            Stage::Overwriting { at, .. } | Stage::Streaming { at, .. } => Some(at),
+            Stage::Unknown | Stage::Reported | Stage::Comparing => None,
+        }
+    }
+
+    pub(super) fn tick(&mut self, patience: u16) {
+        self.is_paused = false;
+        if !self.is_idle() && self.stage != Stage::Reported {
+            self.waited = patience.min(self.waited + 1);
+        }
+    }
+
+    /// The next request with its number, if one is due.
+    pub(super) fn next(
+        &mut self,
+        source: &Source<'_>,
+        rows: &mut impl Rows,
+    ) -> Option<(u64, Body)> {
+        if self.in_flight.is_some() || self.is_paused {
+            return None;
+        }
+        let position = source.window.position();
+        let body = match self.stage {
+            Stage::Unknown => Body::Probe,
+            _ if source.is_complete => self.transfer(source, rows)?,
+            _ => return None,
+        };
+        self.seq += 1;
+        self.in_flight = Some(InFlight {
+            ticket: source.ticket,
+            position,
+        });
+        Some((self.seq, body))
+    }
+
+    fn transfer(&mut self, source: &Source<'_>, rows: &mut impl Rows) -> Option<Body> {
+        let position = source.window.position();
+        let from = match self.stage {
+            Stage::Reported => self.report.and_then(|report| report.position),
+            _ => self.at(),
+        };
+        if self.is_in_sync() && from == position && self.confirmed >= source.ticket {
+            return None;
+        }
+        let Some((from, batches)) = from.and_then(|at| Some((at, source.window.since(at)?))) else {
+            self.stage = Stage::Comparing;
+            return Some(Body::Summarize);
+        };
+        if let Stage::Overwriting { spans, .. } = &mut self.stage {
+            let Some(page) = rows.read_page(spans) else {
+                self.fail();
+                return None;
+            };
+            let position = position.filter(|_| spans.is_empty());
+            return Some(Body::Overwrite {
+                batches,
+                page,
+                position,
+            });
+        }
+        self.stage = Stage::Streaming {
+            at: from,
+            in_sync: self.is_in_sync(),
+        };
+        Some(Body::Append {
+            from,
+            batches,
+            settled: source.settled,
+        })
+    }
+
+    pub(super) fn on_answer(
+        &mut self,
+        seq: u64,
+        answer: Answer,
+        window: &Window,
+        rows: &mut impl Rows,
+    ) {
+        let Some(sent) = self.in_flight.take_if(|_| self.seq == seq) else {
+            return;
+        };
+        self.stage = match (answer, std::mem::take(&mut self.stage), sent.position) {
+            (Answer::Report(report), Stage::Unknown, _) => {
+                self.report = Some(report);
+                Stage::Reported
+            }
+            (Answer::Summary(summary), Stage::Comparing, _) => {
+                match rows.compare(&summary).zip(window.position()) {
+                    Some((spans, at)) if applies(Rule::Overwrite) => {
+                        Stage::Overwriting { at, spans }
+                    }
+                    Some((_, at)) => Stage::Overwriting {
+                        at,
+                        spans: Vec::new(),
+                    },
+                    None => Stage::Comparing,
+                }
+            }
+            (Answer::Again, ..) => Stage::Comparing,
+            (Answer::Installed, Stage::Overwriting { spans, .. }, Some(at)) => {
+                match spans.is_empty() {
+                    true => Stage::Streaming { at, in_sync: false },
+                    false => Stage::Overwriting { at, spans },
+                }
+            }
+            (Answer::Installed, Stage::Streaming { .. }, Some(at)) => {
+                (self.confirmed, self.waited) = (sent.ticket, 0);
+                Stage::Streaming { at, in_sync: true }
+            }
+            _ => return self.fail(),
+        };
+    }
+
+    fn fail(&mut self) {
+        (self.stage, self.is_paused) = (Stage::Unknown, true);
+    }
+}

@@ -1,0 +1,145 @@
+//! The groups of one strong service, and how they follow the members and the ring.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Group, MemberId, Position, Reconfiguration};
+use crate::index::{PartitionId, RingSize};
+use crate::split::Split;
+
+/// One group for each range of the ring.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Groups {
+    /// In ring order.
+    ranges: Vec<Group>,
+    /// While nodes clean up after a resize: its epoch, and where each old range was sealed.
+    resized: Option<(u64, Vec<Option<Position>>)>,
+}
+
+/// The reconfigurations that one node proposes for one service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proposal {
+    /// The storage name of the service.
+    pub service: String,
+    /// By range.
+    pub changes: Vec<(PartitionId, Reconfiguration)>,
+}
+
+impl Groups {
+    /// The groups of a service without rows. The first node to propose itself leads a range.
+    pub(crate) fn empty(size: RingSize, copies: usize) -> Groups {
+        let ranges = vec![Group::new(0, Vec::new(), copies); size.get().into()];
+        Groups {
+            ranges,
+            resized: None,
+        }
+    }
+
+    /// The groups of a converted service, whose rows are on these members, in ring order.
+    pub(crate) fn held_by(
+        holders: impl Iterator<Item = MemberId>,
+        term: u64,
+        copies: usize,
+    ) -> Groups {
+        let ranges = holders.map(|holder| Group::new(term, vec![holder], copies));
+        Groups {
+            ranges: ranges.collect(),
+            resized: None,
+        }
+    }
+
+    /// All groups in ring order.
+    #[must_use]
+    pub fn all(&self) -> &[Group] {
+        &self.ranges
+    }
+
+    /// The group of a range of the current ring.
+    #[must_use]
+    pub fn of(&self, range: PartitionId) -> Option<&Group> {
+        self.ranges.get(usize::from(range.number()))
+    }
+
+    /// The position of a new range whose sources, before the last resize, are at these positions on
+    /// one node. `None` unless each is where it was sealed.
+    #[must_use]
+    pub fn inherited(&self, sources: &[(PartitionId, Option<Position>)]) -> Option<Position> {
+        let (term, sealed) = self.resized.as_ref()?;
+        let is_final = |(source, at): &(PartitionId, Option<Position>)| {
+            at.is_some() && sealed.get(usize::from(source.number())) == Some(at)
+        };
+        let position = Position {
+            term: *term,
+            number: 0,
+        };
+        sources.iter().all(is_final).then_some(position)
+    }
+
+    pub(crate) fn reconfigure(&mut self, range: PartitionId, change: &Reconfiguration, term: u64) {
+        if let Some(group) = self.ranges.get_mut(usize::from(range.number())) {
+            group.reconfigure(change, term);
+        }
+    }
+
+    /// These groups without former members and with the minimum for `copies`, if that differs.
+    pub(crate) fn fitted(
+        &self,
+        members: &BTreeSet<MemberId>,
+        copies: usize,
+        term: u64,
+    ) -> Option<Groups> {
+        let is_current = |group: &Group| group.members.iter().all(|id| members.contains(id));
+        let fits = |group: &Group| is_current(group) && group.min == group.due_min(copies);
+        if self.ranges.iter().all(fits) {
+            return None;
+        }
+        let mut fitted = self.clone();
+        for group in &mut fitted.ranges {
+            if !is_current(group) {
+                group.members.retain(|id| members.contains(id));
+                group.term = term;
+            }
+            group.min = group.due_min(copies);
+        }
+        Some(fitted)
+    }
+
+    /// Starts a new term in every range that has had one.
+    pub(crate) fn renew(&mut self, term: u64) {
+        for group in self.ranges.iter_mut().filter(|group| group.term > 0) {
+            group.term = term;
+        }
+    }
+
+    /// The groups on the ring `to`. A new range has the members that had all of its rows.
+    pub(crate) fn resized(&self, split: &Split, to: RingSize, term: u64) -> Groups {
+        let successor = |range| {
+            let sources = split.sources(range);
+            let mut sources = sources.iter().filter_map(|source| self.of(*source));
+            let mut group = sources.next().cloned().unwrap_or_default();
+            for other in sources {
+                group.members.retain(|id| other.members.contains(id));
+            }
+            Group {
+                term,
+                sealed: None,
+                ..group
+            }
+        };
+        let sealed = self.ranges.iter().map(|group| group.sealed).collect();
+        Groups {
+            ranges: to.partitions().map(successor).collect(),
+            resized: Some((term, sealed)),
+        }
+    }
+
+    /// These groups without the record of a resize, if they have one.
+    pub(crate) fn after_resize(&self) -> Option<Groups> {
+        let ranges = self.resized.as_ref().map(|_| self.ranges.clone())?;
+        Some(Groups {
+            ranges,
+            resized: None,
+        })
+    }
+}

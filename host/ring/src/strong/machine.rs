@@ -1,0 +1,391 @@
+//! One node's copy of one range, as primary, backup or outsider.
+
+use std::collections::VecDeque;
+
+use super::primary::Primary;
+use super::proposal::{self, Intent};
+use super::window::Window;
+use super::{
+    Answer, Batch, Body, Group, Installed, MemberId, Page, Position, Reconfiguration, Report,
+    Request, Rows, Rule, applies,
+};
+
+/// What a node knows about a range. Safety depends only on `me`, `group` and `started`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Context {
+    /// This node.
+    pub me: MemberId,
+    /// The range's entry in the newest map that the node has.
+    pub group: Group,
+    /// An epoch that the map had after the node started. The node takes part only in later terms,
+    /// so it cannot break a promise of an earlier run, even if its disk has forgotten it.
+    pub started: u64,
+    /// The nodes that should hold the range, the preferred primary first.
+    pub wanted: Vec<MemberId>,
+    /// Those of the members and wanted nodes that seem to be down.
+    pub down: Vec<MemberId>,
+    /// The map seems to have a leader.
+    pub can_reconfigure: bool,
+    /// The node should leave the set: it is stopping, or its disk is failing.
+    pub is_resigning: bool,
+    /// The range should stop, because the ring is about to be resized.
+    pub is_sealing: bool,
+    /// The number of ticks after which a member is too slow.
+    pub patience: u16,
+}
+
+impl Context {
+    pub(super) fn takes_part(&self) -> bool {
+        self.group.term > self.started || !applies(Rule::NewTermAfterRestart)
+    }
+
+    /// Whether this node, which is not in the set, should catch up.
+    pub(super) fn may_join(&self) -> bool {
+        let is_needed = !self.group.is_enough(self.group.members.len());
+        self.wanted.contains(&self.me) && (!self.is_resigning || is_needed)
+    }
+
+    fn is_member(&self) -> bool {
+        self.group.members.contains(&self.me)
+    }
+}
+
+/// What to do with a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// Run it, write in this term, and [hold](Machine::hold) its reply.
+    Run(u64),
+    /// Keep it: this node is the primary, but does not serve now.
+    Wait,
+    /// Send it to the primary.
+    Redirect,
+}
+
+/// What the node must do for the machine. Each ends in one call of [`Machine::on_answer`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Effect {
+    /// Send a request to another node.
+    Send(MemberId, Request),
+    /// Answer [`Answer::Installed`] in this node's name once its rows are durable.
+    Sync {
+        /// For the answer, whose number does not matter.
+        term: u64,
+    },
+}
+
+/// The protocol state of one copy. `R` is a reply that waits for the other copies.
+///
+/// Call [`advance`](Self::advance) after any other method that takes `&mut self`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Machine<R> {
+    context: Context,
+    window: Window,
+    /// See [`Report::trusted`].
+    trusted: bool,
+    primary: Option<Primary>,
+    session: Session,
+    /// Replies by rising ticket. A request confirms all tickets that were issued before it was sent.
+    held: VecDeque<(u64, R)>,
+    /// The last ticket issued, and the last whose reply has left.
+    issued: u64,
+    released: u64,
+    proposal: Option<Reconfiguration>,
+    /// The primary runs no commands, so that the running ones finish.
+    is_draining: bool,
+}
+
+/// A follower's side of one term.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Session {
+    seq: u64,
+    /// The rows have changed only through the primary since it got a report.
+    is_probed: bool,
+    in_sync: bool,
+}
+
+impl<R> Machine<R> {
+    /// The machine of a copy that is stored at `position`, on a node that has just started.
+    #[must_use]
+    pub fn new(context: Context, position: Option<Position>) -> Machine<R> {
+        Machine {
+            context,
+            window: Window::at(position),
+            trusted: false,
+            primary: None,
+            session: Session::default(),
+            held: VecDeque::new(),
+            issued: 0,
+            released: 0,
+            proposal: None,
+            is_draining: false,
+        }
+    }
+
+    /// What the machine knows about its range.
+    #[must_use]
+    pub fn context(&self) -> &Context {
+        &self.context
+    }
+
+    /// Adopts newer knowledge. Returns the held replies if another node leads now: their commands
+    /// may or may not take effect (rule 9).
+    #[must_use]
+    pub fn configure(&mut self, context: Context) -> VecDeque<(u64, R)> {
+        if context.group.term != self.context.group.term {
+            (self.primary, self.session) = (None, Session::default());
+        }
+        self.context = context;
+        if let Some(primary) = &mut self.primary {
+            primary.follow(&self.context);
+        }
+        match self.context.group.primary() == Some(self.context.me) {
+            true => VecDeque::new(),
+            false => std::mem::take(&mut self.held),
+        }
+    }
+
+    /// What to do with the next command.
+    #[must_use]
+    pub fn admission(&self) -> Admission {
+        let Context {
+            me, group, down, ..
+        } = &self.context;
+        // A command that does not run can be refused, where one that runs could only time out.
+        let is_cut_off = down.iter().any(|id| group.members.contains(id));
+        let is_blocked = is_cut_off || self.is_draining || self.window.is_full();
+        match &self.primary {
+            Some(one) if one.is_open && !one.is_sealing && !is_blocked => {
+                Admission::Run(group.term)
+            }
+            _ if group.primary() == Some(*me) => Admission::Wait,
+            _ => Admission::Redirect,
+        }
+    }
+
+    /// Records a batch that an admitted command has committed here.
+    pub fn wrote(&mut self, batch: Batch) {
+        self.window.push(batch);
+    }
+
+    /// Holds the reply of an admitted command until every member has what it wrote or saw, and has
+    /// confirmed the term since (rules 4 and 5).
+    pub fn hold(&mut self, reply: R) {
+        self.issued += 1;
+        self.held.push_back((self.issued, reply));
+    }
+
+    /// The next reply that may leave.
+    pub fn release(&mut self) -> Option<R> {
+        let primary = self.primary.as_ref()?;
+        let confirmed = match !applies(Rule::ConfirmReads) && self.window.is_empty() {
+            true => self.issued,
+            false => primary.confirmed(&self.context),
+        };
+        let (ticket, reply) = self.held.pop_front_if(|(ticket, _)| *ticket <= confirmed)?;
+        self.released = ticket;
+        Some(reply)
+    }
+
+    /// Gives up the replies that `is_late` picks. Their batches stay in the stream (rule 9).
+    pub fn expire(&mut self, is_late: impl Fn(&R) -> bool) -> VecDeque<(u64, R)> {
+        let held = std::mem::take(&mut self.held).into_iter();
+        let late;
+        (late, self.held) = held.partition(|(_, reply)| is_late(reply));
+        late
+    }
+
+    /// Lets time pass: failed requests are retried, and silent members become too slow.
+    pub fn tick(&mut self) {
+        if let Some(primary) = &mut self.primary {
+            primary.tick(self.context.patience);
+        }
+    }
+
+    /// Serves a primary's request.
+    pub fn on_request(&mut self, request: Request, rows: &mut impl Rows) -> Answer {
+        let (context, session) = (&self.context, &mut self.session);
+        let is_current = request.term == context.group.term && context.takes_part();
+        let is_next = request.seq > session.seq || !applies(Rule::InOrder);
+        if !is_current || !is_next || !(context.is_member() || context.may_join()) {
+            return Answer::Failed;
+        }
+        session.seq = request.seq;
+        match request.body {
+            Body::Probe => {
+                session.is_probed = true;
+                Answer::Report(self.report())
+            }
+            _ if !session.is_probed => Answer::Failed,
+            Body::Summarize => rows.summarize().map_or(Answer::Again, Answer::Summary),
+            Body::Append {
+                from,
+                batches,
+                settled,
+            } => self.append(from, batches, settled, rows),
+            Body::Overwrite {
+                batches,
+                page,
+                position,
+            } => {
+                let (position, answer) = match rows.install(&batches, &page, position) {
+                    Installed::Done => (position, Answer::Installed),
+                    Installed::Partly => (None, Answer::Again),
+                    Installed::Failed => return Answer::Failed,
+                };
+                self.window = Window::at(position);
+                answer
+            }
+        }
+    }
+
+    fn append(
+        &mut self,
+        from: Position,
+        batches: Vec<Batch>,
+        settled: u64,
+        rows: &mut impl Rows,
+    ) -> Answer {
+        if self.window.position() != Some(from) && applies(Rule::InOrder) {
+            return Answer::Failed;
+        }
+        if let Some(last) = batches.last()
+            && rows.install(&batches, &Page::default(), Some(last.position)) != Installed::Done
+        {
+            return Answer::Failed;
+        }
+        batches
+            .into_iter()
+            .for_each(|batch| self.window.push(batch));
+        self.window.trim(settled);
+        (self.trusted, self.session.in_sync) = (true, true);
+        Answer::Installed
+    }
+
+    /// Takes the answer to an [`Effect`].
+    pub fn on_answer(
+        &mut self,
+        from: MemberId,
+        (term, seq): (u64, u64),
+        answer: Answer,
+        rows: &mut impl Rows,
+    ) {
+        if let Some(primary) = self
+            .primary
+            .as_mut()
+            .filter(|_| term == self.context.group.term)
+        {
+            primary.on_answer(&self.context, (from, seq), answer, &self.window, rows);
+        }
+    }
+
+    /// Does what has become due.
+    pub fn advance(&mut self, rows: &mut impl Rows, effects: &mut Vec<Effect>) {
+        let (own, context) = (self.report(), &self.context);
+        let Context { me, group, .. } = context;
+        let leads = group.primary() == Some(*me) && context.takes_part();
+        if !leads || group.sealed.is_some() && context.is_sealing {
+            self.proposal = proposal::of_follower(context, own, self.session.in_sync);
+            return;
+        }
+        if group.sealed.is_some() {
+            self.proposal = Some(group.with_members(group.members.clone()));
+            return;
+        }
+
+        let primary = self.primary.get_or_insert_with(|| {
+            let mut primary = Primary::default();
+            primary.follow(context);
+            primary
+        });
+        let mut is_complete = primary.is_complete(context, own);
+        if is_complete && own.position.is_none() {
+            // No member has a position, so the history of the range begins with these rows.
+            let first = Some(Position {
+                term: group.term,
+                number: 0,
+            });
+            is_complete = rows.install(&[], &Page::default(), first) == Installed::Done;
+            self.window = Window::at(first.filter(|_| is_complete));
+        }
+        self.trusted |= is_complete;
+        primary.advance(
+            context,
+            (is_complete, self.issued),
+            &mut self.window,
+            rows,
+            effects,
+        );
+
+        let sealed = self.window.position();
+        let is_drained = primary.is_drained(context);
+        (self.proposal, self.is_draining) =
+            match proposal::of_primary(context, primary, own, self.released) {
+                Intent::Change(change) => (Some(change), false),
+                Intent::HandOver(change) if context.can_reconfigure => {
+                    (is_drained.then_some(change), true)
+                }
+                Intent::Seal if context.can_reconfigure => {
+                    primary.is_sealing |= is_drained;
+                    let change = Reconfiguration {
+                        sealed,
+                        ..group.with_members(group.members.clone())
+                    };
+                    (is_drained.then_some(change), true)
+                }
+                _ => (None, false),
+            };
+    }
+
+    /// The change that the node should propose to the map.
+    #[must_use]
+    pub fn proposal(&self) -> Option<&Reconfiguration> {
+        self.proposal.as_ref()
+    }
+
+    /// Whether nothing is under way, so that the machine needs no ticks.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        let is_idle = |primary: &Primary| {
+            let is_preferred = self
+                .context
+                .wanted
+                .iter()
+                .find(|id| self.context.group.members.contains(id))
+                == Some(&self.context.me);
+            primary.is_drained(&self.context)
+                && primary.followers.values().all(|one| one.is_idle())
+                && (is_preferred || primary.age >= self.context.patience)
+        };
+        self.admission() != Admission::Wait
+            && self.proposal.is_none()
+            && self.held.is_empty()
+            && self.primary.as_ref().is_none_or(is_idle)
+    }
+
+    /// Whether this copy is in the set and has been in sync since the node started.
+    #[must_use]
+    pub fn is_in_sync(&self) -> bool {
+        self.context.is_member() && self.trusted && self.window.position().is_some()
+    }
+
+    /// Whether the node should delete its copy, because all wanted nodes have one. If so, the
+    /// machine forgets the position, and the caller must clear the stored one with the first rows.
+    pub fn discard(&mut self) -> bool {
+        let Context {
+            me, group, wanted, ..
+        } = &self.context;
+        let is_surplus = !self.context.is_member() && !wanted.contains(me) && group.has_all(wanted);
+        if is_surplus {
+            (self.window, self.trusted) = (Window::at(None), false);
+            self.session.is_probed = false;
+        }
+        is_surplus
+    }
+
+    fn report(&self) -> Report {
+        Report {
+            position: self.window.position(),
+            trusted: self.trusted,
+        }
+    }
+}

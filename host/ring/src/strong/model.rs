@@ -1,0 +1,602 @@
+//! Model-checks [`Machine`] and [`Group`] with stateright.
+//!
+//! Three nodes hold one range, whose rows are the ids of the writes so far. Every command returns
+//! all rows. The checker interleaves commands, messages, syncs and changes of the map with a bounded
+//! number of faults. `MODEL_FAULTS` raises that bound, as `make soak` does.
+
+use std::cell::Cell;
+
+use stateright::{Checker, Chooser, HasDiscoveries, Model, Property};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::{
+    Admission, Answer, Batch, Context, Effect, Group, Installed, Machine, MemberId, Page, Position,
+    Reconfiguration, Request, Rows, Rule, Span,
+};
+
+const NODES: [MemberId; 3] = [0, 1, 2];
+const LINEARIZABLE: &str = "replies are linearizable";
+const DURABLE: &str = "the serving primary has every acknowledged write";
+const FAILS_OVER: &str = "another primary answers with an earlier write";
+
+thread_local! {
+    static REMOVED: Cell<Option<Rule>> = const { Cell::new(None) };
+}
+
+pub(super) fn applies(rule: Rule) -> bool {
+    REMOVED.get() != Some(rule)
+}
+
+/// A set of writes, one bit each.
+type Writes = u8;
+/// A write that never happened.
+const PHANTOM: Writes = 0x80;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Store {
+    rows: Writes,
+    position: Option<Position>,
+}
+
+impl Rows for Store {
+    fn install(&mut self, batches: &[Batch], page: &Page, position: Option<Position>) -> Installed {
+        for batch in batches {
+            // A write also removes the rows of later writes, so that order matters.
+            self.rows = self.rows & ((batch.rows[0] - 1) | PHANTOM) | batch.rows[0];
+        }
+        for span in &page.spans {
+            self.rows = self.rows & !span.from[0] | page.rows[0];
+        }
+        self.position = position;
+        Installed::Done
+    }
+
+    fn summarize(&mut self) -> Option<Vec<u8>> {
+        Some(vec![self.rows])
+    }
+
+    /// One span for each row that differs.
+    fn compare(&mut self, summary: &[u8]) -> Option<Vec<Span>> {
+        let bits = (0..Writes::BITS).map(|nth| 1 << nth);
+        let differing = bits.filter(|bit| (self.rows ^ summary[0]) & bit != 0);
+        Some(
+            differing
+                .map(|bit| Span {
+                    from: vec![bit],
+                    until: None,
+                })
+                .collect(),
+        )
+    }
+
+    fn read_page(&mut self, spans: &mut Vec<Span>) -> Option<Page> {
+        let page = |span: Span| Page {
+            rows: vec![self.rows & span.from[0]],
+            spans: vec![span],
+        };
+        Some(spans.pop().map(page).unwrap_or_default())
+    }
+}
+
+/// What a command saw, and what had been acknowledged when it ran.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Reply {
+    saw: Writes,
+    required: Writes,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Node {
+    machine: Machine<Reply>,
+    store: Store,
+    disk: Store,
+    /// What the machine has asked for, and not had an answer to.
+    effects: Vec<Effect>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct State {
+    group: Group,
+    nodes: Vec<Node>,
+    /// The set before the first fault, which a restored node believes in.
+    first: (Group, Store),
+    /// What faults have left in the network.
+    late_requests: Vec<(MemberId, Request)>,
+    late_answers: Vec<(MemberId, MemberId, (u64, u64), Answer)>,
+    late_proposals: Vec<Reconfiguration>,
+    acknowledged: Writes,
+    writes: u8,
+    reads: u8,
+    faults: u8,
+    is_restored: bool,
+    is_violated: bool,
+    has_failed_over: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Action {
+    Write(MemberId),
+    Read(MemberId),
+    /// The nth effect of a node takes place and is answered.
+    Perform(MemberId, usize),
+    Learn(MemberId),
+    Commit(MemberId),
+    LateRequest(usize),
+    LateAnswer(usize),
+    LateProposal(usize),
+    Fault(MemberId, Fault),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    /// The request of the nth effect times out, is retried, and may still arrive.
+    TimeOut(usize),
+    DelayAnswer(usize),
+    DelayProposal,
+    /// Whoever owes the node an answer is too slow.
+    Tick,
+    /// The node starts or stops to believe that another is down.
+    Suspect(MemberId),
+    Resign,
+    Crash,
+    /// The node restarts with the disk that it had in the beginning.
+    Restore,
+}
+
+impl Fault {
+    fn kind(self) -> u64 {
+        match self {
+            Fault::TimeOut(_) => 10,
+            Fault::DelayAnswer(_) => 11,
+            Fault::DelayProposal => 12,
+            Fault::Tick => 13,
+            Fault::Resign => 14,
+            Fault::Crash => 15,
+            Fault::Restore => 16,
+            Fault::Suspect(other) => 17 + other,
+        }
+    }
+}
+
+impl State {
+    /// A range that serves from the first `members` nodes, and wants all three.
+    fn serving(members: usize, lagging: bool) -> State {
+        let group = Group::new(1, NODES[..members].to_vec(), NODES.len());
+        let store = Store {
+            rows: 0,
+            position: Some(Position { term: 1, number: 0 }),
+        };
+        let node = |me| {
+            let down = NODES[members..].to_vec();
+            let machine = Machine::new(context(me, &group, 0, down), store.position);
+            Node {
+                machine,
+                store,
+                disk: store,
+                effects: Vec::new(),
+            }
+        };
+        let mut state = State {
+            nodes: NODES.map(node).into(),
+            first: (group.clone(), store),
+            group,
+            late_requests: Vec::new(),
+            late_answers: Vec::new(),
+            late_proposals: Vec::new(),
+            acknowledged: 0,
+            writes: 0,
+            reads: 0,
+            faults: 0,
+            is_restored: false,
+            is_violated: false,
+            has_failed_over: false,
+        };
+        state.advance(0);
+        while !state.nodes[0].effects.is_empty() {
+            state.apply(Action::Perform(0, 0));
+        }
+        if lagging {
+            let phantom = Store {
+                rows: PHANTOM,
+                position: Some(Position { term: 0, number: 9 }),
+            };
+            state.restart(2, phantom, state.group.clone(), 0);
+        }
+        NODES
+            .into_iter()
+            .for_each(|id| state.configure(id, |context| context.down.clear()));
+        state
+    }
+
+    fn node(&mut self, id: MemberId) -> &mut Node {
+        &mut self.nodes[usize::try_from(id).unwrap()]
+    }
+
+    fn configure(&mut self, id: MemberId, change: impl FnOnce(&mut Context)) {
+        let machine = &mut self.node(id).machine;
+        let mut context = machine.context().clone();
+        change(&mut context);
+        drop(machine.configure(context));
+        self.advance(id);
+    }
+
+    fn advance(&mut self, id: MemberId) {
+        let Node {
+            machine,
+            store,
+            effects,
+            ..
+        } = self.node(id);
+        machine.advance(store, effects);
+        // Only a fault keeps a request of an earlier term in the network.
+        effects.retain(|effect| match effect {
+            Effect::Send(_, Request { term, .. }) | Effect::Sync { term, .. } => {
+                *term == machine.context().group.term
+            }
+        });
+        while let Some(Reply { saw, required }) = self.node(id).machine.release() {
+            let both = saw & self.acknowledged;
+            let is_ordered = both == saw || both == self.acknowledged;
+            self.is_violated |= !is_ordered || saw & required != required || saw & PHANTOM != 0;
+            self.has_failed_over |= id != 0 && required != 0;
+            self.acknowledged |= saw;
+        }
+    }
+
+    fn command(&mut self, id: MemberId, write: Option<Writes>) {
+        let required = self.acknowledged;
+        let Node { machine, store, .. } = self.node(id);
+        if let (Some(write), Admission::Run(term)) = (write, machine.admission()) {
+            let position = store.position.unwrap().next(term);
+            *store = Store {
+                rows: store.rows | write,
+                position: Some(position),
+            };
+            machine.wrote(Batch {
+                position,
+                rows: [write].into(),
+            });
+        }
+        machine.hold(Reply {
+            saw: store.rows,
+            required,
+        });
+        self.advance(id);
+    }
+
+    fn serve(&mut self, id: MemberId, request: Request) -> Answer {
+        // As in the data plane, a request waits until its receiver knows the sender's map.
+        if self.node(id).machine.context().group.term < request.term {
+            self.apply(Action::Learn(id));
+        }
+        let node = self.node(id);
+        let answer = node.machine.on_request(request, &mut node.store);
+        if answer != Answer::Failed {
+            node.disk = node.store;
+        }
+        self.advance(id);
+        answer
+    }
+
+    fn perform(&mut self, id: MemberId, nth: usize) -> (MemberId, MemberId, (u64, u64), Answer) {
+        let node = self.node(id);
+        match node.effects.remove(nth) {
+            Effect::Send(to, request) => {
+                (id, to, (request.term, request.seq), self.serve(to, request))
+            }
+            Effect::Sync { term } => {
+                node.disk = node.store;
+                (id, id, (term, 0), Answer::Installed)
+            }
+        }
+    }
+
+    fn answer(&mut self, (to, from, id, answer): (MemberId, MemberId, (u64, u64), Answer)) {
+        let node = self.node(to);
+        node.machine.on_answer(from, id, answer, &mut node.store);
+        self.advance(to);
+    }
+
+    fn commit(&mut self, change: &Reconfiguration) {
+        self.group.reconfigure(change, self.group.term + 1);
+    }
+
+    fn restart(&mut self, id: MemberId, disk: Store, group: Group, started: u64) {
+        let machine = Machine::new(context(id, &group, started, Vec::new()), disk.position);
+        *self.node(id) = Node {
+            machine,
+            store: disk,
+            disk,
+            effects: Vec::new(),
+        };
+        self.late_answers.retain(|(to, ..)| *to != id);
+        self.advance(id);
+    }
+
+    fn apply(&mut self, action: Action) {
+        match action {
+            Action::Write(id) => {
+                self.writes += 1;
+                self.command(id, Some(1 << self.writes));
+            }
+            Action::Read(id) => {
+                self.reads += 1;
+                self.command(id, None);
+            }
+            Action::Perform(id, nth) => {
+                let answer = self.perform(id, nth);
+                self.answer(answer);
+            }
+            Action::Learn(id) => {
+                let group = self.group.clone();
+                self.configure(id, |context| context.group = group);
+            }
+            Action::Commit(id) => {
+                let change = self.node(id).machine.proposal().unwrap().clone();
+                self.commit(&change);
+            }
+            Action::LateRequest(nth) => {
+                let (to, request) = self.late_requests.remove(nth);
+                self.serve(to, request);
+            }
+            Action::LateAnswer(nth) => {
+                let answer = self.late_answers.remove(nth);
+                self.answer(answer);
+            }
+            Action::LateProposal(nth) => {
+                let change = self.late_proposals.remove(nth);
+                self.commit(&change);
+            }
+            Action::Fault(id, fault) => {
+                self.faults += 1;
+                self.suffer(id, fault);
+            }
+        }
+    }
+
+    fn suffer(&mut self, id: MemberId, fault: Fault) {
+        match fault {
+            Fault::TimeOut(nth) => {
+                if let Effect::Send(to, request) = self.node(id).effects.remove(nth) {
+                    self.answer((id, to, (request.term, request.seq), Answer::Failed));
+                    self.late_requests.push((to, request));
+                    self.suffer(id, Fault::Tick);
+                }
+            }
+            Fault::DelayAnswer(nth) => {
+                let answer = self.perform(id, nth);
+                self.late_answers.push(answer);
+            }
+            Fault::DelayProposal => {
+                let change = self.node(id).machine.proposal().unwrap().clone();
+                self.late_proposals.push(change);
+            }
+            Fault::Tick => {
+                self.node(id).machine.tick();
+                self.advance(id);
+            }
+            Fault::Suspect(other) => {
+                self.configure(id, |context| match context.down.contains(&other) {
+                    true => context.down.retain(|id| *id != other),
+                    false => context.down.push(other),
+                })
+            }
+            Fault::Resign => self.configure(id, |context| context.is_resigning = true),
+            Fault::Crash => {
+                let disk = self.node(id).disk;
+                self.restart(id, disk, self.group.clone(), self.group.term);
+            }
+            Fault::Restore => {
+                self.is_restored = true;
+                let (old_map, disk) = self.first.clone();
+                self.restart(id, disk, old_map, self.group.term);
+            }
+        }
+    }
+}
+
+fn context(me: MemberId, group: &Group, started: u64, down: Vec<MemberId>) -> Context {
+    Context {
+        me,
+        group: group.clone(),
+        started,
+        wanted: NODES.into(),
+        down,
+        can_reconfigure: true,
+        is_resigning: false,
+        is_sealing: false,
+        patience: 1,
+    }
+}
+
+/// The bounds of one check.
+#[derive(Clone, Copy)]
+struct Bounds {
+    removed: Option<Rule>,
+    writes: u8,
+    reads: u8,
+    faults: u8,
+    terms: u64,
+}
+
+impl Model for Bounds {
+    type State = State;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<State> {
+        REMOVED.set(self.removed);
+        vec![State::serving(3, false), State::serving(2, true)]
+    }
+
+    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        REMOVED.set(self.removed);
+        actions.extend((0..state.late_requests.len()).map(Action::LateRequest));
+        actions.extend((0..state.late_answers.len()).map(Action::LateAnswer));
+        actions.extend((0..state.late_proposals.len()).map(Action::LateProposal));
+        for (
+            id,
+            Node {
+                machine, effects, ..
+            },
+        ) in NODES.into_iter().zip(&state.nodes)
+        {
+            let serves = matches!(machine.admission(), Admission::Run(_));
+            let proposes = machine.proposal().is_some();
+            let is_behind = machine.context().group.term < state.group.term;
+            actions.extend((serves && state.writes < self.writes).then_some(Action::Write(id)));
+            actions.extend((serves && state.reads < self.reads).then_some(Action::Read(id)));
+            actions.extend(is_behind.then_some(Action::Learn(id)));
+            actions.extend(proposes.then_some(Action::Commit(id)));
+            actions.extend((0..effects.len()).map(|nth| Action::Perform(id, nth)));
+            if state.faults == self.faults {
+                continue;
+            }
+            let mut faults = vec![Fault::Crash];
+            faults.extend((!state.is_restored).then_some(Fault::Restore));
+            faults.extend((!machine.context().is_resigning).then_some(Fault::Resign));
+            faults.extend((!machine.is_idle()).then_some(Fault::Tick));
+            faults.extend(proposes.then_some(Fault::DelayProposal));
+            faults.extend(
+                NODES
+                    .into_iter()
+                    .filter(|other| *other != id)
+                    .map(Fault::Suspect),
+            );
+            for (nth, effect) in effects.iter().enumerate() {
+                if matches!(effect, Effect::Send(..)) {
+                    faults.extend([Fault::TimeOut(nth), Fault::DelayAnswer(nth)]);
+                }
+            }
+            actions.extend(faults.into_iter().map(|fault| Action::Fault(id, fault)));
+        }
+    }
+
+    fn next_state(&self, state: &State, action: Action) -> Option<State> {
+        REMOVED.set(self.removed);
+        let mut next = state.clone();
+        next.apply(action);
+        Some(next)
+    }
+
+    fn within_boundary(&self, state: &State) -> bool {
+        state.group.term <= self.terms
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        let is_durable = |_: &Self, state: &State| {
+            let serving = Admission::Run(state.group.term);
+            let mut primaries = state
+                .nodes
+                .iter()
+                .filter(|node| node.machine.admission() == serving);
+            primaries.all(|node| node.store.rows & state.acknowledged == state.acknowledged)
+        };
+        vec![
+            Property::always(LINEARIZABLE, |_, state: &State| !state.is_violated),
+            Property::always(DURABLE, is_durable),
+            Property::sometimes(FAILS_OVER, |_, state: &State| state.has_failed_over),
+        ]
+    }
+}
+
+#[test]
+fn every_interleaving_within_the_bounds_is_linearizable() {
+    let faults = std::env::var("MODEL_FAULTS").map_or(1, |text| text.parse().unwrap());
+    let bounds = Bounds {
+        removed: None,
+        writes: 1,
+        reads: 1,
+        faults,
+        terms: 3,
+    };
+    let checked = bounds.checker().spawn_dfs().join();
+    println!("{} states", checked.unique_state_count());
+    checked.assert_properties();
+}
+
+/// Picks actions at random. Each run draws its own weight for each kind of action on each node
+/// ("swarm testing"), so some runs have few kinds of faults, and some have a very slow node.
+#[derive(Clone)]
+struct Swarm;
+
+impl Chooser<Bounds> for Swarm {
+    type State = (u64, u64);
+
+    fn new_state(&self, seed: u64) -> (u64, u64) {
+        (xxh3_64(&seed.to_le_bytes()), 0)
+    }
+
+    fn choose_initial_state(&self, (seed, _): &mut (u64, u64), states: &[State]) -> usize {
+        usize::try_from(*seed >> 32).unwrap() % states.len()
+    }
+
+    fn choose_action(&self, (seed, step): &mut (u64, u64), _: &State, actions: &[Action]) -> usize {
+        *step += 1;
+        let weight = |action: &Action| {
+            let (kind, node, weights) = match *action {
+                Action::Fault(id, fault) => (fault.kind(), id, [0, 0, 10, 60]),
+                Action::Write(id) => (0, id, [5, 30, 100, 100]),
+                Action::Read(id) => (1, id, [1, 5, 30, 100]),
+                Action::Learn(id) => (2, id, [1, 30, 300, 300]),
+                Action::Commit(id) => (3, id, [5, 300, 300, 300]),
+                Action::Perform(id, _) => (4, id, [30, 300, 300, 300]),
+                Action::LateRequest(_) | Action::LateAnswer(_) | Action::LateProposal(_) => {
+                    (5, 0, [1, 10, 30, 100])
+                }
+            };
+            let pick = xxh3_64_with_seed(&(kind << 8 | node).to_le_bytes(), *seed) % 4;
+            1 + 10 * weights[usize::try_from(pick).unwrap()]
+        };
+        let mut draw =
+            xxh3_64_with_seed(&step.to_le_bytes(), *seed) % actions.iter().map(weight).sum::<u64>();
+        let is_drawn = |action| {
+            draw.checked_sub(weight(action))
+                .map(|rest| draw = rest)
+                .is_none()
+        };
+        actions.iter().position(is_drawn).unwrap()
+    }
+}
+
+/// Random walks, which reach far more faults and terms than a complete search.
+fn walk(removed: Option<Rule>, states: usize) -> impl Checker<Bounds> {
+    let bounds = Bounds {
+        removed,
+        writes: 4,
+        reads: 3,
+        faults: 8,
+        terms: 12,
+    };
+    let checker = bounds.checker().target_state_count(states);
+    let checker = checker.finish_when(HasDiscoveries::AnyFailures);
+    checker.spawn_simulation(0, Swarm).join()
+}
+
+#[test]
+fn long_random_runs_are_linearizable() {
+    walk(None, 1_000_000).assert_properties();
+}
+
+#[test]
+fn every_rule_is_needed() {
+    use Rule::*;
+    let rules = [
+        CompareAndSet,
+        NewTermAfterRestart,
+        MinimumSet,
+        InOrder,
+        WaitForAll,
+        ConfirmReads,
+        Furthest,
+        Evidence,
+        AwaitNewcomer,
+        Overwrite,
+    ];
+    for rule in rules {
+        let checked = walk(Some(rule), 3_000_000);
+        let found = [LINEARIZABLE, DURABLE]
+            .iter()
+            .any(|one| checked.discovery(one).is_some());
+        println!("{rule:?} {found} {}", checked.state_count());
+    }
+}

@@ -1,0 +1,222 @@
+//! The state of a primary in one term: its followers, its own disk, and whether it serves.
+
+use std::collections::BTreeMap;
+
+use super::follower::{Follower, Source};
+use super::window::Window;
+use super::{Answer, Context, Effect, MemberId, Position, Report, Request, Rows, Rule, applies};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Primary {
+    pub(super) followers: BTreeMap<MemberId, Follower>,
+    /// All members have been in sync in this term (rule 6).
+    pub(super) is_open: bool,
+    /// It has proposed to seal the range, and must not write again in this term.
+    pub(super) is_sealing: bool,
+    /// Ticks since the term began, counted up to the patience.
+    pub(super) age: u16,
+    pub(super) disk: Disk,
+    /// The number of followers that it has had.
+    followed: u32,
+}
+
+/// The primary's own copy, which replies wait for like any other.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Disk {
+    durable: Option<Position>,
+    confirmed: u64,
+    /// The ticket and position of the sync in flight.
+    syncing: Option<(u64, Option<Position>)>,
+    /// The last sync failed, and the next one waits for a tick.
+    has_failed: bool,
+    waited: u16,
+}
+
+impl Disk {
+    pub(super) fn is_slow(&self, patience: u16) -> bool {
+        self.waited >= patience
+    }
+}
+
+impl Primary {
+    /// Keeps a follower for each other member and for each wanted node that is up.
+    pub(super) fn follow(&mut self, context: &Context) {
+        let Context {
+            me,
+            group,
+            wanted,
+            down,
+            ..
+        } = context;
+        let up = wanted.iter().filter(|id| !down.contains(id));
+        let others = || {
+            group
+                .members
+                .iter()
+                .chain(up.clone())
+                .filter(|id| *id != me)
+        };
+        self.followers
+            .retain(|id, one| one.is_newcomer || others().any(|other| other == id));
+        for id in others() {
+            self.followers.entry(*id).or_insert_with(|| {
+                self.followed += 1;
+                Follower::new(self.followed)
+            });
+        }
+    }
+
+    pub(super) fn backups<'a>(
+        &'a self,
+        context: &'a Context,
+    ) -> impl Iterator<Item = (MemberId, &'a Follower)> {
+        let backups = context.group.members.iter().skip(1);
+        backups.filter_map(|id| Some((*id, self.followers.get(id)?)))
+    }
+
+    /// The followers that replies wait for (rules 4 and 7).
+    fn awaited<'a>(&'a self, context: &'a Context) -> impl Iterator<Item = &'a Follower> {
+        let is_awaited = |(id, one): &(&MemberId, &Follower)| {
+            context.group.members.contains(id) || one.is_newcomer && applies(Rule::AwaitNewcomer)
+        };
+        self.followers.iter().filter(is_awaited).map(|(_, one)| one)
+    }
+
+    /// The backup with the furthest position, if that is beyond `own` (rule 6).
+    pub(super) fn further(&self, context: &Context, own: Option<Position>) -> Option<MemberId> {
+        let positions = self
+            .backups(context)
+            .filter_map(|(id, one)| Some((one.report?.position, id)));
+        let (position, id) = positions.max()?;
+        (position > own && applies(Rule::Furthest)).then_some(id)
+    }
+
+    /// Whether the primary's rows are known to include every acknowledged write.
+    ///
+    /// Any member's would, but a restarted node may have been restored from an old copy. While
+    /// members are silent it therefore takes a trusted copy, or two restarted ones.
+    pub(super) fn is_complete(&self, context: &Context, own: Report) -> bool {
+        if self.is_open {
+            return true;
+        }
+        let reports = || self.backups(context).map(|(_, one)| one.report);
+        let copies = || {
+            reports()
+                .flatten()
+                .chain([own])
+                .filter(|one| one.position.is_some())
+        };
+        let has_evidence = reports().all(|report| report.is_some())
+            || copies().any(|copy| copy.trusted || !applies(Rule::Evidence))
+            || copies().count() >= 2;
+        has_evidence && self.further(context, own.position).is_none()
+    }
+
+    /// The last ticket whose reply may leave.
+    pub(super) fn confirmed(&self, context: &Context) -> u64 {
+        let awaited = self.awaited(context).map(|one| one.confirmed);
+        let all = awaited.chain([self.disk.confirmed]);
+        let confirmed = if applies(Rule::WaitForAll) {
+            all.min()
+        } else {
+            all.max()
+        };
+        confirmed.filter(|_| self.is_open).unwrap_or(0)
+    }
+
+    /// Whether every member has all that the primary has written.
+    pub(super) fn is_drained(&self, context: &Context) -> bool {
+        let is_synced = self.disk.syncing.is_none() && !self.disk.has_failed;
+        is_synced && self.awaited(context).all(Follower::is_idle)
+    }
+
+    pub(super) fn tick(&mut self, patience: u16) {
+        self.age = patience.min(self.age + 1);
+        self.followers
+            .values_mut()
+            .for_each(|one| one.tick(patience));
+        if std::mem::take(&mut self.disk.has_failed) || self.disk.syncing.is_some() {
+            self.disk.waited = patience.min(self.disk.waited + 1);
+        }
+    }
+
+    pub(super) fn on_answer(
+        &mut self,
+        context: &Context,
+        (from, seq): (MemberId, u64),
+        answer: Answer,
+        window: &Window,
+        rows: &mut impl Rows,
+    ) {
+        if let Some(follower) = self.followers.get_mut(&from) {
+            follower.on_answer(seq, answer, window, rows);
+        } else if let Some((ticket, durable)) = self.disk.syncing.take_if(|_| from == context.me) {
+            match answer {
+                Answer::Installed => {
+                    self.disk = Disk {
+                        durable,
+                        confirmed: ticket,
+                        ..Disk::default()
+                    }
+                }
+                _ => self.disk.has_failed = true,
+            }
+        }
+    }
+
+    /// Sends whatever is due. `ticket` is that of the last reply which is held.
+    pub(super) fn advance(
+        &mut self,
+        context: &Context,
+        (is_complete, ticket): (bool, u64),
+        window: &mut Window,
+        rows: &mut impl Rows,
+        effects: &mut Vec<Effect>,
+    ) {
+        let (term, position) = (context.group.term, window.position());
+        if self.disk.durable == position {
+            self.disk.confirmed = ticket;
+        } else if self.disk.syncing.is_none() && !self.disk.has_failed {
+            self.disk.syncing = Some((ticket, position));
+            effects.push(Effect::Sync { term });
+        }
+
+        let settled = self.trim(context, window);
+        let source = Source {
+            window,
+            is_complete,
+            ticket,
+            settled,
+        };
+        for (id, follower) in &mut self.followers {
+            let is_member = context.group.members.contains(id);
+            follower.is_newcomer |= !is_member && context.can_reconfigure && follower.is_in_sync();
+
+            if !context.down.contains(id)
+                && let Some((seq, body)) = follower.next(&source, rows)
+            {
+                effects.push(Effect::Send(*id, Request { term, seq, body }));
+            }
+        }
+
+        let in_sync = self.backups(context).all(|(_, one)| one.is_in_sync());
+        self.is_open |=
+            is_complete && in_sync && context.group.is_enough(context.group.members.len());
+    }
+
+    /// Drops the batches that nobody needs. Returns the last number that every member has.
+    fn trim(&self, context: &Context, window: &mut Window) -> u64 {
+        let number = |at: Option<Position>| at.map_or(0, |at| at.number);
+        let awaited = self.awaited(context).map(Follower::at);
+        let settled = awaited
+            .chain([self.disk.durable])
+            .map(number)
+            .min()
+            .unwrap_or(0);
+        // A copy that is not in sync must not hold commands up. It starts over instead.
+        let others = self.followers.values().filter_map(Follower::at);
+        let others = others.filter(|_| !window.is_half_full());
+        window.trim(others.fold(settled, |least, at| least.min(at.number)));
+        settled
+    }
+}

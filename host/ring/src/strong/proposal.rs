@@ -1,0 +1,138 @@
+//! Decides which change of its group a node proposes.
+//!
+//! A proposal may be committed at any time until its term ends, so each must stay safe for that
+//! long, whatever its node does next.
+
+use super::primary::Primary;
+use super::{Context, MemberId, Reconfiguration, Report};
+
+/// What a primary wants of the next term.
+pub(super) enum Intent {
+    /// No change.
+    Stay,
+    /// This change, at once.
+    Change(Reconfiguration),
+    /// These members with another primary, once the running commands are answered.
+    HandOver(Reconfiguration),
+    /// The end of the range, once every member has every batch.
+    Seal,
+}
+
+/// `members` with `primary` in front.
+fn led_by(primary: MemberId, members: &[MemberId]) -> Vec<MemberId> {
+    let others = members.iter().copied().filter(|id| *id != primary);
+    std::iter::once(primary).chain(others).collect()
+}
+
+/// Removes the members that `goes` picks, except the primary, for as long as enough remain.
+fn shrink(context: &Context, members: &mut Vec<MemberId>, goes: impl Fn(MemberId) -> bool) {
+    while context.group.is_enough(members.len() - 1)
+        && let Some(at) = members
+            .iter()
+            .rposition(|id| goes(*id))
+            .filter(|at| *at > 0)
+    {
+        members.remove(at);
+    }
+}
+
+/// The proposal of a node that does not lead. `in_sync` says that it has followed this term.
+pub(super) fn of_follower(
+    context: &Context,
+    own: Report,
+    in_sync: bool,
+) -> Option<Reconfiguration> {
+    let Context {
+        me,
+        group,
+        wanted,
+        down,
+        ..
+    } = context;
+    let first_up = |ids: &[MemberId]| ids.iter().find(|id| !down.contains(id)) == Some(me);
+    let mut members = group.members.clone();
+    match group.primary() {
+        _ if group.sealed.is_some() && context.is_sealing => return None,
+        None if !first_up(wanted) || context.is_resigning => return None,
+        None if group.term == 0 => members.push(*me),
+        // The whole set is lost. The furthest of the remaining copies will lead.
+        None => members.extend(wanted.iter().filter(|id| !down.contains(id))),
+        Some(primary) if primary != *me && first_up(&members) => {
+            members = led_by(*me, &members);
+            if own.trusted && own.position.is_some() {
+                shrink(context, &mut members, |id| down.contains(&id));
+            }
+        }
+        Some(_) if !context.takes_part() && (members.contains(me) || context.may_join()) => {}
+        Some(_) if context.is_resigning && in_sync => {
+            shrink(context, &mut members, |id| id == *me);
+            if members == group.members {
+                return None;
+            }
+        }
+        Some(_) => return None,
+    }
+    Some(group.with_members(members))
+}
+
+/// The intent of a primary that has released the replies up to ticket `released`.
+pub(super) fn of_primary(
+    context: &Context,
+    primary: &Primary,
+    own: Report,
+    released: u64,
+) -> Intent {
+    let group = &context.group;
+    if !primary.is_open
+        && let Some(further) = primary.further(context, own.position)
+    {
+        return Intent::Change(group.with_members(led_by(further, &group.members)));
+    }
+    if !primary.is_complete(context, own) {
+        return Intent::Stay;
+    }
+
+    let is_failing = |id: MemberId| {
+        let follower = primary.followers.get(&id);
+        context.down.contains(&id) || follower.is_some_and(|one| one.is_slow(context.patience))
+    };
+    let newcomers = || primary.followers.iter().filter(|(_, one)| one.is_newcomer);
+    let ready = newcomers().filter(|(id, one)| one.confirmed >= released && !is_failing(**id));
+    let mut members = group.members.clone();
+    members.extend(ready.map(|(id, _)| *id));
+    shrink(context, &mut members, is_failing);
+    if context.wanted.iter().all(|id| members.contains(id)) {
+        shrink(context, &mut members, |id| !context.wanted.contains(&id));
+    }
+    // Only a new term ends the wait for a newcomer, or the promise not to write.
+    let is_stuck =
+        newcomers().any(|(id, _)| is_failing(*id)) || primary.is_sealing && !context.is_sealing;
+    if members != group.members || is_stuck {
+        return Intent::Change(group.with_members(members));
+    }
+    if context.is_sealing && primary.is_open {
+        return Intent::Seal;
+    }
+
+    let is_fit = |id: &&MemberId| {
+        let is_in_sync = primary
+            .followers
+            .get(id)
+            .is_some_and(|one| one.is_in_sync());
+        members.contains(id) && (**id == context.me || is_in_sync && !is_failing(**id))
+    };
+    let resigns = context.is_resigning && group.is_enough(members.len() - 1);
+    let mut candidates = context.wanted.iter().chain(&members).filter(is_fit);
+    match candidates.find(|id| !resigns || **id != context.me) {
+        // The preferred primary may have just returned, and some members may not see it yet.
+        Some(&next) if next != context.me && (resigns || primary.age >= context.patience) => {
+            let mut members = led_by(next, &members);
+            members.retain(|id| !resigns || *id != context.me);
+            match primary.disk.is_slow(context.patience) && resigns {
+                true => Intent::Change(group.with_members(members)),
+                false => Intent::HandOver(group.with_members(members)),
+            }
+        }
+        _ => Intent::Stay,
+    }
+}

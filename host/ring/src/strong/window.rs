@@ -1,0 +1,74 @@
+//! The last batches of a copy, from which another one can catch up without comparing rows.
+
+use std::collections::VecDeque;
+
+use super::{Batch, Position};
+
+/// A primary runs no command while its window is larger than this.
+const BYTES_MAX: usize = 4 << 20;
+/// Counted for each batch besides its rows, which bounds their number.
+const BATCH_OVERHEAD: usize = 256;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Window {
+    /// The position before the first batch.
+    base: Option<Position>,
+    batches: VecDeque<Batch>,
+    bytes: usize,
+}
+
+impl Window {
+    pub(super) fn at(base: Option<Position>) -> Window {
+        Window {
+            base,
+            batches: VecDeque::new(),
+            bytes: 0,
+        }
+    }
+
+    /// The position of the copy.
+    pub(super) fn position(&self) -> Option<Position> {
+        self.batches.back().map(|last| last.position).or(self.base)
+    }
+
+    pub(super) fn push(&mut self, batch: Batch) {
+        self.bytes += batch.rows.len() + BATCH_OVERHEAD;
+        self.batches.push_back(batch);
+    }
+
+    /// The batches after `position`, if this copy has been there and still has them.
+    pub(super) fn since(&self, position: Position) -> Option<Vec<Batch>> {
+        let seen = self
+            .batches
+            .partition_point(|one| one.position.number <= position.number);
+        let reached = match seen.checked_sub(1) {
+            Some(last) => self.batches.get(last).map(|batch| batch.position),
+            None => self.base,
+        };
+        (reached == Some(position)).then(|| self.batches.range(seen..).cloned().collect())
+    }
+
+    /// Drops the batches up to a number.
+    pub(super) fn trim(&mut self, number: u64) {
+        while let Some(batch) = self
+            .batches
+            .pop_front_if(|one| one.position.number <= number)
+        {
+            self.bytes -= batch.rows.len() + BATCH_OVERHEAD;
+            self.base = Some(batch.position);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes > BYTES_MAX
+    }
+
+    /// Whether to stop keeping batches for copies that are not in sync.
+    pub(super) fn is_half_full(&self) -> bool {
+        self.bytes > BYTES_MAX / 2
+    }
+}

@@ -1,0 +1,81 @@
+//! Idempotency tokens: a command that is sent again with the same token is applied once.
+//!
+//! The command's reply is stored with its writes. Before that, the token is claimed for the command
+//! in the token's own range, so that its use for any other command or key is noticed.
+
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode_protocol::descriptor::CommandSpec;
+use vnode_ring::{HashId, KeyHash};
+
+/// The longest token.
+const TOKEN_BYTES_MAX: usize = 256;
+
+/// A client's token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Token(KeyHash);
+
+fn digest(first: &[u8], second: &[u8]) -> KeyHash {
+    HashId::EtfSha1.hash(first, second)
+}
+
+impl Token {
+    /// Checks a token as the client wrote it.
+    ///
+    /// # Errors
+    /// When it is empty or too long.
+    pub fn new(text: &[u8]) -> Result<Token, Failure> {
+        match text.len() {
+            1..=TOKEN_BYTES_MAX => Ok(Token(digest(b"token", text))),
+            bytes => Err(Failure::Usage(format!(
+                "an idempotency token has 1 to {TOKEN_BYTES_MAX} bytes, and this one has {bytes}"
+            ))),
+        }
+    }
+
+    /// Refuses a token that could not keep its promise.
+    pub(super) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure> {
+        if service.mode() == vnode_ring::service::Mode::Causal {
+            return Err(Failure::Usage(format!(
+                "an idempotency token needs a strong service, and {0} is causal; see `host service \
+                 set {0} --consistency strong`",
+                service.name()
+            )));
+        }
+        match spec.covers() && spec.writes() {
+            true => Err(Failure::Usage(
+                "a coverage command takes no idempotency token".into(),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// The hash at which the token is claimed.
+    pub(super) fn hash(self) -> u64 {
+        self.0.prefix()
+    }
+
+    /// The request id of the claim, for `None`, or of the nth part of the command.
+    pub(super) fn id(self, part: Option<usize>) -> u64 {
+        let part = part.map_or(0, |nth| nth as u64 + 1);
+        digest(&self.0.0, &part.to_le_bytes()).prefix()
+    }
+}
+
+/// What a token is claimed for, as a RESP value.
+pub(super) fn fingerprint(spec: &CommandSpec, words: &CommandArgs) -> Vec<u8> {
+    let name = digest(b"command", spec.name.as_bytes());
+    let all = words.args().fold(name, |all, word| digest(&all.0, word));
+    format!("+{all}\r\n").into_bytes()
+}
+
+/// The error for a token that was claimed for something else.
+pub(super) fn reused() -> Failure {
+    Failure::Refused {
+        code: "IDREUSED".into(),
+        message: "this idempotency token was used with another command or other arguments; use a \
+                  new token for each operation"
+            .into(),
+    }
+}

@@ -1,0 +1,207 @@
+//! A node's part in strong services, around the protocol that their vnodes run.
+//!
+//! - [`Controller`] turns each view into the layouts of the services.
+//! - [`control`] is the task that ticks busy vnodes and commits their proposals.
+//! - `routing` takes commands to primaries, and carries the protocol's messages.
+//! - [`health`] sums up the ranges for operators.
+
+pub mod control;
+pub mod health;
+pub(crate) mod routing;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::request::{Consistency, Replies, ReplyTo, Request, Work};
+use vnode::service::Service;
+use vnode::strong::Event;
+use vnode::strong::coordination::{Conditions, Identity, Layout};
+use vnode_ring::strong::{self, MemberId};
+use vnode_ring::{PartitionId, Role, View};
+
+use crate::Runtime;
+use crate::replication::state::member_number;
+use crate::scheduler::inbox::Message;
+use crate::scheduler::vnodes::with_vnode;
+
+/// Owns what this node knows about itself as a member of in-sync sets.
+#[derive(Default)]
+pub struct Controller {
+    state: Mutex<State>,
+    /// Wakes the control task.
+    wake: Arc<Notify>,
+    /// Its copies have been in sync since it started.
+    has_caught_up: AtomicBool,
+}
+
+#[derive(Clone, Copy, Default)]
+struct State {
+    /// Set once the node has registered its start.
+    identity: Option<Identity>,
+    is_stopping: bool,
+    is_unwell: bool,
+}
+
+impl Controller {
+    /// This node's identity, if it has registered in the cluster of `view` and caught up with that.
+    fn identity(&self, view: &View) -> Option<Identity> {
+        self.state.lock().identity.filter(|identity| {
+            identity.cluster == Identity::cluster_of(view.map())
+                && Some(identity.me) == member_number(view)
+                && identity.started <= view.map().epoch()
+        })
+    }
+
+    /// Whether the node has the copies that it should have, as far as the cluster allows.
+    ///
+    /// Without a majority it cannot catch up, but must count as ready: an orchestrator may start
+    /// the next node only then.
+    pub fn is_ready(&self, view: &View) -> bool {
+        let up = view.nodes().iter().filter(|node| view.is_up(node)).count();
+        self.has_caught_up.load(Ordering::Relaxed)
+            || view.map().groups().is_empty()
+            || up <= view.nodes().len() / 2
+    }
+}
+
+/// The member numbers of the nodes that are not up.
+pub(crate) fn down(view: &View) -> Vec<MemberId> {
+    let members = view.map().members().iter();
+    members
+        .filter(|(name, _)| !view.is_up(name))
+        .map(|(_, member)| member.card.number)
+        .collect()
+}
+
+/// Gives the strong services their layouts under `view`, and tells their vnodes. The caller holds
+/// the scheduler's topology, and has not published the view yet.
+pub fn follow(runtime: &Runtime, view: &View) {
+    let (controller, map) = (&runtime.strong, view.map());
+    let identity = controller
+        .identity(view)
+        .filter(|_| !map.groups().is_empty());
+    let State {
+        is_stopping,
+        is_unwell,
+        ..
+    } = *controller.state.lock();
+    let conditions = Conditions {
+        down: down(view),
+        can_reconfigure: view.claimant().is_some_and(|claimant| view.is_up(claimant)),
+        is_resigning: is_stopping || is_unwell,
+        is_sealing: identity.is_some() && map.is_sealing(),
+    };
+    let mut placements = BTreeMap::new();
+    for service in runtime.services() {
+        let known = map
+            .groups()
+            .get(service.name())
+            .zip(map.services().get(service.name()));
+        let layout = identity.zip(known).map(|(identity, (groups, entry))| {
+            let n = entry.settings.replicas();
+            Layout {
+                identity,
+                map: Arc::clone(map),
+                groups: Arc::clone(groups),
+                placement: Arc::clone(
+                    placements
+                        .entry(n)
+                        .or_insert_with(|| Arc::new(map.placement(n))),
+                ),
+                is_replicated: groups
+                    .all()
+                    .iter()
+                    .all(|group| group.is_enough(group.members.len())),
+                conditions: conditions.clone(),
+            }
+        });
+        if service.coordination.set_layout(layout, &controller.wake) {
+            // The ranges of a new ring are told when they begin to serve.
+            for range in runtime.ring_size().partitions() {
+                notify(runtime, service, range, &Event::Changed);
+            }
+        }
+    }
+}
+
+/// A request of the protocol itself, which belongs to no command.
+fn request(
+    service: u16,
+    range: PartitionId,
+    (work, word): (Work, Vec<u8>),
+    within: Duration,
+) -> Box<Request> {
+    Box::new(Request {
+        service,
+        work,
+        command: 0,
+        partition: range,
+        range,
+        hash: 0,
+        words: CommandArgs::one(word.into()),
+        now_ms: 0,
+        id: 0,
+        alone: false,
+        role: Role::Fallback,
+        consistency: Consistency::single(within),
+        trace: None,
+        tries: u8::MAX,
+        arrived: Instant::now(),
+        reply_to: ReplyTo::Nobody,
+    })
+}
+
+/// A request that tells a local vnode of an event, however late.
+fn notification(service: u16, range: PartitionId, event: &Event) -> Box<Request> {
+    request(
+        service,
+        range,
+        (Work::Notify, strong::encode(event)),
+        Duration::MAX,
+    )
+}
+
+/// Tells the local vnode of a range of an event.
+pub fn notify(runtime: &Runtime, service: &Service, range: PartitionId, event: &Event) {
+    let cell = runtime.scheduler.cell(service.index.into(), range);
+    if let Some(inbox) = runtime
+        .scheduler
+        .inboxes()
+        .get(runtime.scheduler.executor_of(cell))
+    {
+        inbox.send(Message::Here(notification(service.index, range, event)));
+    }
+}
+
+/// Has the vnode of a cell that is about to be removed fail the replies that it holds.
+pub fn retire(runtime: &Runtime, cell: usize, vnode: &mut vnode::Vnode) {
+    let mut replies = Replies::default();
+    vnode.retire_copy(&mut replies);
+    deliver(runtime, cell, replies);
+}
+
+/// Has an executor send what a vnode has produced out of turn.
+pub fn deliver(runtime: &Runtime, cell: usize, replies: Replies) {
+    if let Some(inbox) = runtime
+        .scheduler
+        .inboxes()
+        .get(runtime.scheduler.executor_of(cell))
+    {
+        inbox.send(Message::Returned(cell, replies));
+    }
+}
+
+/// [`retire`] for a vnode that is still in its cell.
+///
+/// # Errors
+/// When the node is stopping.
+pub async fn retire_in_place(runtime: &Runtime, cell: usize) -> Result<(), Failure> {
+    with_vnode(runtime, cell, |vnode| retire(runtime, cell, vnode)).await
+}

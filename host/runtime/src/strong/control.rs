@@ -1,0 +1,317 @@
+//! The control task of strong services. It is idle unless a vnode has something under way.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use vnode::service::Service;
+use vnode::strong::Event;
+use vnode::strong::coordination::{Identity, PATIENCE};
+use vnode_ring::strong::{Group, Proposal};
+use vnode_ring::{MapEvent, PartitionId, View};
+use vnode_store::{Commit, Verdict};
+
+use super::{State, notify};
+use crate::peer::rpc::{self, Rpc};
+use crate::replication::state::{member_number, peers_up};
+use crate::{Runtime, join_all};
+
+/// The interval of the vnodes' timers.
+const TICK: Duration = Duration::from_millis(100);
+/// How long a node stays out of the in-sync sets after its disk was too slow.
+const REST: Duration = Duration::from_secs(5);
+/// The most reconfigurations in one event.
+const CHANGES_MAX: usize = 4096;
+/// How long proposals are collected, since those of one failure come within moments.
+const COLLECT_FOR: Duration = Duration::from_millis(2);
+/// Time for a stopping node to hand its ranges over, and how often it checks.
+const RESIGN_WITHIN: Duration = Duration::from_secs(5);
+const RESIGN_POLL: Duration = Duration::from_millis(5);
+
+/// Runs for as long as the node does.
+pub async fn run(runtime: Arc<Runtime>) {
+    let proposed = tokio::sync::Notify::new();
+    tokio::join!(tick(&runtime, &proposed), propose(&runtime, &proposed));
+}
+
+fn strong_services(runtime: &Runtime) -> impl Iterator<Item = &Arc<Service>> {
+    runtime
+        .registry
+        .all()
+        .filter(|service| service.is_strong() && !service.is_retired())
+}
+
+/// Changes the node's state and passes that on to the vnodes.
+fn update(runtime: &Runtime, change: impl FnOnce(&mut State)) {
+    let _topology = runtime.scheduler.topology();
+    change(&mut runtime.strong.state.lock());
+    super::follow(runtime, &runtime.view());
+}
+
+async fn tick(runtime: &Runtime, proposed: &tokio::sync::Notify) {
+    let (mut views, mut disk) = (runtime.router.views(), DiskWatch::default());
+    let mut next: Option<Instant> = None;
+    loop {
+        proposed.notify_one();
+        let view = Arc::clone(&views.borrow_and_update());
+        if next.take_if(|next| *next <= Instant::now()).is_some() {
+            tick_vnodes(runtime);
+            disk.check(runtime);
+            check_caught_up(runtime, &view);
+        }
+        let is_catching_up = !runtime.strong.has_caught_up.load(Ordering::Relaxed)
+            && !view.map().groups().is_empty();
+        if is_catching_up
+            || disk.is_busy()
+            || strong_services(runtime).any(|one| one.coordination.wants_ticks())
+        {
+            next.get_or_insert_with(|| Instant::now() + TICK);
+        }
+        tokio::select! {
+            biased;
+            () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {}
+            () = runtime.strong.wake.notified() => {}
+            changed = views.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+fn status(runtime: &Runtime, service: &Service, range: PartitionId) -> vnode::strong::Status {
+    let cell = runtime
+        .scheduler
+        .cells()
+        .lock(runtime.scheduler.cell(service.index.into(), range));
+    cell.and_then(|cell| cell.strong_status())
+        .unwrap_or_default()
+}
+
+fn tick_vnodes(runtime: &Runtime) {
+    for service in strong_services(runtime).filter(|service| service.coordination.take_ticks()) {
+        for range in runtime.ring_size().partitions() {
+            let cell = runtime
+                .scheduler
+                .cells()
+                .lock(runtime.scheduler.cell(service.index.into(), range));
+            // The status of a vnode that is running may be outdated.
+            if cell.is_some_and(|cell| {
+                cell.is_taken() || cell.strong_status().is_some_and(|one| one.is_busy)
+            }) {
+                notify(runtime, service, range, &Event::Tick);
+            }
+        }
+    }
+}
+
+/// Notes once that the node is in sync wherever it is wanted. A range with a member that is down
+/// may have to wait for that member, so it does not count.
+fn check_caught_up(runtime: &Runtime, view: &View) {
+    let has_caught_up = &runtime.strong.has_caught_up;
+    let is_done = |service: &Arc<Service>| {
+        service.coordination.layout().is_some_and(|layout| {
+            let ranges = layout
+                .map
+                .ring()
+                .size()
+                .partitions()
+                .zip(layout.groups.all());
+            ranges
+                .zip(layout.placement.iter())
+                .all(|((range, group), wanted)| {
+                    !wanted.contains(&layout.identity.me)
+                        || group
+                            .members
+                            .iter()
+                            .any(|id| layout.conditions.down.contains(id))
+                        || status(runtime, service, range).is_in_sync
+                })
+        })
+    };
+    if !has_caught_up.load(Ordering::Relaxed)
+        && runtime.strong.identity(view).is_some()
+        && strong_services(runtime).all(is_done)
+    {
+        has_caught_up.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Takes the node out of the in-sync sets while its store cannot keep up.
+#[derive(Default)]
+struct DiskWatch {
+    /// A commit that is not durable yet, and for how many ticks that has been so.
+    awaited: Option<(Commit, u16)>,
+    unwell_until: Option<Instant>,
+}
+
+impl DiskWatch {
+    fn is_busy(&self) -> bool {
+        self.awaited.is_some() || self.unwell_until.is_some()
+    }
+
+    fn check(&mut self, runtime: &Runtime) {
+        let is_pending =
+            |commit: &Commit| runtime.acknowledge.verdict_for(*commit, true) != Verdict::Now;
+        let last = strong_services(runtime)
+            .map(|service| service.coordination.awaited())
+            .max();
+        self.awaited = match self.awaited.filter(|(commit, _)| is_pending(commit)) {
+            Some((commit, ticks)) => Some((commit, ticks.saturating_add(1))),
+            None => last.filter(is_pending).map(|commit| (commit, 1)),
+        };
+        let now = Instant::now();
+        if self.awaited.is_some_and(|(_, ticks)| ticks >= PATIENCE)
+            || runtime.peer_health.is_read_only()
+        {
+            self.unwell_until = Some(now + REST);
+        }
+        self.unwell_until.take_if(|until| *until <= now);
+        let is_unwell = self.unwell_until.is_some();
+        if is_unwell != runtime.strong.state.lock().is_unwell {
+            if is_unwell {
+                tracing::warn!(
+                    "the disk is slow or failing; leaving the in-sync sets of strong services"
+                );
+            }
+            update(runtime, |state| state.is_unwell = is_unwell);
+        }
+    }
+}
+
+async fn propose(runtime: &Runtime, proposed: &tokio::sync::Notify) {
+    loop {
+        proposed.notified().await;
+        while let Some(done) = propose_next(runtime).await {
+            if let Err(why) = done {
+                tracing::debug!(why, "cannot reconfigure strong ranges; retrying");
+                sleep(TICK).await;
+            }
+        }
+    }
+}
+
+/// Registers the node or commits the vnodes' proposals. `None` if there is nothing to do.
+async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
+    let view = runtime.view();
+    let me = member_number(&view).filter(|_| !view.map().groups().is_empty())?;
+    let is_registered = runtime.strong.identity(&view).is_some();
+    if is_registered && proposals(runtime).is_empty() {
+        return None;
+    }
+    sleep(COLLECT_FOR).await;
+    // A node that is joining still has the view of the cluster that it left.
+    let is_current = || runtime.cluster.me().cluster() == Some(view.map().cluster());
+    if !is_current() || runtime.replica_state.is_quarantined() {
+        return Some(Err("this node cannot take part yet".into()));
+    }
+    let proposals = if is_registered {
+        proposals(runtime)
+    } else {
+        Vec::new()
+    };
+    warn_of_lost_sets(&view, &proposals);
+    let epoch = match runtime
+        .cluster
+        .propose(MapEvent::Reconfigured(proposals))
+        .await
+    {
+        Ok(epoch) => epoch,
+        Err(error) => return Some(Err(error.to_string())),
+    };
+    let mut views = runtime.router.views();
+    let seen = timeout(
+        RESIGN_WITHIN,
+        views.wait_for(|view| view.map().epoch() >= epoch),
+    )
+    .await
+    .is_ok();
+    if !is_registered && seen && is_current() {
+        let identity = Identity {
+            cluster: Identity::cluster_of(view.map()),
+            me,
+            started: epoch,
+        };
+        update(runtime, |state| state.identity = Some(identity));
+    }
+    // A proposal that changed nothing must not be repeated in a tight loop.
+    let has_changed = !is_registered || epoch > view.map().epoch();
+    Some(
+        has_changed
+            .then_some(())
+            .ok_or_else(|| "the map ignored the proposals".into()),
+    )
+}
+
+fn proposals(runtime: &Runtime) -> Vec<Proposal> {
+    let mut room = CHANGES_MAX;
+    let proposal = |service: &Arc<Service>| {
+        let mut changes = service.coordination.proposals();
+        changes.truncate(room);
+        room -= changes.len();
+        let service = service.storage_name().to_owned();
+        (!changes.is_empty()).then_some(Proposal { service, changes })
+    };
+    strong_services(runtime).filter_map(proposal).collect()
+}
+
+fn warn_of_lost_sets(view: &View, proposals: &[Proposal]) {
+    for Proposal { service, changes } in proposals {
+        let groups = view
+            .map()
+            .groups()
+            .get(service.split('#').next().unwrap_or_default());
+        let is_lost = |group: &&Group| group.term > 0 && group.members.is_empty();
+        let lost = changes
+            .iter()
+            .filter_map(|(range, _)| groups?.of(*range).filter(is_lost));
+        if let count @ 1.. = lost.count() {
+            tracing::error!(
+                service,
+                "{count} ranges have lost their whole in-sync set; they continue from the furthest \
+                 remaining copy, and acknowledged writes may be lost"
+            );
+        }
+    }
+}
+
+/// Hands this node's ranges to other members before it stops, and waits until they route
+/// accordingly. It gives up after a few seconds, and at once if the map cannot change.
+pub async fn resign(runtime: &Runtime) {
+    update(runtime, |state| state.is_stopping = true);
+    let can_leave = |view: &View| {
+        let Some(me) = runtime.strong.identity(view).map(|identity| identity.me) else {
+            return false;
+        };
+        let down = super::down(view);
+        let mut groups = view.map().groups().values().flat_map(|groups| groups.all());
+        let has_majority = down.len() < view.nodes().len().div_ceil(2);
+        has_majority
+            && groups.any(|group| {
+                let others = group
+                    .members
+                    .iter()
+                    .filter(|id| **id != me && !down.contains(id));
+                group.members.contains(&me) && group.is_enough(others.count())
+            })
+    };
+    let resigned = async {
+        while can_leave(&runtime.view()) {
+            sleep(RESIGN_POLL).await;
+        }
+        let view = runtime.view();
+        let Some(service) = view.map().groups().keys().next() else {
+            return;
+        };
+        let request = Rpc::Applied(service.clone(), view.map().epoch());
+        let await_peer = async |peer| {
+            while let Ok(Some(Err(_))) =
+                rpc::call_optional::<Result<(), String>>(runtime, peer, &request).await
+            {
+                sleep(RESIGN_POLL).await;
+            }
+        };
+        join_all(peers_up(&view).map(await_peer).collect()).await;
+    };
+    if timeout(RESIGN_WITHIN, resigned).await.is_err() {
+        tracing::warn!("stopping before all strong ranges were handed over");
+    }
+}

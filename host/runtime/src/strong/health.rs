@@ -1,0 +1,47 @@
+//! Sums up the in-sync sets of strong services, from a view alone.
+
+use vnode_ring::View;
+
+use crate::replication::state::member_number;
+
+/// The ranges of one strong service.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RangeCounts {
+    /// All of them.
+    pub total: usize,
+    /// Those with too few members that are up, which refuse commands.
+    pub unavailable: usize,
+    /// Those whose in-sync set lacks a node that should hold them.
+    pub degraded: usize,
+    /// Those that are being copied to a node that is up, or taken from one.
+    pub moving: usize,
+    /// Those of which this node is the primary.
+    pub primary_here: usize,
+    /// Those whose in-sync set has this node.
+    pub in_sync_here: usize,
+}
+
+/// The counts of each strong service, by its name.
+pub fn counts(view: &View) -> Vec<(&str, RangeCounts)> {
+    let (map, down, me) = (view.map(), super::down(view), member_number(view));
+    let services = map.groups().iter().map(|(name, groups)| {
+        let n = map
+            .services()
+            .get(name)
+            .map_or(1, |entry| entry.settings.replicas());
+        let mut counts = RangeCounts::default();
+        for (group, wanted) in groups.all().iter().zip(map.placement(n)) {
+            let up = group.members.iter().filter(|id| !down.contains(id)).count();
+            let is_missing = |id| !group.members.contains(id) && !down.contains(id);
+            let has_extra = group.has_all(&wanted) && group.members.len() > wanted.len();
+            counts.total += 1;
+            counts.unavailable += usize::from(!group.is_enough(up));
+            counts.degraded += usize::from(!group.has_all(&wanted));
+            counts.moving += usize::from(wanted.iter().any(is_missing) || has_extra);
+            counts.primary_here += usize::from(me.is_some() && group.primary() == me);
+            counts.in_sync_here += usize::from(me.is_some_and(|me| group.members.contains(&me)));
+        }
+        (name.as_str(), counts)
+    });
+    services.collect()
+}

@@ -1,0 +1,197 @@
+//! An executor's part in strong services: it takes commands to their range's primary, and carries
+//! the messages between a primary and its followers.
+//!
+//! A command whose primary cannot be reached has not run, so it waits here for the next one.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode::failure::Failure;
+use vnode::replica::is_done;
+use vnode::request::{ReplyTo, Request, Work};
+use vnode::strong::{Event, Exchange};
+use vnode_ring::service::Mode;
+use vnode_ring::strong::{self, Answer, MemberId};
+use vnode_ring::{PartitionId, View};
+
+use crate::replication::quorum::SendOptions;
+use crate::scheduler::executor::Executor;
+
+/// Time for a follower's answer. It counts as too slow much earlier, but may be needed all the same.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
+/// The strong commands and answers that wait on one executor.
+#[derive(Default)]
+pub(crate) struct Waiting {
+    /// Commands without a primary, by service and range.
+    commands: BTreeMap<(u16, PartitionId), VecDeque<Box<Request>>>,
+    /// Answers on their way to local vnodes.
+    answers: Vec<Box<Request>>,
+}
+
+impl Waiting {
+    pub(crate) fn has_commands(&self) -> bool {
+        !self.commands.is_empty()
+    }
+
+    pub(crate) fn has_answers(&self) -> bool {
+        !self.answers.is_empty()
+    }
+
+    /// Queues what a follower, or the local disk, has answered. Any error is a failed request.
+    pub(crate) fn on_answer(&mut self, exchange: &Exchange, answer: &[u8]) {
+        let answer = is_done(answer)
+            .and_then(strong::decode)
+            .unwrap_or(Answer::Failed);
+        let event = Event::Answered(exchange.member, (exchange.term, exchange.seq), answer);
+        self.answers.push(super::notification(
+            exchange.service,
+            exchange.range,
+            &event,
+        ));
+    }
+}
+
+/// The position among the view's nodes of a member that is up.
+fn position_of(view: &View, id: MemberId) -> Option<usize> {
+    let mut members = view.map().members().iter();
+    members.position(|(name, member)| member.card.number == id && view.is_up(name))
+}
+
+impl Executor {
+    /// Whether a request is a command of a service that is not causal.
+    #[inline]
+    pub(crate) fn needs_primary(&self, request: &Request) -> bool {
+        let service = self.runtime.service_at(request.service.into());
+        service.is_some_and(|service| service.mode() != Mode::Causal) && request.work.runs()
+    }
+
+    /// The position of the primary of a command's range, if that is up.
+    fn primary_of(&self, request: &Request) -> Option<usize> {
+        let service = self.runtime.service_at(request.service.into())?;
+        let group = self
+            .view
+            .map()
+            .groups()
+            .get(service.name())?
+            .of(request.range)?;
+        position_of(&self.view, group.primary()?)
+    }
+
+    fn is_me(&self, node: usize) -> bool {
+        self.view.my_position().map(usize::from) == Some(node)
+    }
+
+    /// Runs a command here or sends it on. It need not have come from a client of this node: a
+    /// node with a newer map than its sender knows a later primary.
+    pub(crate) fn send_to_primary(&mut self, mut request: Box<Request>) {
+        request.partition = request.range;
+        request.role = vnode_ring::Role::Primary;
+        request.alone |= request.trace.is_some();
+        let is_behind_others = self
+            .strong
+            .commands
+            .contains_key(&(request.service, request.range));
+        match self.primary_of(&request).filter(|_| !is_behind_others) {
+            Some(node) if self.is_me(node) => self.stage(request),
+            Some(node) if !self.outbound.is_broken(node) => {
+                let epoch = self.view.map().epoch();
+                match self
+                    .outbound
+                    .send(node, request, epoch, &SendOptions::default())
+                {
+                    Ok(waiting) => self.crowd = self.crowd.max(waiting),
+                    Err(unsent) => self.replies.fail(unsent.0.reply_to, &unsent.1),
+                }
+            }
+            _ => self.await_primary(request),
+        }
+    }
+
+    /// Takes a command that the local vnode has turned away, perhaps by a map that is not
+    /// published yet.
+    pub(crate) fn redirect(&mut self, request: Box<Request>) {
+        self.adopt_newest();
+        match self
+            .primary_of(&request)
+            .is_some_and(|node| self.is_me(node))
+        {
+            true => self.await_primary(request),
+            false => self.resubmit(request),
+        }
+    }
+
+    pub(crate) fn await_primary(&mut self, request: Box<Request>) {
+        let max = self.runtime.limits.mailbox_commands_max;
+        let queue = self
+            .strong
+            .commands
+            .entry((request.service, request.range))
+            .or_default();
+        if queue.len() < max {
+            return queue.push_back(request);
+        }
+        let failure = Failure::Busy {
+            partition: request.range,
+            queued: max,
+        };
+        self.replies.fail(request.reply_to, &failure);
+    }
+
+    /// Routes the waiting commands again.
+    pub(crate) fn retry_primaries(&mut self) {
+        for request in std::mem::take(&mut self.strong.commands)
+            .into_values()
+            .flatten()
+        {
+            self.resubmit(request);
+        }
+    }
+
+    /// Routes a command with what is left of its time, or refuses it.
+    fn resubmit(&mut self, mut request: Box<Request>) {
+        let now = Instant::now();
+        if request.is_late(now) {
+            let partition = request.range;
+            return self
+                .replies
+                .fail(request.reply_to, &Failure::NoPrimary { partition });
+        }
+        let waited = u32::try_from((now - request.arrived).as_millis()).unwrap_or(u32::MAX);
+        request.consistency.timeout_ms = request.consistency.timeout_ms.saturating_sub(waited);
+        request.arrived += Duration::from_millis(waited.into());
+        self.submit(request);
+    }
+
+    /// Sends a request of a local primary.
+    pub(crate) fn send_to_follower(&mut self, exchange: Exchange, message: Vec<u8>) {
+        let node = position_of(&self.view, exchange.member);
+        let Some(node) = node.filter(|_| !self.runtime.replica_state.is_quarantined()) else {
+            return self.strong.on_answer(&exchange, b"");
+        };
+        let mut request = super::request(
+            exchange.service,
+            exchange.range,
+            (Work::Replicate, message),
+            ANSWER_WITHIN,
+        );
+        request.reply_to = ReplyTo::Primary(Box::new(exchange));
+        // The follower must know the term, even if this executor has not seen its map yet.
+        let epoch = self.view.map().epoch().max(exchange.term);
+        if self
+            .outbound
+            .send(node, request, epoch, &SendOptions::default())
+            .is_err()
+        {
+            self.strong.on_answer(&exchange, b"");
+        }
+    }
+
+    /// Hands the queued answers to their vnodes.
+    pub(crate) fn stage_answers(&mut self) {
+        for answer in std::mem::take(&mut self.strong.answers) {
+            self.stage(answer);
+        }
+    }
+}

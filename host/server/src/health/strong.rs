@@ -1,0 +1,44 @@
+//! The problems of strong services.
+
+use vnode_ring::View;
+use vnode_ring::service::Mode;
+use vnode_runtime::strong::health;
+
+use super::Problem;
+
+pub(super) fn problems(view: &View) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (name, counts) in health::counts(view) {
+        let total = counts.total;
+        let problem = match (counts.unavailable, counts.degraded) {
+            (0, 0) => continue,
+            (0, count) => Problem::new(
+                "ranges_degraded",
+                format!(
+                    "{count} of {total} ranges of {name} have fewer in-sync copies than they should"
+                ),
+                "stop no other node until `host cluster wait` returns",
+            ),
+            (count, _) => Problem::new(
+                "ranges_unavailable",
+                format!(
+                    "{count} of {total} ranges of {name} have too few in-sync copies up, and refuse commands"
+                ),
+                format!(
+                    "start the nodes that are down; `host service show {name}` lists the in-sync sets"
+                ),
+            ),
+        };
+        problems.push(problem.about(name));
+    }
+    for (name, entry) in view.map().services().hosted() {
+        if entry.settings.mode == Mode::Converting {
+            let text = format!("{name} is being converted to strong, and its commands wait");
+            let hint = format!(
+                "this needs every member up and no transfers; `host service set {name} --consistency causal` gives it up"
+            );
+            problems.push(Problem::new("service_converting", text, hint).about(name));
+        }
+    }
+    problems
+}

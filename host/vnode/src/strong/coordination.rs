@@ -1,0 +1,210 @@
+//! What the vnodes of a strong service share with the node's control task: the layout goes down,
+//! and proposals and requests for ticks come up.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
+use vnode_ring::strong::{Context, Groups, MemberId, Reconfiguration};
+use vnode_ring::{ClusterMap, NodeName, PartitionId};
+use vnode_store::Commit;
+
+/// The ticks after which a member or a disk is too slow.
+pub const PATIENCE: u16 = 8;
+
+/// This run of this node in one cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// See [`Identity::cluster_of`].
+    pub cluster: u64,
+    /// See [`Context::me`].
+    pub me: MemberId,
+    /// See [`Context::started`].
+    pub started: u64,
+}
+
+impl Identity {
+    /// A digest of the cluster's id, as it is stored with positions.
+    pub fn cluster_of(map: &ClusterMap) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(map.cluster().to_string().as_bytes())
+    }
+}
+
+/// What the node knows about all of a service's ranges; see [`Context`] for each field.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Conditions {
+    /// The members that seem to be down.
+    pub down: Vec<MemberId>,
+    /// The map seems to have a leader.
+    pub can_reconfigure: bool,
+    /// The node should leave all sets.
+    pub is_resigning: bool,
+    /// All ranges should stop for a resize.
+    pub is_sealing: bool,
+}
+
+/// Where the ranges of a service are and should be, as this node sees it at one moment.
+pub struct Layout {
+    /// This node.
+    pub identity: Identity,
+    /// The map that the groups are from.
+    pub map: Arc<ClusterMap>,
+    /// Where the ranges are.
+    pub groups: Arc<Groups>,
+    /// Where they should be.
+    pub placement: Arc<Vec<Vec<MemberId>>>,
+    /// Every range has enough members to serve.
+    pub is_replicated: bool,
+    /// The state of the cluster.
+    pub conditions: Conditions,
+}
+
+impl Layout {
+    /// `None` for a range of another ring.
+    pub(super) fn context(&self, range: PartitionId) -> Option<Context> {
+        let group = self
+            .groups
+            .of(range)
+            .filter(|_| self.map.ring().size().contains(range))?;
+        Some(Context {
+            me: self.identity.me,
+            group: group.clone(),
+            started: self.identity.started,
+            wanted: self.placement.get(usize::from(range.number()))?.clone(),
+            down: self.conditions.down.clone(),
+            can_reconfigure: self.conditions.can_reconfigure,
+            is_resigning: self.conditions.is_resigning,
+            is_sealing: self.conditions.is_sealing,
+            patience: PATIENCE,
+        })
+    }
+
+    /// The in-sync set of a range, primary first.
+    pub(super) fn members(&self, range: PartitionId) -> impl Iterator<Item = &NodeName> {
+        let members = self
+            .groups
+            .of(range)
+            .into_iter()
+            .flat_map(|group| &group.members);
+        members.filter_map(|id| self.map.name_of(*id))
+    }
+
+    fn is_like(&self, other: &Layout) -> bool {
+        (
+            self.identity,
+            &self.conditions,
+            &self.groups,
+            &self.placement,
+        ) == (
+            other.identity,
+            &other.conditions,
+            &other.groups,
+            &other.placement,
+        )
+    }
+}
+
+/// See the module.
+#[derive(Default)]
+pub struct Coordination {
+    layout: RwLock<Option<Arc<Layout>>>,
+    proposals: Mutex<BTreeMap<PartitionId, Reconfiguration>>,
+    wants_ticks: AtomicBool,
+    /// The last commit that an answer has waited for.
+    awaited: AtomicU64,
+    wake: OnceLock<Arc<Notify>>,
+}
+
+impl Coordination {
+    /// `None` until the service is in the map and the node has registered its start.
+    pub fn layout(&self) -> Option<Arc<Layout>> {
+        self.layout.read().clone()
+    }
+
+    pub(super) fn is_current(&self, layout: &Arc<Layout>) -> bool {
+        self.layout
+            .read()
+            .as_ref()
+            .is_some_and(|current| Arc::ptr_eq(current, layout))
+    }
+
+    /// Replaces the layout, and returns whether that changes anything. `wake` is notified of
+    /// proposals and requests for ticks.
+    pub fn set_layout(&self, layout: Option<Layout>, wake: &Arc<Notify>) -> bool {
+        self.wake.get_or_init(|| Arc::clone(wake));
+        let mut current = self.layout.write();
+        let is_same = match (&*current, &layout) {
+            (Some(current), Some(layout)) => current.is_like(layout),
+            (current, layout) => current.is_none() && layout.is_none(),
+        };
+        if !is_same {
+            *current = layout.map(Arc::new);
+        }
+        !is_same
+    }
+
+    pub(super) fn propose(&self, range: PartitionId, change: Option<&Reconfiguration>) {
+        let mut proposals = self.proposals.lock();
+        if proposals.get(&range) != change {
+            match change {
+                Some(change) => proposals.insert(range, change.clone()),
+                None => proposals.remove(&range),
+            };
+            self.wake();
+        }
+    }
+
+    /// What the vnodes want changed, without what is outdated already.
+    pub fn proposals(&self) -> Vec<(PartitionId, Reconfiguration)> {
+        let layout = self.layout();
+        let mut proposals = self.proposals.lock();
+        proposals.retain(|range, change| {
+            let context = layout.as_ref().and_then(|layout| layout.context(*range));
+            context.is_some_and(|context| context.group.term <= change.term)
+        });
+        proposals
+            .iter()
+            .map(|(range, change)| (*range, change.clone()))
+            .collect()
+    }
+
+    /// Asks for one more round of ticks.
+    pub fn request_ticks(&self) {
+        // Reading first keeps the cache line shared between the executors.
+        if !self.wants_ticks.load(Ordering::Relaxed)
+            && !self.wants_ticks.swap(true, Ordering::AcqRel)
+        {
+            self.wake();
+        }
+    }
+
+    /// Whether ticks have been requested since the last call of [`take_ticks`](Self::take_ticks).
+    pub fn wants_ticks(&self) -> bool {
+        self.wants_ticks.load(Ordering::Acquire)
+    }
+
+    /// The same, and withdraws the request.
+    pub fn take_ticks(&self) -> bool {
+        self.wants_ticks.swap(false, Ordering::AcqRel)
+    }
+
+    pub(super) fn await_disk(&self, commit: Commit) {
+        self.awaited.fetch_max(commit.0, Ordering::Relaxed);
+        // The ticks also time the disk.
+        self.request_ticks();
+    }
+
+    /// The last commit that an answer has waited for.
+    pub fn awaited(&self) -> Commit {
+        Commit(self.awaited.load(Ordering::Relaxed))
+    }
+
+    fn wake(&self) {
+        self.wake
+            .get()
+            .into_iter()
+            .for_each(|wake| wake.notify_one());
+    }
+}

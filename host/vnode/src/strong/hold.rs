@@ -1,0 +1,131 @@
+//! Replies that wait until every member of the in-sync set has confirmed them.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode_ring::{PartitionId, Role};
+
+use super::coordination::Layout;
+use crate::Vnode;
+use crate::failure::Failure;
+use crate::request::{HeldReplies, Replies, Request};
+use crate::trace::{Step, first_word, traced};
+
+/// The replies of one call of the guest.
+pub(super) struct Held {
+    replies: HeldReplies,
+    /// The call has committed something.
+    wrote: bool,
+    terms: Terms,
+    pub(super) deadline: Instant,
+}
+
+/// How the commands of one call want to be answered.
+#[derive(Clone, Copy)]
+pub(crate) struct Terms {
+    arrived: Instant,
+    within: Duration,
+    is_traced: bool,
+    /// The number of replies from before the call.
+    earlier: usize,
+}
+
+impl Terms {
+    /// For a call that is about to add its replies to `replies`, and ends with this command.
+    pub(crate) fn of(request: &Request, replies: &Replies) -> Terms {
+        Terms {
+            arrived: request.arrived,
+            within: request.consistency.within(),
+            is_traced: request.trace.is_some(),
+            earlier: replies.count(),
+        }
+    }
+
+    /// The same for a page of a coverage command.
+    pub(crate) fn within(within: Duration, replies: &Replies) -> Terms {
+        Terms {
+            arrived: Instant::now(),
+            within,
+            is_traced: false,
+            earlier: replies.count(),
+        }
+    }
+}
+
+impl Vnode {
+    /// Takes the replies of a call back, and holds them.
+    pub(crate) fn hold(&mut self, terms: Terms, replies: &mut Replies) {
+        let (Some(strong), Some(state)) = (&mut self.strong, self.guest.state()) else {
+            return;
+        };
+        let written = state.replica_mut().take_written();
+        let wrote = written.map(|batch| strong.machine.wrote(batch)).count() > 0;
+        let deadline = terms.arrived + terms.within;
+        strong.machine.hold(Held {
+            replies: replies.take_since(terms.earlier),
+            wrote,
+            terms,
+            deadline,
+        });
+        self.advance(replies);
+    }
+}
+
+impl Held {
+    pub(super) fn send(
+        self,
+        layout: &Layout,
+        range: PartitionId,
+        version: &Arc<str>,
+        replies: &mut Replies,
+    ) {
+        self.replies.each(|to, reply, _| {
+            if !self.terms.is_traced {
+                return replies.answer(to, None, false, reply);
+            }
+            let step = |(nth, node): (usize, &vnode_ring::NodeName)| Step {
+                node: node.clone(),
+                partition: range.number(),
+                role: Role::Primary,
+                outcome: if nth == 0 && reply.starts_with(b"-") {
+                    first_word(reply)
+                } else {
+                    "ok".into()
+                },
+                took: self.terms.arrived.elapsed(),
+                version: (nth == 0).then(|| Arc::clone(version)),
+                part: None,
+            };
+            let steps: Vec<Step> = layout.members(range).enumerate().map(step).collect();
+            replies.answer(to, None, false, &traced(reply, &steps));
+        });
+    }
+
+    fn fail(self, failure: &Failure, replies: &mut Replies) {
+        self.replies.each(|to, _, _| replies.fail(to, failure));
+    }
+}
+
+/// Fails the replies of a node that has stopped being the primary.
+pub(super) fn abandon(held: VecDeque<(u64, Held)>, partition: PartitionId, replies: &mut Replies) {
+    for (_, held) in held {
+        let failure = match held.wrote {
+            true => Failure::Unconfirmed { partition },
+            false => Failure::Moving { partition },
+        };
+        held.fail(&failure, replies);
+    }
+}
+
+/// Fails replies that were not confirmed in time.
+pub(super) fn expire(held: VecDeque<(u64, Held)>, partition: PartitionId, replies: &mut Replies) {
+    for (_, held) in held {
+        let failure = match held.wrote {
+            true => Failure::Unconfirmed { partition },
+            false => Failure::NoPrimary { partition },
+        };
+        held.fail(&failure, replies);
+    }
+}

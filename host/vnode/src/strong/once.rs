@@ -1,0 +1,81 @@
+//! Runs a command with an idempotency token at most once, and repeats its first reply.
+
+use std::time::Duration;
+
+use vnode_replica::Memo;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::hold::Terms;
+use crate::Vnode;
+use crate::failure::Failure;
+use crate::request::{Replies, Request, Work};
+use crate::service::CommandStats;
+
+/// Where the first reply to a request is stored, if it has a token. The request's id is then
+/// derived from that token.
+pub(crate) fn memo_of(request: &Request) -> Option<Memo> {
+    let arguments = match request.work {
+        Work::Once => request
+            .words
+            .args()
+            .fold(1, |digest, word| xxh3_64_with_seed(word, digest)),
+        Work::Claim => 0,
+        _ => return None,
+    };
+    Some(Memo::new(
+        request.hash,
+        u128::from(request.id) << 64 | u128::from(arguments),
+    ))
+}
+
+impl Vnode {
+    /// [`run_one`](Self::run_one) for an admitted command of a strong service.
+    pub(crate) fn run_strong(
+        &mut self,
+        mut request: Box<Request>,
+        replies: &mut Replies,
+        stats: &[CommandStats],
+        budget: Duration,
+    ) -> Option<Box<Request>> {
+        let terms = Terms::of(&request, replies);
+        match self.first_reply(&request) {
+            Ok(Some(reply)) => replies.answer(request.reply_to, None, false, &reply),
+            Err(failure) => replies.fail(request.reply_to, &failure),
+            Ok(None) => {
+                // The steps are known only when the reply is released.
+                let trace = request.trace.take();
+                if let Some(mut request) = self.run_typed(request, replies, stats, budget) {
+                    request.trace = trace;
+                    return Some(request);
+                }
+            }
+        }
+        self.hold(terms, replies);
+        None
+    }
+
+    /// The reply that a request with this token got before. A claim is its own first reply.
+    fn first_reply(&mut self, request: &Request) -> Result<Option<Vec<u8>>, Failure> {
+        let (Some(memo), partition) = (memo_of(request), self.partition) else {
+            return Ok(None);
+        };
+        let recalled = self.replica().ok_or(Failure::Draining)?.recall(&memo);
+        match recalled.map_err(|error| Failure::of_store(&error, partition))? {
+            None if request.work == Work::Claim => {
+                let claim = request.words.get(0);
+                self.remember(request, claim).map(|()| Some(claim.to_vec()))
+            }
+            reply => Ok(reply.map(<[u8]>::to_vec)),
+        }
+    }
+
+    /// Stores the reply to a request that has a token and wrote nothing else.
+    pub(crate) fn remember(&mut self, request: &Request, reply: &[u8]) -> Result<(), Failure> {
+        let Some(memo) = memo_of(request) else {
+            return Ok(());
+        };
+        let stored =
+            self.commit_staged(|replica| Ok(replica.stage_memo(&memo, reply, request.now_ms)?));
+        stored.map(drop)
+    }
+}

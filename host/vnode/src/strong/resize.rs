@@ -1,0 +1,72 @@
+//! Copies a strong range to the vnodes of a resized ring on the same node.
+//!
+//! A target gets its position last. From then on it belongs to the protocol, and ignores pages.
+
+use vnode_ring::strong::{Page, Position, Rows, Span};
+
+use crate::Vnode;
+use crate::failure::Failure;
+
+impl Vnode {
+    /// The next page of the range. `rest` is what is left to read, or `None` at first.
+    ///
+    /// # Errors
+    /// When the rows cannot be read.
+    pub fn next_page(&mut self, rest: &mut Option<Vec<Span>>) -> Result<Page, Failure> {
+        let partition = self.partition;
+        let replica = self.replica().ok_or(Failure::Draining)?;
+        let spans = rest.get_or_insert_with(|| vec![replica.whole_range()]);
+        let why = "cannot read its rows".into();
+        replica
+            .read_page(spans)
+            .ok_or(Failure::Store { partition, why })
+    }
+
+    /// Applies what a page has of this vnode's range. False if that takes another call.
+    ///
+    /// # Errors
+    /// When the store refuses.
+    pub fn inherit_page(&mut self, page: &Page) -> Result<bool, Failure> {
+        let replica = self.replica().ok_or(Failure::Draining)?;
+        if replica.stored_position(0).map_err(refusal)?.is_some() {
+            return Ok(true);
+        }
+        let is_whole = replica.stage_overwrite(&[], page)?;
+        replica.commit_locally().map_err(refusal)?;
+        Ok(is_whole)
+    }
+
+    /// The position of the rows in a cluster.
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    pub fn position(&mut self, cluster: u64) -> Result<Option<Position>, Failure> {
+        let stored = self
+            .replica()
+            .ok_or(Failure::Draining)?
+            .stored_position(cluster);
+        Ok(stored.map_err(refusal)?.flatten())
+    }
+
+    /// Ends the copying: the rows are at this position.
+    ///
+    /// # Errors
+    /// When the store refuses.
+    pub fn inherit_position(
+        &mut self,
+        cluster: u64,
+        position: Option<Position>,
+    ) -> Result<(), Failure> {
+        let replica = self.replica().ok_or(Failure::Draining)?;
+        if replica.stored_position(cluster).map_err(refusal)?.is_none() {
+            replica.roll_back();
+            replica.stage_position(cluster, position).map_err(refusal)?;
+            replica.commit_locally().map_err(refusal)?;
+        }
+        Ok(())
+    }
+}
+
+fn refusal(error: vnode_store::StoreError) -> Failure {
+    vnode_wasm::Refusal::from(error).into()
+}
