@@ -99,10 +99,15 @@ impl Replica {
         self.log.iter_mut().flat_map(|log| log.written.drain(..))
     }
 
+    /// The position of the next batch, while commands may commit.
+    pub(crate) fn next_position(&self) -> Option<Position> {
+        let log = self.log.as_ref()?;
+        Some(log.position?.next(log.term?))
+    }
+
     /// Commits the staged changes of a command as the next batch of the log.
     pub(crate) fn commit_to_log(&mut self) -> Result<Option<vnode_store::Commit>, StoreError> {
-        let log = self.log.as_ref();
-        let Some(position) = log.and_then(|log| Some(log.position?.next(log.term?))) else {
+        let Some(position) = self.next_position() else {
             self.roll_back();
             return Err(StoreError::Closed);
         };

@@ -1,13 +1,18 @@
 //! The first reply to a command with an idempotency token, stored in the command's own batch.
+//!
+//! No wall clock decides when it expires. A memo carries the position of its batch, and a primary
+//! removes it once it has known that position for long enough by its monotonic clock.
 
 use std::ops::{Bound, ControlFlow};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use vnode_ring::strong::Position;
+use vnode_ring::{Actor, Dot, Hlc};
 use vnode_store::{Batch, RowKey, Scan, StoreError};
 
 use crate::{Replica, cursor, internal};
 
-/// A reply is kept for at least this long, by the clocks of its range's primaries.
+/// A reply is kept for at least this long.
 pub const MEMO_RETENTION: Duration = Duration::from_secs(15 * 60);
 /// Every so many memos, expired ones are removed from the next [`SWEEP_ROWS`] rows.
 const SWEEP_EVERY: u32 = 8;
@@ -42,6 +47,23 @@ pub(crate) struct Sweep {
     memos: u32,
     /// The cursor of the last row seen; empty at the start of the range.
     reached: Vec<u8>,
+    /// Memos before this position are old enough.
+    expired: Option<Position>,
+    /// The position that expires next, and when it was reached.
+    ageing: Option<(Position, Instant)>,
+}
+
+impl Sweep {
+    /// Notes that the log is at `position`.
+    fn observe(&mut self, position: Position, now: Instant) {
+        self.expired = match self.ageing {
+            // The node has joined another cluster, whose terms are unrelated.
+            Some((ageing, _)) if position < ageing => None,
+            Some((_, since)) if now.duration_since(since) < MEMO_RETENTION => return,
+            ageing => ageing.map(|(position, _)| position),
+        };
+        self.ageing = Some((position, now));
+    }
 }
 
 impl Replica {
@@ -50,20 +72,30 @@ impl Replica {
         self.get_internal(memo.row())
     }
 
-    /// Stages a memo that does not exist yet.
-    pub fn stage_memo(&mut self, memo: &Memo, reply: &[u8], now_ms: u64) -> Result<(), StoreError> {
+    /// Stages a memo that does not exist yet. `now` is the time of the monotonic clock.
+    pub fn stage_memo(
+        &mut self,
+        memo: &Memo,
+        reply: &[u8],
+        now: Instant,
+    ) -> Result<(), StoreError> {
         if self.is_dry_run() {
             return Ok(());
         }
+        let position = self.next_position().ok_or(StoreError::Closed)?;
+        self.sweep.observe(position, now);
         self.sweep.memos = (self.sweep.memos + 1) % SWEEP_EVERY;
-        if self.sweep.memos == 0 {
-            self.stage_expiry(now_ms)?;
+        if let (0, Some(expired)) = (self.sweep.memos, self.sweep.expired) {
+            self.stage_expiry(expired)?;
         }
-        let stamp = (self.next_dot()?, self.tick(None, now_ms));
-        self.stage_internal(memo.row(), stamp, reply)
+        let dot = Dot {
+            actor: Actor(position.term),
+            seq: position.number,
+        };
+        self.stage_internal(memo.row(), (dot, Hlc::default()), reply)
     }
 
-    fn stage_expiry(&mut self, now_ms: u64) -> Result<(), StoreError> {
+    fn stage_expiry(&mut self, until: Position) -> Result<(), StoreError> {
         let (first, to_hash) = self.ring_size.hash_range(self.partition);
         let from: Bound<RowKey<'_>> = cursor::resume(&self.sweep.reached, first);
         let scan = Scan {
@@ -75,9 +107,11 @@ impl Replica {
         let (mut expired, mut reached) = (Batch::new(), Vec::new());
         let page = self.store.scan(&scan, &mut |row, object| {
             reached = cursor::encode(row.hash, row.key);
-            let written = internal::version(row.key, object).map(|version| version.hlc.millis());
-            let age = written.map(|written| Duration::from_millis(now_ms.saturating_sub(written)));
-            if age.is_some_and(|age| age > MEMO_RETENTION) {
+            let written = internal::version(row.key, object).map(|version| Position {
+                term: version.dot.actor.0,
+                number: version.dot.seq,
+            });
+            if written.is_some_and(|written| written < until) {
                 expired.pass_on(row, b"");
             }
             ControlFlow::Continue(())
@@ -90,5 +124,29 @@ impl Replica {
         expired
             .changes()
             .try_for_each(|change| self.staged.remove(change.row, false))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "any instant will do")]
+    fn a_position_expires_only_after_the_retention_has_passed_since_it_was_reached() {
+        let (mut sweep, start) = (Sweep::default(), Instant::now());
+        let mut observe = |term, number, minutes: u64| {
+            sweep.observe(
+                Position { term, number },
+                start + Duration::from_mins(minutes),
+            );
+            sweep.expired.map(|position| position.number)
+        };
+        assert_eq!(observe(5, 1, 0), None);
+        assert_eq!(observe(5, 2, 14), None);
+        assert_eq!(observe(6, 3, 15), Some(1));
+        assert_eq!(observe(6, 4, 29), Some(1));
+        assert_eq!(observe(6, 5, 99), Some(3));
+        assert_eq!(observe(2, 1, 200), None);
     }
 }

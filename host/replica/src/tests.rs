@@ -1,5 +1,7 @@
 //! Tests of a whole [`Replica`] on the memory store, without a guest.
 
+mod strong;
+
 use proptest::prelude::*;
 use vnode_protocol::descriptor::MergePolicy::{self, LastWrite, Siblings};
 use vnode_ring::{Actor, Dot, FIRST_SCHEMA, Hlc, Object, PartitionId, RingSize};

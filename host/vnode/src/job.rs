@@ -53,11 +53,11 @@ impl<'a> Job<'a> {
         let mut items = Vec::new();
         let prepared = instance.prepare(self.command, budget, &mut items)?;
         if let (Ok(()), Some(memo)) = (&prepared, &self.memo) {
-            let staged =
-                instance
-                    .state()
-                    .replica_mut()
-                    .stage_memo(memo, &items, self.command.scope.now_ms);
+            let staged = instance.state().replica_mut().stage_memo(
+                memo,
+                &items,
+                tokio::time::Instant::now().into_std(),
+            );
             staged.map_err(|error| {
                 GuestError::TooBig(format!("cannot store the reply for its token: {error}"))
             })?;

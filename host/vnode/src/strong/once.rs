@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
 use vnode_replica::Memo;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -74,8 +75,8 @@ impl Vnode {
         let Some(memo) = memo_of(request) else {
             return Ok(());
         };
-        let stored =
-            self.commit_staged(|replica| Ok(replica.stage_memo(&memo, reply, request.now_ms)?));
+        let now = Instant::now().into_std();
+        let stored = self.commit_staged(|replica| Ok(replica.stage_memo(&memo, reply, now)?));
         stored.map(drop)
     }
 }

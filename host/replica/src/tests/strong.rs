@@ -1,0 +1,90 @@
+//! A replica in strong mode: its log, catching up, and the replies that it keeps for tokens.
+
+use std::time::Instant;
+
+use vnode_ring::strong::{Installed, Page, Position, Rows};
+
+use super::{object, replica, row, write};
+use crate::{MEMO_RETENTION, Memo, Replica, ReplicaError};
+
+const CLUSTER: u64 = 7;
+const START: Position = Position { term: 1, number: 0 };
+
+/// An empty replica that may commit in term 1.
+fn primary() -> Replica {
+    let mut replica = replica();
+    replica.open_log(CLUSTER).unwrap();
+    assert_eq!(
+        replica.install(&[], &Page::default(), Some(START)),
+        Installed::Done
+    );
+    replica.set_term(Some(1));
+    replica
+}
+
+fn objects(replica: &mut Replica) -> Vec<Option<Vec<u8>>> {
+    (0..8).map(|nth| object(replica, row(nth))).collect()
+}
+
+#[test]
+fn a_backup_that_installs_the_batches_has_the_same_rows_and_position() {
+    let (mut first, mut backup) = (primary(), primary());
+    write(&mut first, row(1), Some("kept"));
+    write(&mut first, row(2), Some("deleted"));
+    write(&mut first, row(2), None);
+    let batches: Vec<_> = first.take_written().collect();
+    let last = Some(Position { term: 1, number: 3 });
+    assert_eq!(
+        backup.install(&batches, &Page::default(), last),
+        Installed::Done
+    );
+    assert_eq!(objects(&mut backup), objects(&mut first));
+    assert_eq!(object(&mut backup, row(2)), None, "no tombstone is kept");
+    assert_eq!(backup.stored_position(CLUSTER).unwrap(), Some(last));
+    assert_eq!(backup.stored_position(CLUSTER + 1).unwrap(), Some(None));
+}
+
+#[test]
+fn nothing_commits_without_a_term() -> Result<(), ReplicaError> {
+    let mut replica = primary();
+    replica.set_term(None);
+    replica.stage(row(1), super::update(Some("late")))?;
+    assert!(replica.commit().is_err());
+    assert_eq!(object(&mut replica, row(1)), None);
+    Ok(())
+}
+
+#[test]
+fn catching_up_replaces_changed_rows_and_removes_those_that_the_primary_lacks() {
+    let (mut first, mut stale) = (primary(), primary());
+    write(&mut first, row(1), Some("new"));
+    write(&mut first, row(2), Some("missed"));
+    write(&mut stale, row(1), Some("old"));
+    write(&mut stale, row(3), Some("never acknowledged"));
+    let summary = (0..1000).find_map(|_| stale.summarize()).unwrap();
+    let mut spans = (0..1000)
+        .find_map(|_| Rows::compare(&mut first, &summary))
+        .unwrap();
+    while !spans.is_empty() {
+        let page = first.read_page(&mut spans).unwrap();
+        assert_eq!(stale.install(&[], &page, None), Installed::Done);
+    }
+    assert_eq!(objects(&mut stale), objects(&mut first));
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "any instant will do")]
+fn a_memo_outlasts_its_retention_and_is_removed_later() {
+    let (mut replica, start) = (primary(), Instant::now());
+    let memo = |name| Memo::new(row(1).hash, name);
+    let mut is_first_kept_after = |names: std::ops::Range<u128>, now| {
+        for name in names {
+            replica.stage_memo(&memo(name), b"reply", now).unwrap();
+            replica.commit().unwrap();
+        }
+        replica.recall(&memo(0)).unwrap().is_some()
+    };
+    assert!(is_first_kept_after(0..20, start));
+    assert!(is_first_kept_after(20..40, start + MEMO_RETENTION));
+    assert!(!is_first_kept_after(40..60, start + 2 * MEMO_RETENTION));
+}
