@@ -4,11 +4,13 @@
 //! - [`rig`] is such a node, on [`rows`] that outlive its instances.
 //! - [`script`] makes calls of everything that a descriptor declares.
 //! - [`checks`] and [`merge`] play them and compare.
+//! - [`hazards`] warns about what is allowed but unsafe in a cluster.
 //!
 //! Nothing is known here about what a command means. So every check compares a guest with itself: another door, another
 //! instance, another node, another order.
 
 mod checks;
+mod hazards;
 mod merge;
 mod rig;
 mod rows;
@@ -20,6 +22,8 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use vnode_wasm::Guest;
+
+pub use self::hazards::warnings;
 
 /// One check of the conformance run.
 #[derive(Clone, Debug, Serialize)]

@@ -92,6 +92,7 @@ struct Report<'a> {
     failed: usize,
     skipped: usize,
     checks: &'a [Finding],
+    warnings: &'a [String],
 }
 
 /// Prints what a component is.
@@ -130,6 +131,7 @@ pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Ex
         failed: count(Outcome::Failed),
         skipped: count(Outcome::Skipped),
         checks: &findings,
+        warnings: &conformance::warnings(&guest),
     };
     if session.wants_json() {
         session.print_json(&report)?;
@@ -160,6 +162,9 @@ fn findings_text(session: &Session<'_>, report: &Report<'_>) -> String {
         let line = format!(" {mark}  {:<width$}  {}", finding.name, finding.detail);
         text.push_str(line.trim_end());
         text.push('\n');
+    }
+    for warning in report.warnings {
+        text.push_str(&format!(" warn  {warning}\n"));
     }
     let Report {
         passed,
@@ -355,13 +360,14 @@ GET          2  read  1    3  2  -  Value of key [key]
             failed: 1,
             skipped: 1,
             checks: &checks,
+            warnings: &["INCR: loses updates".into()],
         };
         let global = global();
         let mut out = Vec::new();
         let session = Session::new(&global, &mut out);
         assert_eq!(
             findings_text(&session, &report),
-            " ok    determinism  12 commands\n FAIL  merge laws   merge(a, b) differs from merge(b, a)\n skip  lifecycle\n1 passed, 1 failed, 1 skipped\n"
+            " ok    determinism  12 commands\n FAIL  merge laws   merge(a, b) differs from merge(b, a)\n skip  lifecycle\n warn  INCR: loses updates\n1 passed, 1 failed, 1 skipped\n"
         );
     }
 }

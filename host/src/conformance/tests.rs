@@ -32,6 +32,7 @@ fn guests_that_are_built_in_keep_the_contract_and_each_part_is_checked_on_one() 
     for (name, _) in BUILT_IN {
         let findings = check(&load(name));
         assert_eq!(findings.len(), 10, "{name}");
+        assert_eq!(warnings(&load(name)), [""; 0], "{name}");
         for finding in findings {
             match finding.outcome {
                 Outcome::Passed => passed.insert(finding.name),
