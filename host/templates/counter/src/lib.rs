@@ -10,7 +10,7 @@ guest_sdk::export!(Counter);
 
 impl Vnode for Counter {
     const NAME: &'static str = "{{name}}";
-    const MERGE: Merge = Merge::LastWrite;
+    const CONSISTENCY: Consistency = Consistency::Strong;
     const COMMANDS: &'static [CommandSpec] = &[
         write("INCR").arity(2).key(1).syntax("key").summary("Add one"),
         read("COUNT").arity(2).key(1).syntax("key").summary("The number so far"),

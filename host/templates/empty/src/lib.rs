@@ -10,8 +10,7 @@ guest_sdk::export!(Service);
 
 impl Vnode for Service {
     const NAME: &'static str = "{{name}}";
-    // As soon as a command writes, say what becomes of concurrent versions:
-    // const MERGE: Merge = Merge::Siblings;
+    const CONSISTENCY: Consistency = Consistency::Strong;
     const COMMANDS: &'static [CommandSpec] = &[
         any("GREET").arity(2).key(1).syntax("name").summary("Say hello"),
         // read("GET").arity(2).key(1).syntax("key"),

@@ -10,8 +10,7 @@ guest_sdk::export!(Kv);
 
 impl Vnode for Kv {
     const NAME: &'static str = "{{name}}";
-    // Values that were written without knowing of each other stay until the next write; GET answers the latest.
-    const MERGE: Merge = Merge::Siblings;
+    const CONSISTENCY: Consistency = Consistency::Strong;
     const COMMANDS: &'static [CommandSpec] = &[
         read("GET").arity(2).key(1).syntax("key").summary("The value of a key"),
         write("SET").arity(3).key(1).syntax("key value").summary("Store a value"),
