@@ -1,12 +1,13 @@
 //! Collects the members' reports about their replicas.
 
+use vnode_ring::service::Mode;
 use vnode_ring::{NodeName, PartitionId};
 use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::hints;
 use vnode_runtime::replication::state::{Report, ServiceReport, Survey};
 
-use crate::HandoffManager;
+use crate::{HandoffManager, trim};
 
 /// Asks every member that is up. Fails if one does not answer.
 pub async fn survey(handoff: &HandoffManager) -> Result<Survey, String> {
@@ -45,7 +46,9 @@ pub fn report(handoff: &HandoffManager) -> Report {
     // Completeness is read first: a replica that is complete and then empty really has no rows.
     let mut report = handoff.runtime.replica_state.report();
     report.is_catching_up = !handoff.runtime.replica_state.incomplete().is_empty()
-        || !hints::due(&handoff.runtime).is_empty();
+        || !hints::due(&handoff.runtime).is_empty()
+        // A conversion gathers only `n` replicas, so a surplus must reach them first.
+        || trim::pending(handoff).iter().any(|(service, _)| service.mode() == Mode::Converting);
     // Before the services, so that one which is installed meanwhile is in either.
     report.unserved = handoff.unserved().services().clone();
     for service in handoff.runtime.causal_services() {

@@ -4,7 +4,7 @@
 //! that node merges what all replicas hold, writes the earlier value if the key is still as the
 //! version left it, and sends the result to the replicas like any other row.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -153,11 +153,14 @@ impl RolloutManager {
         if request.restore {
             self.check_rolled_back(service, request.rollout)?;
             let mut ranges = BTreeMap::<_, Vec<_>>::new();
-            for (key, undo) in entries().into_iter().filter(|(_, undo)| !undo.restored) {
-                let range = self
-                    .runtime
-                    .ring_size()
-                    .range_of(service.placement.hash_of(&key));
+            let (mut due, hash_of) = (entries(), |key: &[u8]| service.placement.hash_of(key));
+            if service.is_strong() {
+                // The keys of a tag are restored together, even if the page ends among them.
+                let tags: BTreeSet<u64> = due.iter().map(|(key, _)| hash_of(key)).collect();
+                due = guard.undo().select(|key| tags.contains(&hash_of(key)));
+            }
+            for (key, undo) in due.into_iter().filter(|(_, undo)| !undo.restored) {
+                let range = self.runtime.ring_size().range_of(hash_of(&key));
                 ranges.entry(range).or_default().push((key, undo));
             }
             let restores = ranges

@@ -212,6 +212,8 @@ impl Store for DiskStore {
         if batch.is_empty() {
             return Ok(Commit::NONE);
         }
+        // New rows may lie before the place where an interrupted `drop_rows` would resume.
+        self.dropped = None;
         self.shared.admit(batch.as_bytes().len())?;
         let mut overlay = self.slot.lock();
         let commit = self.shared.journal.append(self.place, batch)?;

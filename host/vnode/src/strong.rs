@@ -29,7 +29,7 @@ pub(crate) use self::hold::Terms;
 pub(crate) use self::once::memo_of;
 use crate::failure::Failure;
 use crate::replica::DONE;
-use crate::request::{Replies, ReplyTo, Request, Work};
+use crate::request::{Consistency, Replies, ReplyTo, Request, Work};
 use crate::{Guest, Vnode};
 
 /// What a node tells one of its own vnodes, in a [`Work::Notify`].
@@ -108,7 +108,13 @@ impl Vnode {
         }
         match self.admission() {
             _ if mode == Mode::Causal => return true,
-            Admission::Run(_) => return true,
+            Admission::Run(_) => {
+                // A command from before a conversion still asks for causal quorums.
+                for request in mailbox.iter_mut().filter(|one| one.consistency.n > 1) {
+                    request.consistency = Consistency::single(request.consistency.within());
+                }
+                return true;
+            }
             Admission::Wait => {}
             Admission::Redirect => replies.redirected.extend(mailbox.drain(..)),
         }

@@ -1,6 +1,7 @@
 //! Whether a node can go on by the map of a recovery, which may lack what the node has seen agreed on.
 
 use super::ClusterMap;
+use crate::service::Mode;
 
 impl ClusterMap {
     /// What was done to rows under this map of which `recovered` knows nothing, in words for operators. Under that map they would not be
@@ -22,6 +23,12 @@ impl ClusterMap {
             theirs.is_some_and(|theirs| theirs.generation < *generation)
         }) {
             return Some(format!("a purge of {service}"));
+        }
+        if let Some(service) = self.groups.keys().find(|service| {
+            let theirs = recovered.services.get(service);
+            theirs.is_some_and(|theirs| theirs.settings.mode != Mode::Strong)
+        }) {
+            return Some(format!("a conversion of {service}"));
         }
         let (service, _) = self.versions.iter().find(|(service, ours)| {
             match recovered.versions.get(*service) {

@@ -3,7 +3,9 @@
 use super::{ClusterMap, MapError, resize};
 use crate::member::{Member, MemberStatus};
 use crate::rollout::{self, RolloutEvent, Surroundings, Versions};
-use crate::service::{Deployment, Entry, Guarding, Mode, ServiceError, ServiceEvent, Services};
+use crate::service::{
+    Deployment, Entry, Guarding, Mode, ServiceError, ServiceEvent, Services, Settings,
+};
 
 impl ClusterMap {
     /// The services of the cluster. There are none while a member runs release 0.1.0: each node
@@ -77,9 +79,15 @@ impl ClusterMap {
                 resize::check_none(self)?;
                 let entry = self.services.hosted_mut(name)?;
                 if !entry.pinned {
-                    let mode = entry.settings.mode;
-                    entry.settings.clone_from(settings);
-                    entry.settings.mode = mode;
+                    let Settings { mode, n, .. } = entry.settings;
+                    entry.settings = Settings {
+                        mode,
+                        ..settings.clone()
+                    };
+                    // A mistyped flag on one node must not delete copies of strong ranges.
+                    if mode != Mode::Causal {
+                        entry.settings.n = n.max(settings.n);
+                    }
                 }
             }
             ServiceEvent::Removed(name) => {

@@ -86,6 +86,14 @@ impl Executor {
     /// Runs a command here or sends it on. It need not have come from a client of this node: a
     /// node with a newer map than its sender knows a later primary.
     pub(crate) fn send_to_primary(&mut self, mut request: Box<Request>) {
+        if request.work == Work::Each {
+            // It is one replica's copy of a command from before a conversion. All copies would
+            // run on the same primary.
+            let failure = Failure::Unconfirmed {
+                partition: request.range,
+            };
+            return self.replies.fail(request.reply_to, &failure);
+        }
         request.partition = request.range;
         request.role = vnode_ring::Role::Primary;
         request.alone |= request.trace.is_some();

@@ -6,7 +6,6 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use vnode_api::ring::{PendingMove, Preflist, PreflistQuery, Replica, ReplicaKind, Ring};
 
-
 use super::cluster::names;
 use super::problem::Problem;
 use super::{Node, services, transfers};

@@ -24,6 +24,19 @@ pub(super) fn flags_of(config: &Config, guest: &Guest) -> Settings {
     settings::from_flags(config, &guest.descriptor().name, guest)
 }
 
+/// Whether the store has keys of a service whose vnodes have not started yet.
+fn may_have_keys(engine: &Engine, service: &str) -> bool {
+    let stored = engine
+        .partitions()
+        .into_iter()
+        .filter(|(name, _)| name == service);
+    let stored: Vec<_> = stored.map(|(_, partition)| (service, partition)).collect();
+    let stores = engine.open_all(&stored);
+    stores.map_or(true, |stores| {
+        stores.iter().any(|store| store.stats().live > 0)
+    })
+}
+
 /// Creates the services for the guests of `--vnode`, and for those in the map whose component is in
 /// the data directory. The node fetches the others once it has contact with its cluster.
 pub(super) fn at_start(
@@ -47,9 +60,9 @@ pub(super) fn at_start(
         let mut settings = settings.cloned().unwrap_or_default();
         match entry {
             Some(entry) => settings.mode = entry.settings.mode,
-            // It has run on this store before, and only an operator converts its rows.
-            None if engine.partitions().iter().any(|(stored, _)| stored == name) => {
-                settings.mode = Mode::Causal
+            // Only an operator converts existing rows.
+            None if settings.mode != Mode::Causal && may_have_keys(engine, name) => {
+                settings.mode = Mode::Causal;
             }
             None => {}
         }

@@ -1,7 +1,7 @@
 //! Records the writes of a new version that the old one has not confirmed, so that a rollback can
 //! list them and put the earlier values back. The record is bounded and lives in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use vnode_ring::ObjectRef;
@@ -49,6 +49,14 @@ impl UndoLog {
         let entries = self.keys.range::<[u8], _>((from, Bound::Unbounded));
         let entries = entries.map(|(key, undo)| (key.clone(), undo.clone()));
         entries.take(count).collect()
+    }
+
+    /// All entries whose keys `is_wanted` picks.
+    pub fn select(&self, is_wanted: impl Fn(&[u8]) -> bool) -> Vec<(Vec<u8>, Undo)> {
+        let wanted = self.keys.iter().filter(|(key, _)| is_wanted(key));
+        wanted
+            .map(|(key, undo)| (key.clone(), undo.clone()))
+            .collect()
     }
 
     /// Notes that a key has its earlier value again.
@@ -113,8 +121,8 @@ pub(super) fn commit<T>(guard: &Guard, instance: &mut Instance, prepared: Prepar
 }
 
 impl Vnode {
-    /// Puts back those of these keys that nobody has written since. Returns the rows that it wrote,
-    /// packed as in a [`Batch`](vnode_store::Batch).
+    /// Puts back those of these keys that nobody has written since; in a strong service, all keys of
+    /// a tag or none. Returns the rows that it wrote, packed as in a [`Batch`](vnode_store::Batch).
     pub fn restore(&mut self, keys: &[(Vec<u8>, Undo)], now_ms: u64) -> Result<Vec<u8>, Failure> {
         if self.service.is_strong() && !matches!(self.admission(), Admission::Run(_)) {
             return Err(Failure::Moving {
@@ -122,9 +130,20 @@ impl Vnode {
             });
         }
         let placement = self.service.placement.clone();
+        let is_strong = self.service.is_strong();
         let commit = self.commit_staged(|replica| {
+            let mut changed_tags = BTreeSet::new();
+            for (key, undo) in keys.iter().filter(|_| is_strong) {
+                let hash = placement.hash_of(key);
+                if replica.digest(RowKey { hash, key })? != undo.after {
+                    changed_tags.insert(hash);
+                }
+            }
             keys.iter().try_for_each(|(key, undo)| {
                 let hash = placement.hash_of(key);
+                if changed_tags.contains(&hash) {
+                    return Ok(());
+                }
                 let before = undo.before.as_deref();
                 replica.restore(RowKey { hash, key }, undo.after, before, now_ms)?;
                 Ok::<(), Refusal>(())
