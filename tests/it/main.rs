@@ -37,6 +37,7 @@ mod protocol;
 mod released;
 mod replication;
 mod start;
+mod strong;
 mod swap;
 mod tools;
 mod tutorials;

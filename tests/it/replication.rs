@@ -10,7 +10,7 @@ mod completeness;
 mod coverage;
 mod faults;
 mod healing;
-mod nemesis;
+pub(crate) mod nemesis;
 mod operations;
 mod operator;
 mod placement;

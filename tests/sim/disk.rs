@@ -19,10 +19,10 @@ use crate::book;
 
 type Key = (u64, Vec<u8>);
 /// A service's name and a partition.
-type Place = (String, u16);
+pub(crate) type Place = (String, u16);
 
 /// The rows of one partition, by hash and key.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Rows {
     pub(crate) rows: BTreeMap<Key, Vec<u8>>,
     live: u64,
@@ -49,6 +49,8 @@ pub(crate) struct Disk {
     book: book::Shared,
     /// Its node is dead from this commit on: what it does until it is crashed never happened.
     halted: Option<u64>,
+    /// Syncs do not finish.
+    pub(crate) is_stalled: bool,
     /// Rows that crashes took away.
     pub(crate) lost: usize,
 }
@@ -72,6 +74,7 @@ impl Disk {
             progress: watch::Sender::new(durable(0)),
             book,
             halted: None,
+            is_stalled: false,
             lost: 0,
         }))
     }

@@ -25,6 +25,7 @@ mod node;
 mod promises;
 mod same;
 mod storm;
+mod strong;
 mod world;
 
 use tracing_subscriber::fmt::format::Writer;

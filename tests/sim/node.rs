@@ -80,9 +80,13 @@ pub(crate) struct Served {
 impl Served {
     /// The guests, compiled once for all nodes and seeds of a process.
     pub(crate) fn new(settings: ServiceSettings) -> Served {
-        let config = config(NODES[0], settings);
-        let load = |name| inspect(&config, &GuestSource::parse(name)).unwrap();
-        let guests = SERVICES.map(load).into();
+        Served::of(&SERVICES.map(GuestSource::parse), settings)
+    }
+
+    /// The same with other guests.
+    pub(crate) fn of(sources: &[GuestSource], settings: ServiceSettings) -> Served {
+        let load = |source| inspect(&Config::default(), source).unwrap();
+        let guests = sources.iter().map(load).collect();
         Served {
             guests,
             settings,
@@ -97,11 +101,13 @@ impl Default for Served {
     }
 }
 
-fn config(name: &str, settings: ServiceSettings) -> Config {
+fn config(name: &str, served: &Served) -> Config {
     let mut config = Config::default();
-    config.services = SERVICES
-        .map(|service| (service.to_owned(), settings))
-        .into();
+    let names = served
+        .guests
+        .iter()
+        .map(|guest| guest.descriptor().name.clone());
+    config.services = names.map(|name| (name, served.settings)).collect();
     config.name = Some(name.to_owned());
     config.advertise = Some(format!("{name}:{PEER}"));
     config.ring_size = RING.into();
@@ -119,7 +125,7 @@ pub(crate) async fn run(setup: Setup) -> turmoil::Result {
     let address = turmoil::lookup(setup.name);
     let clock = Arc::clone(&setup.clock);
     let parts = simulated::Setup {
-        config: config(setup.name, setup.served.settings),
+        config: config(setup.name, &setup.served),
         guests: setup.served.guests.clone(),
         path: setup.path.clone(),
         addresses: Addresses {
@@ -176,7 +182,10 @@ fn storage(disk: &disk::Shared) -> Simulated {
 async fn sync(disk: disk::Shared, mut rng: SmallRng) {
     loop {
         sleep(Duration::from_millis(rng.random_range(1..=SYNC_MS_MAX))).await;
-        disk.lock().unwrap().sync();
+        let mut disk = disk.lock().unwrap();
+        if !disk.is_stalled {
+            disk.sync();
+        }
     }
 }
 

@@ -54,7 +54,13 @@ pub(crate) struct World {
     /// Nodes that have died at a place in their code and were not started again.
     pub(crate) died: Vec<&'static str>,
     /// Keeps what nodes know of their cluster.
-    _directory: TempDir,
+    directory: TempDir,
+}
+
+/// All that a node had stored at some time.
+pub(crate) struct Backup {
+    files: TempDir,
+    rows: BTreeMap<disk::Place, disk::Rows>,
 }
 
 /// In memory if there is such a place: a run waits for nothing but the disk.
@@ -151,7 +157,7 @@ impl World {
             paused: BTreeSet::new(),
             cuts: BTreeMap::new(),
             died: Vec::new(),
-            _directory: directory,
+            directory,
         }
     }
 
@@ -374,6 +380,39 @@ impl World {
         self.off.remove(node);
         self.set_links();
         self.sim.bounce(node);
+    }
+
+    /// Stalls the disk of a node, or lets it go on.
+    pub(crate) fn stall_disk(&self, node: u32, is_stalled: bool) {
+        self.note(&format!("the disk of {node} is stalled: {is_stalled}"));
+        self.disks[name(node)].lock().unwrap().is_stalled = is_stalled;
+    }
+
+    /// A snapshot of a node's data directory and rows.
+    pub(crate) fn back_up(&self, node: u32) -> Backup {
+        let files = directory();
+        tests::copy(
+            &self.directory.path().join(name(node)),
+            &files.path().join("data"),
+        );
+        let rows = self.disks[name(node)].lock().unwrap().places.clone();
+        Backup { files, rows }
+    }
+
+    /// Replaces the data of a killed node with a backup, or with nothing.
+    pub(crate) fn replace_disk(&self, node: u32, backup: Option<Backup>) {
+        self.note(&format!(
+            "the disk of {node} is replaced, from a backup: {}",
+            backup.is_some()
+        ));
+        let path = self.directory.path().join(name(node));
+        std::fs::remove_dir_all(&path).unwrap();
+        let places = &mut self.disks[name(node)].lock().unwrap().places;
+        places.clear();
+        if let Some(Backup { files, rows }) = backup {
+            tests::copy(&files.path().join("data"), &path);
+            *places = rows;
+        }
     }
 
     /// Whether all nodes hold what they must when all is well.

@@ -1,4 +1,4 @@
-//! Judges of what a cluster did: one recorded history of client operations, and seven checks over it.
+//! Judges of what a cluster did: one recorded history of client operations, and eight checks over it.
 //!
 //! Nothing here knows a host, a socket or a runtime, so simulations and real processes are judged alike. A run is recorded
 //! with a [`Recorder`]; the [`History`] it leaves is judged, and written to a file when a judgement is bad, for each checker
@@ -13,6 +13,7 @@
 //! | C5 | [`Sessions`] | a client sees its own writes, and never goes back in time |
 //! | C6 | [`Convergence`] | replicas and maps are equal, and no hint is left |
 //! | C7 | [`Ledger`] | no vnode ran a command twice |
+//! | C8 | [`Serial`] | commands on one tag are linearizable and atomic (from a history of its own) |
 //!
 //! Read next: `history.rs` for what is recorded, `acked_set.rs` for the shape that all checkers have.
 
@@ -25,6 +26,7 @@ mod ledger;
 mod lineage;
 mod linearizable;
 mod recorder;
+mod serial;
 mod sessions;
 
 use std::fmt::{self, Display};
@@ -37,6 +39,7 @@ pub use self::ledger::{Ledger, Row, Twice};
 pub use self::lineage::{Lineage, Version};
 pub use self::linearizable::{Linearizable, STEPS_MAX, Violation};
 pub use self::recorder::{Recorder, Ticket};
+pub use self::serial::{Serial, VaultCall, VaultCommand, VaultOutcome, VaultState};
 pub use self::sessions::{Regression, Sessions};
 
 /// How many cases of one kind an explanation spells out; the figures count all.

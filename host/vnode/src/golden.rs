@@ -113,3 +113,59 @@ fn replica_requests_and_answers() {
     assert!(matches!(replica::leaves(b"+"), Some(Summed::NotYet)));
     assert!(matches!(replica::leaves(b"+12345678"), Some(Summed::Same)));
 }
+
+#[test]
+fn messages_of_strong_services() {
+    use vnode_ring::strong::{Answer, Batch, Body, Page, Position, Report, Request, Span, encode};
+
+    let at = |number| Position { term: 5, number };
+    let batches = vec![Batch {
+        position: at(9),
+        rows: b"ab"[..].into(),
+    }];
+    let append = Body::Append {
+        from: at(8),
+        batches: batches.clone(),
+        settled: 4,
+    };
+    let spans = vec![Span {
+        from: b"a".into(),
+        until: Some(b"b".into()),
+    }];
+    let page = Page {
+        spans,
+        rows: b"cd".into(),
+    };
+    let overwrite = Body::Overwrite {
+        batches,
+        page,
+        position: Some(at(10)),
+    };
+    for (kind, body) in [
+        ("strong-probe", Body::Probe),
+        ("strong-summarize", Body::Summarize),
+        ("strong-append", append),
+        ("strong-overwrite", overwrite),
+    ] {
+        assert_bytes(
+            kind,
+            &encode(&Request {
+                term: 7,
+                seq: 2,
+                body,
+            }),
+        );
+    }
+    let report = Answer::Report(Report {
+        position: Some(at(9)),
+        trusted: true,
+    });
+    let answers = [
+        Answer::Failed,
+        report,
+        Answer::Summary(b"ab".into()),
+        Answer::Again,
+        Answer::Installed,
+    ];
+    assert_bytes("strong-answers", &encode(&answers));
+}

@@ -37,7 +37,7 @@ fn number(variable: &str) -> Option<u64> {
     Some(text.parse().expect("a number"))
 }
 
-fn seeds() -> Vec<u64> {
+pub(crate) fn seeds() -> Vec<u64> {
     number("NEMESIS_SEED").map_or(SEEDS.to_vec(), |seed| vec![seed])
 }
 
@@ -58,7 +58,7 @@ fn campaign(seed: u64) {
 }
 
 /// Nodes in a network of their own if this test may make one, and whether it may.
-fn cluster(args: &[&str]) -> (Cluster, bool) {
+pub(crate) fn cluster(args: &[&str]) -> (Cluster, bool) {
     let nodes = index(NODES);
     let networked = Cluster::in_network(nodes, args);
     let cuts = networked.is_some();
@@ -67,7 +67,7 @@ fn cluster(args: &[&str]) -> (Cluster, bool) {
     (cluster, cuts)
 }
 
-fn limits(cuts: bool) -> Limits {
+pub(crate) fn limits(cuts: bool) -> Limits {
     let mut troubles = vec![Trouble::Kill, Trouble::Pause];
     if cuts {
         troubles.extend([Trouble::Cut, Trouble::CutOneWay, Trouble::Split]);
@@ -135,7 +135,7 @@ fn index(node: u32) -> usize {
     usize::try_from(node).expect("a small number")
 }
 
-fn inflict(fault: Fault, cluster: &mut Cluster) {
+pub(crate) fn inflict(fault: Fault, cluster: &mut Cluster) {
     let number = index;
     let pid = |node: &Node| node.pid().to_string();
     match fault {

@@ -139,7 +139,7 @@ fn written(reply: io::Result<Reply>) -> Result<Reply, Outcome> {
 }
 
 /// Whether an error says that nothing was written: nobody ran the command, or too few answered before it would have.
-fn has_no_effect(error: &str) -> bool {
+pub(super) fn has_no_effect(error: &str) -> bool {
     let says = |words: &str| error.contains(words);
     says("cannot be reached; retry")
         || says("NOREPLICAS wanted r=")

@@ -2,7 +2,7 @@
 //!
 //! Three nodes hold one range, whose rows are the ids of the writes so far. Every command returns
 //! all rows. The checker interleaves commands, messages, syncs and changes of the map with a bounded
-//! number of faults. `MODEL_FAULTS` raises that bound, as `make soak` does.
+//! number of faults. `MODEL_FAULTS` raises that bound.
 
 use std::cell::Cell;
 
@@ -205,6 +205,16 @@ impl State {
         NODES
             .into_iter()
             .for_each(|id| state.configure(id, |context| context.down.clear()));
+        state
+    }
+
+    /// The map has just added the third node, and the primary does not know yet.
+    fn admitting() -> State {
+        let mut state = State::serving(2, true);
+        while state.nodes[0].machine.proposal().is_none() {
+            state.apply(Action::Perform(0, 0));
+        }
+        state.apply(Action::Commit(0));
         state
     }
 
@@ -425,7 +435,11 @@ impl Model for Bounds {
 
     fn init_states(&self) -> Vec<State> {
         REMOVED.set(self.removed);
-        vec![State::serving(3, false), State::serving(2, true)]
+        vec![
+            State::serving(3, false),
+            State::serving(2, true),
+            State::admitting(),
+        ]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -593,10 +607,11 @@ fn every_rule_is_needed() {
         Overwrite,
     ];
     for rule in rules {
-        let checked = walk(Some(rule), 3_000_000);
+        let checked = walk(Some(rule), 10_000_000);
         let found = [LINEARIZABLE, DURABLE]
             .iter()
             .any(|one| checked.discovery(one).is_some());
-        println!("{rule:?} {found} {}", checked.state_count());
+        println!("{rule:?}: {} states", checked.state_count());
+        assert!(found, "nothing fails without {rule:?}");
     }
 }

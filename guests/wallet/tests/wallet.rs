@@ -1,0 +1,32 @@
+//! The wallet's rules, without a host.
+
+use guest_sdk::prelude::*;
+use guest_sdk::testing::TestVnode;
+use wallet::Wallet;
+
+#[test]
+fn pays_out_only_what_is_covered() -> Result<()> {
+    let mut wallet = TestVnode::<Wallet>::new();
+    assert_eq!(wallet.call("DEPOSIT ann 100")?, 100);
+    assert_eq!(wallet.call("WITHDRAW ann 30")?, 70);
+    let refusal = Error::new("INSUFFICIENT", "the balance is 70");
+    assert_eq!(wallet.call("WITHDRAW ann 71"), Err(refusal));
+    wallet.call("WITHDRAW ann -1").unwrap_err();
+    wallet.call("WITHDRAW bob 1").unwrap_err();
+    Ok(())
+}
+
+#[test]
+fn a_refused_transfer_changes_no_row() -> Result<()> {
+    let mut wallet = TestVnode::<Wallet>::new();
+    wallet.call("DEPOSIT ann 10")?;
+    wallet.call("SAVE ann 11").unwrap_err();
+    assert_eq!(wallet.call("SAVE ann 4")?, 6);
+    assert_eq!(
+        wallet.call("BALANCE ann")?,
+        Reply::array([6, 4].map(Reply::int))
+    );
+    let entries = ["1 DEPOSIT 10", "2 SAVE 4"].map(|entry| Reply::from(Some(Vec::from(entry))));
+    assert_eq!(wallet.call("STATEMENT ann")?, Reply::array(entries));
+    Ok(())
+}

@@ -1,0 +1,162 @@
+//! Strong services on real nodes: commands on one tag are linearizable whatever fails.
+
+mod conversion;
+mod failover;
+mod membership;
+mod nemesis;
+mod operations;
+mod tokens;
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpStream};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Waker};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use tests::checkers::{Serial, Verdict};
+use tests::dice::Dice;
+use tests::resp::Client;
+use tests::workload::vaults::{Calls, VaultClient};
+use tests::{Cluster, Node, eventually};
+
+/// A small ring, and rollouts that do not depend on how busy the machine is.
+const SMALL: &[&str] = &[
+    "--ring-size",
+    "16",
+    "--rollout-p99-percent",
+    "1000000",
+    "--rollout-time-percent",
+    "1000000",
+];
+/// Longer than the request timeout of test nodes.
+const REPLY_WITHIN: Duration = Duration::from_secs(30);
+/// Pause between the commands of a client, so that clients leave the nodes some CPU time.
+const PACE: Duration = Duration::from_millis(2);
+
+/// Deploys a guest under its own name, with these flags.
+fn deploy(node: &Node, guest: &str, flags: &[&str]) -> String {
+    let file = tests::guest(guest);
+    node.must(&[&["service", "deploy", tests::arg(&file)], flags].concat())
+}
+
+/// Deploys the vault as a strong service, and waits until all its copies are in sync.
+fn deploy_vault(cluster: &Cluster) {
+    deploy(cluster.node(1), "vault", &["--consistency", "strong"]);
+    await_in_sync(cluster);
+}
+
+/// So many nodes that serve the vault as a strong service.
+fn vaults(nodes: usize) -> Cluster {
+    let cluster = Cluster::of(nodes, SMALL);
+    cluster.seated();
+    deploy_vault(&cluster);
+    cluster
+}
+
+/// Waits until no node reports a range that lacks a copy.
+fn await_in_sync(cluster: &Cluster) {
+    let is_whole = |node: &Node| {
+        let problems = node.json("/v1/status")["problems"].to_string();
+        !problems.contains("ranges_") && !problems.contains("service_converting")
+    };
+    eventually("all ranges to be in sync", || {
+        cluster.alive().all(is_whole).then_some(())
+    });
+}
+
+/// Clients that use the vaults in the background. Every other one retries with tokens if asked to.
+struct Load {
+    calls: Arc<Calls>,
+    stop: Arc<AtomicBool>,
+    clients: Vec<JoinHandle<()>>,
+}
+
+impl Load {
+    fn start<'a>(nodes: impl IntoIterator<Item = &'a Node>, retries: bool) -> Load {
+        let addresses: Vec<SocketAddr> = nodes.into_iter().map(|node| node.resp).collect();
+        let (calls, stop) = (Arc::<Calls>::default(), Arc::<AtomicBool>::default());
+        let start = |number: u64| {
+            let (calls, stop, addresses) =
+                (Arc::clone(&calls), Arc::clone(&stop), addresses.clone());
+            let client = VaultClient::new(Dice::of(1, number), retries && number.is_multiple_of(2));
+            std::thread::spawn(move || work(client, Dice::of(2, number), &addresses, &calls, &stop))
+        };
+        let clients = (0..6).map(start).collect();
+        let load = Load {
+            calls,
+            stop,
+            clients,
+        };
+        load.await_progress();
+        load
+    }
+
+    /// Waits until every vault has answered new commands.
+    fn await_progress(&self) {
+        let now = self.calls.now();
+        eventually("every vault to answer", || {
+            self.calls.all_answered_since(now, 5).then_some(())
+        });
+    }
+
+    /// Stops the clients once every vault has answered again, and checks the history.
+    fn verdict(&mut self) -> Serial {
+        self.await_progress();
+        self.stop.store(true, Ordering::Relaxed);
+        self.clients
+            .drain(..)
+            .for_each(|client| client.join().unwrap());
+        let verdict = self.calls.check();
+        println!("{verdict}");
+        verdict
+    }
+
+    /// Requires a linearizable history in which no command failed.
+    fn require_no_failure(mut self) {
+        self.verdict().require();
+        assert_eq!(self.calls.failures(), []);
+    }
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+    }
+}
+
+fn work(
+    mut client: VaultClient,
+    mut dice: Dice,
+    addresses: &[SocketAddr],
+    calls: &Calls,
+    stop: &AtomicBool,
+) {
+    let mut connection: Option<Client> = None;
+    let mut send = async |words: &[&str]| {
+        let first = dice.index(addresses.len());
+        let mut others = addresses.iter().cycle().skip(first).take(addresses.len());
+        let open = connection.take().or_else(|| others.find_map(connect));
+        let mut open = open.ok_or(ErrorKind::NotConnected)?;
+        let reply = open.attempt(words)?;
+        connection = Some(open).filter(|_| !dice.percent(2));
+        Ok(reply)
+    };
+    while !stop.load(Ordering::Relaxed) {
+        // `send` blocks, so a turn is over after one poll.
+        let turn = pin!(client.turn(calls, &mut send));
+        assert!(
+            turn.poll(&mut Context::from_waker(Waker::noop()))
+                .is_ready()
+        );
+        std::thread::sleep(PACE);
+    }
+}
+
+fn connect(address: &SocketAddr) -> Option<Client> {
+    let stream = TcpStream::connect(address).ok()?;
+    stream.set_read_timeout(Some(REPLY_WITHIN)).ok()?;
+    Some(Client::new(stream))
+}

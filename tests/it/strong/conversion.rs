@@ -1,0 +1,56 @@
+//! A causal service with data becomes strong, and features that span ranges keep working.
+
+use tests::resp::{Reply, line};
+use tests::{Cluster, Node};
+
+use super::{SMALL, await_in_sync, deploy};
+
+const ROWS: i64 = 200;
+
+fn assert_filled(node: &Node) {
+    let gets: Vec<_> = (0..ROWS)
+        .map(|n| line(&format!("CARTS.GET k{n}")))
+        .collect();
+    for (n, reply) in node.client().pipeline(&gets).into_iter().enumerate() {
+        assert_eq!(reply, n.to_string().as_str().into());
+    }
+    assert_eq!(node.client().run("CARTS.DBSIZE"), Reply::Int(ROWS));
+    assert_eq!(node.client().run("CARTS.KEYS *").items().len(), gets.len());
+}
+
+#[test]
+fn a_converted_service_keeps_its_rows_and_cannot_go_back() {
+    let mut cluster = Cluster::of(4, SMALL);
+    cluster.seated();
+    deploy(cluster.node(1), "kv", &["--as", "carts"]);
+    let sets: Vec<_> = (0..ROWS)
+        .map(|n| line(&format!("CARTS.SET k{n} {n}")))
+        .collect();
+    let replies = cluster.node(2).client().pipeline(&sets);
+    assert!(replies.iter().all(|reply| *reply == Reply::ok()));
+
+    cluster
+        .node(1)
+        .must(&["service", "set", "carts", "--consistency", "strong"]);
+    await_in_sync(&cluster);
+    assert_eq!(
+        cluster.node(3).json("/v1/services/carts")["consistency"],
+        "strong"
+    );
+    assert_filled(cluster.node(3));
+    let once = cluster
+        .node(4)
+        .client()
+        .run("VNODE.WITH ID t -- CARTS.SET k0 0");
+    assert_eq!(once, Reply::ok());
+    cluster.node(1).refuses(
+        &["service", "set", "carts", "--consistency", "causal"],
+        &["strong"],
+    );
+
+    cluster.kill(1);
+    tests::eventually("the others to take over", || {
+        (cluster.node(2).client().run("CARTS.DBSIZE") == Reply::Int(ROWS)).then_some(())
+    });
+    assert_filled(cluster.node(2));
+}

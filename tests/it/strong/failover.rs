@@ -1,0 +1,117 @@
+//! Nodes of a strong service stop, lose their disks or are cut off.
+
+use tests::checkers::Verdict;
+use tests::resp::Reply;
+use tests::{Cluster, eventually};
+
+use super::{Load, SMALL, await_in_sync, deploy_vault, vaults};
+
+#[test]
+fn every_range_survives_the_loss_of_any_one_of_three_nodes() {
+    let mut cluster = vaults(3);
+    let mut load = Load::start(cluster.nodes(), true);
+    for number in 1..=3 {
+        cluster.kill(number);
+        load.await_progress();
+        let mut client = cluster.node(number % 3 + 1).client();
+        for vault in 0..100 {
+            let reply = client.run(&format!(
+                "VNODE.WITH ID {number}-{vault} -- STORE w{vault} 1"
+            ));
+            assert_eq!(reply.items()[0], Reply::Int(number.try_into().unwrap()));
+        }
+        cluster.restart(number);
+        await_in_sync(&cluster);
+    }
+    load.verdict().require();
+}
+
+#[test]
+fn an_orderly_restart_fails_no_command_at_the_other_nodes() {
+    let mut cluster = vaults(3);
+    for number in 1..=3 {
+        let others = (1..=3).filter(|other| *other != number);
+        let load = Load::start(others.map(|other| cluster.node(other)), false);
+        cluster.node(number).ask_to_end();
+        eventually("the node to stop", || {
+            cluster.node_mut(number).has_ended().then_some(())
+        });
+        load.await_progress();
+        cluster.restart(number);
+        await_in_sync(&cluster);
+        load.await_progress();
+        assert_eq!(load.calls.failures(), []);
+    }
+}
+
+#[test]
+fn a_power_loss_of_all_nodes_loses_no_acknowledged_write() {
+    let mut cluster = vaults(3);
+    let mut load = Load::start(cluster.nodes(), true);
+    (1..=3).for_each(|number| cluster.kill(number));
+    for number in 1..=3 {
+        let port = cluster.node(number).resp.port();
+        cluster.spawn(number, port, &[]);
+    }
+    load.verdict().require();
+}
+
+#[test]
+fn a_restored_disk_brings_back_no_old_state() {
+    let mut cluster = vaults(3);
+    let mut load = Load::start(cluster.nodes(), true);
+    let (data, backup) = (
+        cluster.node(2).data.clone(),
+        cluster.folder().join("backup"),
+    );
+    cluster.kill(2);
+    tests::copy(&data, &backup);
+    cluster.restart(2);
+    await_in_sync(&cluster);
+    load.await_progress();
+
+    cluster.wipe(2);
+    tests::copy(&backup, &data);
+    cluster.restart(2);
+    await_in_sync(&cluster);
+    cluster.seated();
+    cluster.kill(1);
+    load.verdict().require();
+}
+
+#[test]
+fn a_wiped_node_refills_and_then_stands_in_for_another() {
+    let mut cluster = vaults(3);
+    let mut load = Load::start([cluster.node(1)], true);
+    cluster.wipe(2);
+    load.await_progress();
+    cluster.restart(2);
+    cluster.join(2);
+    cluster.agree();
+    await_in_sync(&cluster);
+    cluster.seated();
+    cluster.kill(3);
+    load.verdict().require();
+}
+
+#[test]
+fn the_minority_side_of_a_split_refuses_and_the_majority_serves() {
+    let Some(cluster) = Cluster::in_network(3, SMALL) else {
+        return;
+    };
+    cluster.seated();
+    deploy_vault(&cluster);
+    cluster.network().cut(&[1], &[2, 3]);
+    Load::start([cluster.node(2), cluster.node(3)], true)
+        .verdict()
+        .require();
+    eventually("the minority to refuse", || {
+        let reply = cluster.node(1).client().run("PEEK v1");
+        assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
+        reply.is_error("CLUSTERDOWN").then_some(())
+    });
+    cluster.network().heal();
+    await_in_sync(&cluster);
+    let state = |number: usize| cluster.node(number).client().run("PEEK v1").items();
+    assert_eq!(state(1), state(2));
+}

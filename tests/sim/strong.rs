@@ -1,0 +1,149 @@
+//! A strong service under random faults, with a join, a leave or a resize among them.
+//!
+//! `SIM_SEEDS` and `SIM_FROM` select seeds as in [`storm`](crate::storm).
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tests::checkers::{Judgement, Serial, Verdict};
+use tests::dice::Dice;
+use tests::nemesis::{Fault, Limits, Schedule};
+use tests::workload::vaults::{Calls, VaultClient};
+use tokio::time::sleep;
+use vnode_config::{Consistency, GuestSource, ServiceSettings};
+
+use crate::client::Connection;
+use crate::node::{NODES, RING, Served};
+use crate::number;
+use crate::world::World;
+
+const STORM_MS: u64 = 12_000;
+/// From the last fault until the cluster is what the operator wants, and until every vault answers.
+const RECOVER_WITHIN: Duration = Duration::from_secs(90);
+const CLIENTS: [&str; 6] = ["c0", "c1", "c2", "c3", "c4", "c5"];
+/// The nodes that are members throughout, which clients connect to.
+const LASTING: usize = 4;
+
+fn served(consistency: Consistency) -> Served {
+    let settings = ServiceSettings {
+        consistency: Some(consistency),
+        ..ServiceSettings::default()
+    };
+    Served::of(&[GuestSource::File(tests::guest("vault"))], settings)
+}
+
+/// Runs until `stop` is set. It holds `calls` for as long, which shows who still runs.
+async fn work(
+    mut client: VaultClient,
+    mut dice: Dice,
+    calls: Rc<Calls>,
+    stop: Rc<Cell<bool>>,
+) -> turmoil::Result {
+    let mut connection: Option<Connection> = None;
+    let mut send = async |words: &[&str]| {
+        sleep(Duration::from_millis(dice.within(&(1..=30)))).await;
+        let mut open = match connection.take().filter(|_| !dice.percent(5)) {
+            Some(open) => open,
+            None => Connection::open(NODES[dice.index(LASTING)]).await?,
+        };
+        let reply = open.call(words).await?;
+        connection = Some(open);
+        Ok(reply)
+    };
+    while !stop.get() {
+        client.turn(&calls, &mut send).await;
+    }
+    Ok(())
+}
+
+/// Kills all nodes at once, which drops what their disks have not synced, and starts them again.
+fn lose_power(world: &mut World) {
+    (1..=5).for_each(|node| world.suffer(Fault::Kill { node }, true));
+    world.run_for(Duration::from_millis(200));
+    (1..=5).for_each(|node| world.suffer(Fault::Restart { node }, true));
+}
+
+fn await_answers(world: &mut World, calls: &Calls) {
+    let now = calls.now();
+    world.until("every vault to answer", RECOVER_WITHIN, |_| {
+        calls.all_answered_since(now, 2)
+    });
+}
+
+fn run(seed: u64, served: &Served, retries: bool) -> Serial {
+    let mut dice = Dice::new(seed);
+    let limits = Limits {
+        length_ms: STORM_MS,
+        gap_ms: 200..=1_500,
+        lasts_ms: 300..=5_000,
+        down_max: 1 + u32::from(dice.percent(40)),
+        ..Limits::new(LASTING as u32)
+    };
+    let joins = seed % 4 == 0;
+    let mut world = World::formed(seed, served, &NODES[..NODES.len() - usize::from(joins)]);
+    let (calls, stop) = (Rc::<Calls>::default(), Rc::<Cell<bool>>::default());
+    for (number, name) in (0..).zip(CLIENTS) {
+        let client = VaultClient::new(Dice::of(seed, 10 + number), retries && number % 2 == 0);
+        let dice = Dice::of(seed, 20 + number);
+        world.start_client(
+            name,
+            work(client, dice, Rc::clone(&calls), Rc::clone(&stop)),
+        );
+    }
+    await_answers(&mut world, &calls);
+
+    let (schedule, begun) = (Schedule::new(seed, &limits), world.sim.elapsed());
+    // One node has a disk that stalls. In most runs it is also wiped or restored once.
+    let unlucky = 2 + dice.index(LASTING - 1) as u32;
+    let backup = dice.percent(50).then(|| world.back_up(unlucky));
+    let mut replacement = dice.percent(70).then_some(backup);
+    let change_at = dice.index(schedule.steps.len());
+    for (nth, step) in schedule.steps.iter().enumerate() {
+        let at = begun + Duration::from_millis(step.at_ms);
+        world.run_for(at.saturating_sub(world.sim.elapsed()));
+        match seed % 4 {
+            _ if nth != change_at => {}
+            0 => world.wish(&NODES),
+            1 => world.wish(&NODES[..LASTING]),
+            2 => world.wish_ring([RING / 2, RING * 2][dice.index(2)]),
+            _ => {}
+        }
+        match step.fault {
+            Fault::Pause { node } if node == unlucky => world.stall_disk(node, true),
+            Fault::Resume { node } if node == unlucky => world.stall_disk(node, false),
+            fault => world.suffer(fault, dice.percent(50)),
+        }
+        if step.fault == (Fault::Kill { node: unlucky })
+            && let Some(backup) = replacement.take()
+        {
+            world.replace_disk(unlucky, backup);
+        }
+    }
+    if seed % 4 >= 2 {
+        lose_power(&mut world);
+    }
+    world.until("the wished cluster", RECOVER_WITHIN, World::is_whole);
+    await_answers(&mut world, &calls);
+    stop.set(true);
+    world.until("the clients to stop", RECOVER_WITHIN, |_| {
+        Rc::strong_count(&calls) == 1
+    });
+    let verdict = calls.check();
+    println!("seed {seed}: {verdict}");
+    verdict
+}
+
+#[test]
+fn whatever_breaks_histories_of_a_strong_service_are_linearizable() {
+    let (served, first) = (served(Consistency::Strong), number("SIM_FROM", 1));
+    for seed in first..first + number("SIM_SEEDS", 4) {
+        run(seed, &served, true).require();
+    }
+}
+
+#[test]
+fn the_same_faults_break_a_causal_service() {
+    let served = served(Consistency::Causal);
+    assert!((1..=4).any(|seed| run(seed, &served, false).judgement() == Judgement::Violated));
+}
