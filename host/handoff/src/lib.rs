@@ -2,8 +2,8 @@
 //!
 //! [`ownership`] hands a partition to its next owner, [`hinted`] returns rows that were held for
 //! another node, [`repair`] and [`refill`] copy rows from other replicas, and [`resize`] moves them
-//! to a ring of another size. [`transfers`] admits and tracks all of them. [`convert`] makes a causal
-//! service strong.
+//! to a ring of another size. [`transfers`] admits and tracks all of them. [`convert`] makes a
+//! causal service strong.
 
 pub mod convert;
 pub mod hinted;

@@ -342,8 +342,8 @@ impl Service {
         u16::try_from(commands.position(|command| command.name == name)?).ok()
     }
 
-    /// The consecutive partitions that hold each of its keys. That is one in a strong service, whose
-    /// copies are the same partition on different nodes.
+    /// The consecutive partitions that hold each of its keys. That is one in a strong service,
+    /// whose copies are the same partition on different nodes.
     pub fn n(&self) -> u16 {
         self.n.load(Ordering::Relaxed)
     }

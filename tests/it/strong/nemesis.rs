@@ -1,4 +1,5 @@
-//! Random kills, pauses and cuts of real nodes. `NEMESIS_SEED` and `NEMESIS_SECONDS` choose the run.
+//! Random kills, pauses and cuts of real nodes. `NEMESIS_SEED` and `NEMESIS_SECONDS` choose the
+//! run.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,8 @@
 //! C8: vaults that behave as if each had one copy and ran one command at a time.
 //!
-//! Every reply of the `vault` guest names its version, which gives the only order that could explain
-//! the history. Checking that order against real time and against the replies needs no search.
+//! Every reply of the `vault` guest names its version, which gives the only order that could
+//! explain the history. Checking that order against real time and against the replies needs no
+//! search.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};

@@ -57,7 +57,8 @@ pub(super) struct Source<'a> {
 }
 
 impl Follower {
-    /// The nth follower of a term. Its numbers are above those of any earlier one for the same node.
+    /// The nth follower of a term. Its numbers are above those of any earlier one for the same
+    /// node.
     pub(super) fn new(nth: u32) -> Follower {
         Follower {
             seq: u64::from(nth) << 40,

@@ -84,7 +84,8 @@ pub struct Machine<R> {
     trusted: bool,
     primary: Option<Primary>,
     session: Session,
-    /// Replies by rising ticket. A request confirms all tickets that were issued before it was sent.
+    /// Replies by rising ticket. A request confirms all tickets that were issued before it was
+    /// sent.
     held: VecDeque<(u64, R)>,
     /// The last ticket issued, and the last whose reply has left.
     issued: u64,

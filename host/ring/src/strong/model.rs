@@ -1,8 +1,8 @@
 //! Model-checks [`Machine`] and [`Group`] with stateright.
 //!
 //! Three nodes hold one range, whose rows are the ids of the writes so far. Every command returns
-//! all rows. The checker interleaves commands, messages, syncs and changes of the map with a bounded
-//! number of faults. `MODEL_FAULTS` raises that bound.
+//! all rows. The checker interleaves commands, messages, syncs and changes of the map with a
+//! bounded number of faults. `MODEL_FAULTS` raises that bound.
 
 use std::cell::Cell;
 

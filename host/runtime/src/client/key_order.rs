@@ -26,8 +26,8 @@ impl KeyOrder {
         meets || self.several || full || (several && !self.keys.is_empty())
     }
 
-    /// Whether a strong command that is routed at `epoch` has to wait for those before it, which may
-    /// be on their way from an earlier primary.
+    /// Whether a strong command that is routed at `epoch` has to wait for those before it, which
+    /// may be on their way from an earlier primary.
     pub(crate) fn crosses_epoch(&mut self, epoch: u64) -> bool {
         *self.epoch.get_or_insert(epoch) != epoch
     }

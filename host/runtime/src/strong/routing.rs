@@ -18,7 +18,8 @@ use vnode_ring::{PartitionId, View};
 use crate::replication::quorum::SendOptions;
 use crate::scheduler::executor::Executor;
 
-/// Time for a follower's answer. It counts as too slow much earlier, but may be needed all the same.
+/// Time for a follower's answer. It counts as too slow much earlier, but may be needed all the
+/// same.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// The strong commands and answers that wait on one executor.

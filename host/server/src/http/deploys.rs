@@ -132,7 +132,8 @@ fn check_capacity(node: &Shared, name: &str) -> Result<(), Problem> {
     checked.map_err(|shortage| invalid(shortage.to_string()).hint(shortage.hint()))
 }
 
-/// Refuses a lower `n`, or a conversion, while a replica may lack a write. It waits a little for that.
+/// Refuses a lower `n`, or a conversion, while a replica may lack a write. It waits a little for
+/// that.
 async fn check_replicas(node: &Shared, name: &str, change: &Change) -> Result<(), Problem> {
     let service = node
         .runtime()

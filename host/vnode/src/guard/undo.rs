@@ -121,8 +121,9 @@ pub(super) fn commit<T>(guard: &Guard, instance: &mut Instance, prepared: Prepar
 }
 
 impl Vnode {
-    /// Puts back those of these keys that nobody has written since; in a strong service, all keys of
-    /// a tag or none. Returns the rows that it wrote, packed as in a [`Batch`](vnode_store::Batch).
+    /// Puts back those of these keys that nobody has written since; in a strong service, all keys
+    /// of a tag or none. Returns the rows that it wrote, packed as in a
+    /// [`Batch`](vnode_store::Batch).
     pub fn restore(&mut self, keys: &[(Vec<u8>, Undo)], now_ms: u64) -> Result<Vec<u8>, Failure> {
         if self.service.is_strong() && !matches!(self.admission(), Admission::Run(_)) {
             return Err(Failure::Moving {

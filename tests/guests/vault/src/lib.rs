@@ -1,4 +1,5 @@
-//! Vaults whose every reply shows their whole state, so that a history needs no search to be checked.
+//! Vaults whose every reply shows their whole state, so that a history needs no search to be
+//! checked.
 //!
 //! A vault is spread over rows that no command declares: a version, an entry for each version with
 //! the id of the write that made it, and two accounts whose sum is zero. The guest declares no
