@@ -36,7 +36,7 @@ fn served(consistency: Consistency) -> Served {
 /// Runs until `stop` is set. It holds `calls` for as long, which shows who still runs.
 async fn work(
     mut client: VaultClient,
-    mut dice: Dice,
+    (nodes, mut dice): (Vec<&str>, Dice),
     calls: Rc<Calls>,
     stop: Rc<Cell<bool>>,
 ) -> turmoil::Result {
@@ -45,7 +45,7 @@ async fn work(
         sleep(Duration::from_millis(dice.within(&(1..=30)))).await;
         let mut open = match connection.take().filter(|_| !dice.percent(5)) {
             Some(open) => open,
-            None => Connection::open(NODES[dice.index(LASTING)]).await?,
+            None => Connection::open(nodes[dice.index(nodes.len())]).await?,
         };
         let reply = open.call(words).await?;
         connection = Some(open);
@@ -71,7 +71,7 @@ fn await_answers(world: &mut World, calls: &Calls) {
     });
 }
 
-fn run(seed: u64, served: &Served, retries: bool) -> Serial {
+fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     let mut dice = Dice::new(seed);
     let limits = Limits {
         length_ms: STORM_MS,
@@ -82,21 +82,24 @@ fn run(seed: u64, served: &Served, retries: bool) -> Serial {
     };
     let joins = seed % 4 == 0;
     let mut world = World::formed(seed, served, &NODES[..NODES.len() - usize::from(joins)]);
+    // One node has a disk that stalls. In most runs it is also wiped or restored once. A wiped node
+    // is a cluster of its own until it has joined again, so clients do not use it.
+    let (unlucky, is_wiped) = (2 + dice.index(LASTING - 1) as u32, dice.percent(50));
+    let mut nodes = NODES[..LASTING].to_vec();
+    nodes.retain(|node| !is_wiped || *node != NODES[unlucky as usize - 1]);
     let (calls, stop) = (Rc::<Calls>::default(), Rc::<Cell<bool>>::default());
     for (number, name) in (0..).zip(CLIENTS) {
-        let client = VaultClient::new(Dice::of(seed, 10 + number), retries && number % 2 == 0);
-        let dice = Dice::of(seed, 20 + number);
+        let client = VaultClient::new(Dice::of(seed, 10 + number), is_strong && number % 2 == 0);
+        let targets = (nodes.clone(), Dice::of(seed, 20 + number));
         world.start_client(
             name,
-            work(client, dice, Rc::clone(&calls), Rc::clone(&stop)),
+            work(client, targets, Rc::clone(&calls), Rc::clone(&stop)),
         );
     }
     await_answers(&mut world, &calls);
 
     let (schedule, begun) = (Schedule::new(seed, &limits), world.sim.elapsed());
-    // One node has a disk that stalls. In most runs it is also wiped or restored once.
-    let unlucky = 2 + dice.index(LASTING - 1) as u32;
-    let backup = dice.percent(50).then(|| world.back_up(unlucky));
+    let backup = (!is_wiped).then(|| world.back_up(unlucky));
     let mut replacement = dice.percent(70).then_some(backup);
     let change_at = dice.index(schedule.steps.len());
     for (nth, step) in schedule.steps.iter().enumerate() {
@@ -131,6 +134,10 @@ fn run(seed: u64, served: &Served, retries: bool) -> Serial {
     });
     let verdict = calls.check();
     println!("seed {seed}: {verdict}");
+    if is_strong {
+        // While the world lasts, a failure prints its trace.
+        verdict.require();
+    }
     verdict
 }
 
@@ -138,7 +145,7 @@ fn run(seed: u64, served: &Served, retries: bool) -> Serial {
 fn whatever_breaks_histories_of_a_strong_service_are_linearizable() {
     let (served, first) = (served(Consistency::Strong), number("SIM_FROM", 1));
     for seed in first..first + number("SIM_SEEDS", 4) {
-        run(seed, &served, true).require();
+        run(seed, &served, true);
     }
 }
 

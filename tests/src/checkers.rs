@@ -1,5 +1,4 @@
-//! Judges of what a cluster did: one recorded history of client operations, and eight checks over
-//! it.
+//! Judges of what a cluster did: recorded client operations, and eight checks over them.
 //!
 //! Nothing here knows a host, a socket or a runtime, so simulations and real processes are judged alike. A run is recorded
 //! with a [`Recorder`]; the [`History`] it leaves is judged, and written to a file when a judgement is bad, for each checker
@@ -14,8 +13,7 @@
 //! | C5 | [`Sessions`] | a client sees its own writes, and never goes back in time |
 //! | C6 | [`Convergence`] | replicas and maps are equal, and no hint is left |
 //! | C7 | [`Ledger`] | no vnode ran a command twice |
-//! | C8 | [`Serial`] | commands on one tag are linearizable and atomic (from a history of its own)
-//! |
+//! | C8 | [`Serial`] | commands on one tag are linearizable and atomic |
 //!
 //! Read next: `history.rs` for what is recorded, `acked_set.rs` for the shape that all checkers have.
 
