@@ -435,11 +435,11 @@ impl Model for Bounds {
 
     fn init_states(&self) -> Vec<State> {
         REMOVED.set(self.removed);
-        vec![
-            State::serving(3, false),
-            State::serving(2, true),
-            State::admitting(),
-        ]
+        match self.removed {
+            // Random walks from the usual states rarely get as far as this rule.
+            Some(Rule::AwaitNewcomer) => vec![State::admitting()],
+            _ => vec![State::serving(3, false), State::serving(2, true)],
+        }
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
