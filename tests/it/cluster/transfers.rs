@@ -130,7 +130,7 @@ fn limits_of_one_node_are_its_own_and_a_limit_of_nothing_is_refused() {
 fn a_partition_that_lost_its_rows_is_filled_again_from_its_neighbours() {
     let mut cluster = Cluster::of(3, MEMORY);
     fill(&mut cluster.node(1).client(), 200);
-    let lost = lose_and_repair(&mut cluster, 5);
+    let lost = lose_and_repair(&mut cluster, 200, 5);
     see_repaired(&cluster, lost);
     let refusal = cluster.node(1).cli(&["transfers", "repair", "64"]);
     assert_eq!(refusal.status.code(), Some(1));
@@ -150,7 +150,7 @@ fn a_partition_gets_all_keys_of_one_tag_back_as_fast_as_it_may() {
     }
     let limit = |rate| ["transfers", "limit", "--rate", rate];
     cluster.node(1).must(&limit("1KiB"));
-    let lost = lose_and_repair(&mut cluster, 18_000);
+    let lost = lose_and_repair(&mut cluster, 18_000, 18_000);
     let moved = eventually("a page to have come", || {
         let all = transfers(cluster.node(3)).into_iter();
         let mut repairs = all.filter(|one| one["kind"] == "repair");
@@ -165,7 +165,17 @@ fn a_partition_gets_all_keys_of_one_tag_back_as_fast_as_it_may() {
 }
 
 /// Has the third node lose what it holds, and one of its partitions repaired that had so many rows. Returns which, and their number.
-fn lose_and_repair(cluster: &mut Cluster, least: u64) -> (Value, Value) {
+fn lose_and_repair(cluster: &mut Cluster, keys: u64, least: u64) -> (Value, Value) {
+    // A write is acknowledged before its third replica has it.
+    let copies = |node: &Node| -> u64 {
+        let vnodes = node.json("/v1/vnodes");
+        let vnodes = vnodes["vnodes"].as_array().expect("vnodes").iter();
+        let vnodes = vnodes.filter(|vnode| vnode["service"] == "kv" && vnode["kind"] == "primary");
+        vnodes.filter_map(|vnode| vnode["objects"].as_u64()).sum()
+    };
+    eventually("every replica to have its keys", || {
+        (cluster.nodes().map(copies).sum::<u64>() == 3 * keys).then_some(())
+    });
     let owned = |node: &Node, least: u64| {
         let vnodes = node.json("/v1/vnodes");
         let vnodes = vnodes["vnodes"].as_array().expect("vnodes").clone();
