@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use tests::checkers::{Serial, Verdict};
 use tests::dice::Dice;
-use tests::resp::Client;
+use tests::resp::{Client, Reply};
 use tests::workload::vaults::{Calls, VaultClient};
 use tests::{Cluster, Node, eventually};
 
@@ -50,10 +50,26 @@ fn deploy_vault(cluster: &Cluster) {
 
 /// So many nodes that serve the vault as a strong service.
 fn vaults(nodes: usize) -> Cluster {
-    let cluster = Cluster::of(nodes, SMALL);
+    vaults_with(nodes, SMALL)
+}
+
+fn vaults_with(nodes: usize, flags: &[&str]) -> Cluster {
+    let cluster = Cluster::of(nodes, flags);
     cluster.seated();
     deploy_vault(&cluster);
     cluster
+}
+
+/// Flags for tests in which no command may fail. A disk that stalls would cause a failover.
+fn in_memory() -> Vec<&'static str> {
+    [SMALL, &["--storage", "memory"]].concat()
+}
+
+/// Repeats a command until it is not interrupted by a failover.
+fn retry(node: &Node, command: &str) -> Reply {
+    let mut client = node.client();
+    let is_final = |reply: &Reply| !reply.is_error("TIMEOUT") && !reply.is_error("CLUSTERDOWN");
+    eventually("a reply", || Some(client.run(command)).filter(is_final))
 }
 
 /// Waits until no node reports a range that lacks a copy.

@@ -4,7 +4,7 @@ use tests::checkers::Verdict;
 use tests::resp::Reply;
 use tests::{Cluster, eventually};
 
-use super::{Load, SMALL, await_in_sync, deploy_vault, vaults};
+use super::{Load, SMALL, await_in_sync, deploy_vault, in_memory, retry, vaults, vaults_with};
 
 #[test]
 fn every_range_survives_the_loss_of_any_one_of_three_nodes() {
@@ -13,11 +13,12 @@ fn every_range_survives_the_loss_of_any_one_of_three_nodes() {
     for number in 1..=3 {
         cluster.kill(number);
         load.await_progress();
-        let mut client = cluster.node(number % 3 + 1).client();
+        let survivor = cluster.node(number % 3 + 1);
         for vault in 0..100 {
-            let reply = client.run(&format!(
-                "VNODE.WITH ID {number}-{vault} -- STORE w{vault} 1"
-            ));
+            let reply = retry(
+                survivor,
+                &format!("VNODE.WITH ID {number}-{vault} -- STORE w{vault} 1"),
+            );
             assert_eq!(reply.items()[0], Reply::Int(number.try_into().unwrap()));
         }
         cluster.restart(number);
@@ -28,7 +29,7 @@ fn every_range_survives_the_loss_of_any_one_of_three_nodes() {
 
 #[test]
 fn an_orderly_restart_fails_no_command_at_the_other_nodes() {
-    let mut cluster = vaults(3);
+    let mut cluster = vaults_with(3, &in_memory());
     for number in 1..=3 {
         let others = (1..=3).filter(|other| *other != number);
         let load = Load::start(others.map(|other| cluster.node(other)), false);
@@ -112,6 +113,6 @@ fn the_minority_side_of_a_split_refuses_and_the_majority_serves() {
     });
     cluster.network().heal();
     await_in_sync(&cluster);
-    let state = |number: usize| cluster.node(number).client().run("PEEK v1").items();
+    let state = |number: usize| retry(cluster.node(number), "PEEK v1").items();
     assert_eq!(state(1), state(2));
 }

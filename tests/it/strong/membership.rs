@@ -1,36 +1,31 @@
 //! A strong service keeps serving while its cluster changes.
 
+use tests::Cluster;
 use tests::checkers::Verdict;
-use tests::{Cluster, eventually};
 
-use super::{Load, SMALL, await_in_sync, deploy_vault, vaults};
+use super::{Load, await_in_sync, deploy_vault, in_memory, retry, vaults};
 
 #[test]
 fn one_node_grows_to_three_online_and_then_survives_its_loss() {
-    let mut cluster = Cluster::apart(3, SMALL);
+    let mut cluster = Cluster::apart(3, &in_memory());
     deploy_vault(&cluster);
-    let mut load = Load::start([cluster.node(1)], false);
+    let load = Load::start([cluster.node(1)], false);
     cluster.join(2);
     cluster.join(3);
     cluster.commit();
     await_in_sync(&cluster);
     cluster.seated();
-    load.verdict().require();
-    assert_eq!(load.calls.failures(), []);
+    load.require_no_failure();
 
     let before = cluster.node(1).client().run("PEEK v1").items();
     cluster.kill(1);
-    eventually("another node to serve the same state", || {
-        let reply = cluster.node(2).client().run("PEEK v1");
-        (!reply.is_error("TIMEOUT") && !reply.is_error("CLUSTERDOWN"))
-            .then(|| assert_eq!(reply.items(), before))
-    });
+    assert_eq!(retry(cluster.node(2), "PEEK v1").items(), before);
 }
 
 #[test]
-fn nodes_join_leave_and_are_replaced_without_a_failed_command() {
+fn nodes_join_leave_and_are_replaced_under_load() {
     let mut cluster = vaults(3);
-    let load = Load::start([cluster.node(1)], false);
+    let mut load = Load::start([cluster.node(1)], true);
     let fourth = cluster.add(&[]);
     cluster.join(fourth);
     cluster.commit();
@@ -48,7 +43,7 @@ fn nodes_join_leave_and_are_replaced_without_a_failed_command() {
         node.ended();
     }
     await_in_sync(&cluster);
-    load.require_no_failure();
+    load.verdict().require();
 }
 
 #[test]

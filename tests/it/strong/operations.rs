@@ -3,11 +3,11 @@
 use tests::resp::Reply;
 use tests::{arg, eventually, text};
 
-use super::{Load, vaults};
+use super::{Load, in_memory, vaults_with};
 
 #[test]
 fn traces_and_metrics_show_the_in_sync_sets() {
-    let mut cluster = vaults(3);
+    let mut cluster = vaults_with(3, &in_memory());
     let trace = format!(
         "{:?}",
         cluster.node(1).client().run("VNODE.TRACE STORE v 1")
@@ -31,7 +31,7 @@ fn traces_and_metrics_show_the_in_sync_sets() {
 
 #[test]
 fn a_guarded_rollout_fails_no_command() {
-    let cluster = vaults(3);
+    let cluster = vaults_with(3, &in_memory());
     let file = cluster.folder().join("vault.wasm");
     let first = std::fs::read(tests::guest("vault")).unwrap();
     std::fs::write(&file, [&first[..], b"\0\x05\x04demo"].concat()).unwrap();

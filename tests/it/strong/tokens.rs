@@ -1,9 +1,9 @@
 //! Idempotency tokens: a retry returns the first reply and applies nothing.
 
+use tests::Cluster;
 use tests::resp::Reply;
-use tests::{Cluster, eventually};
 
-use super::{SMALL, await_in_sync, deploy};
+use super::{SMALL, await_in_sync, deploy, retry};
 
 #[test]
 fn a_retry_gets_the_first_reply_whichever_node_has_failed() {
@@ -19,12 +19,10 @@ fn a_retry_gets_the_first_reply_whichever_node_has_failed() {
     assert_eq!(cluster.node(1).client().run(withdraw), Reply::Int(70));
     for number in 1..=3 {
         cluster.kill(number);
-        let mut client = cluster.node(number % 3 + 1).client();
-        let retried = eventually("a reply", || match client.run(withdraw) {
-            Reply::Error(_) => None,
-            reply => Some(reply),
-        });
-        assert_eq!(retried, Reply::Int(70));
+        assert_eq!(
+            retry(cluster.node(number % 3 + 1), withdraw),
+            Reply::Int(70)
+        );
         cluster.restart(number);
         await_in_sync(&cluster);
     }
