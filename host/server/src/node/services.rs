@@ -104,8 +104,15 @@ pub(super) fn at_start(
 /// Waits until the node runs every service of its cluster, or has tried to in vain.
 pub(super) async fn await_installed(node: &Shared) {
     let (runtime, deadline) = (node.runtime(), Instant::now() + INSTALL_WITHIN);
-    let pending = || runtime.registry.pending(runtime.view().map()).len();
-    while pending() > node.rollouts().missing_services().len() && Instant::now() < deadline {
+    // A map that the node has just fetched from a peer reaches the view with a delay.
+    let epoch = node.cluster.map().map_or(0, |map| map.epoch());
+    let is_installed = || {
+        let view = runtime.view();
+        view.map().epoch() >= epoch
+            && runtime.registry.pending(view.map()).len()
+                <= node.rollouts().missing_services().len()
+    };
+    while !is_installed() && Instant::now() < deadline {
         tokio::time::sleep(INSTALL_POLL).await;
     }
 }
