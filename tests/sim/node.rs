@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 use vnode_cluster::join::JoinError;
-use vnode_config::{Config, GuestSource, ServiceSettings};
+use vnode_config::{Config, Consistency, GuestSource, ServiceSettings};
 use vnode_handoff::partition_sizes::has_rows;
 use vnode_ring::{Change, ClusterMap, MapEvent, MemberStatus, NodeName, Staged};
 use vnode_server::node::{Addresses, Shared, inspect, simulated};
@@ -73,6 +73,8 @@ pub(crate) struct Served {
     guests: Vec<Arc<Guest>>,
     /// Those of every service.
     settings: ServiceSettings,
+    /// The mode in which they are first deployed, unless their guests decide.
+    pub(crate) consistency: Option<Consistency>,
     /// What the operator can deploy.
     pub(crate) components: Vec<deploys::Component>,
 }
@@ -90,6 +92,7 @@ impl Served {
         Served {
             guests,
             settings,
+            consistency: None,
             components: Vec::new(),
         }
     }
@@ -108,6 +111,10 @@ fn config(name: &str, served: &Served) -> Config {
         .iter()
         .map(|guest| guest.descriptor().name.clone());
     config.services = names.map(|name| (name, served.settings)).collect();
+    let names = config.services.keys().cloned();
+    config.consistency = names
+        .filter_map(|name| Some((name, served.consistency?)))
+        .collect();
     config.name = Some(name.to_owned());
     config.advertise = Some(format!("{name}:{PEER}"));
     config.ring_size = RING.into();

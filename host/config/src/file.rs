@@ -36,6 +36,7 @@ pub struct Contents {
     path: PathBuf,
     entries: BTreeMap<String, Entry>,
     services: BTreeMap<String, ServiceSettings>,
+    consistency: BTreeMap<String, Consistency>,
 }
 
 #[derive(Clone, Debug)]
@@ -109,6 +110,7 @@ impl Contents {
 
     fn read_services(&mut self) -> Result<(), ConfigError> {
         let mut services: BTreeMap<String, ServiceSettings> = BTreeMap::new();
+        let mut consistency = BTreeMap::new();
         for (key, entry) in &self.entries {
             let Some((service, name)) = key
                 .strip_prefix("service.")
@@ -138,7 +140,8 @@ impl Contents {
                 }
                 "consistency" => {
                     let text: String = text(Kind::Word)?;
-                    settings.consistency = Some(Consistency::parse(&text).map_err(refuse)?);
+                    let mode = Consistency::parse(&text).map_err(refuse)?;
+                    consistency.insert(service.to_owned(), mode);
                     continue;
                 }
                 "request_timeout" => {
@@ -158,7 +161,7 @@ impl Contents {
             };
             *slot = Some(Replicas::parse(&text(Replicas::KIND)?).map_err(refuse)?);
         }
-        self.services = services;
+        (self.services, self.consistency) = (services, consistency);
         Ok(())
     }
 
@@ -188,6 +191,11 @@ impl Contents {
     /// Settings of single services.
     pub(super) fn services(&self) -> BTreeMap<String, ServiceSettings> {
         self.services.clone()
+    }
+
+    /// The modes of single services.
+    pub(super) fn consistency(&self) -> BTreeMap<String, Consistency> {
+        self.consistency.clone()
     }
 
     /// What the file says of a setting.

@@ -66,6 +66,9 @@ pub struct Config {
     pub replication: Replication,
     /// What the operator wants of single services, by service name; only from the file.
     pub services: BTreeMap<String, ServiceSettings>,
+    /// The mode in which `--vnode` first deploys a service, in place of the one that its guest
+    /// declares; only from the file.
+    pub consistency: BTreeMap<String, Consistency>,
     /// Where rows are kept. Default `disk`.
     pub storage: StorageKind,
     /// When a write is on disk. Default `interval`.
@@ -202,9 +205,6 @@ pub struct ServiceSettings {
     /// Of values written without knowing of each other the one with the later clock is kept and the others are **lost**, whatever
     /// the guest would do with them.
     pub last_write_wins: bool,
-    /// The mode in which `--vnode` first deploys it, in place of the one that its guest declares.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub consistency: Option<Consistency>,
 }
 
 /// How a service is replicated.
@@ -411,6 +411,7 @@ impl Config {
             }
         }
         config.services = layers.file.services();
+        config.consistency = layers.file.consistency();
         // `--n 1` alone is a wish for one replica, not a quarrel with the defaults of r and w.
         let n = config.replication.n;
         if config.origin("r") == Origin::Default {
@@ -631,6 +632,7 @@ impl Default for Config {
                 demands: Demands::default(),
             },
             services: BTreeMap::new(),
+            consistency: BTreeMap::new(),
             storage: StorageKind::Disk,
             sync: SyncMode::Interval,
             sync_interval: Duration::from_millis(100),

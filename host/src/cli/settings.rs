@@ -112,7 +112,10 @@ pub(super) fn show(session: &mut Session<'_>, run: &RunArgs) -> anyhow::Result<E
             ("last_write_wins", lossy),
             (
                 "consistency",
-                settings.consistency.map(|one| one.word().to_owned()),
+                config
+                    .consistency
+                    .get(service)
+                    .map(|one| one.word().to_owned()),
             ),
         ];
         let numbers = [
@@ -161,7 +164,16 @@ fn values(session: &mut Session<'_>, config: &Config) -> anyhow::Result<Exit> {
             })
         })
         .collect();
-    session.print_json(&json!({ "settings": settings, "services": config.services }))?;
+    let mut services = json!(config.services);
+    for (service, mode) in &config.consistency {
+        if let Some(service) = services
+            .get_mut(service)
+            .and_then(|one| one.as_object_mut())
+        {
+            service.insert("consistency".into(), json!(mode));
+        }
+    }
+    session.print_json(&json!({ "settings": settings, "services": services }))?;
     Ok(Exit::Ok)
 }
 

@@ -5,7 +5,7 @@
 #[allow(unused_imports, unused_qualifications, reason = "it only names items")]
 mod items;
 
-use vnode_host::config::{Config, GuestSource, StorageKind};
+use vnode_host::config::{Config, GuestSource, ServiceSettings, StorageKind};
 use vnode_host::node::Node;
 use vnode_host::vnode::words::Words;
 
@@ -45,4 +45,15 @@ fn an_embedded_node_runs_commands_through_its_coordinator() {
         .build();
     assert_eq!(runtime.unwrap().block_on(call), b":41\r\n");
     node.drain().unwrap();
+}
+
+#[test]
+fn settings_of_a_service_are_built_from_their_released_fields() {
+    let settings = ServiceSettings {
+        quorum: Default::default(),
+        demands: Default::default(),
+        request_timeout: None,
+        last_write_wins: false,
+    };
+    assert_eq!(settings, ServiceSettings::default());
 }

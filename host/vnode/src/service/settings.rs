@@ -16,10 +16,8 @@ pub fn from_flags(config: &Config, service: &str, guest: &Guest) -> Settings {
         of_replication(config.service_replication(service, guest.descriptor().quorum));
     settings.last_write_wins = own.last_write_wins;
     settings.limits.request_timeout_ms = own.request_timeout.map(milliseconds);
-    if own
-        .consistency
-        .map_or(guest.is_strong(), |own| own == Consistency::Strong)
-    {
+    let wanted = config.consistency.get(service);
+    if wanted.map_or(guest.is_strong(), |wanted| *wanted == Consistency::Strong) {
         settings.mode = Mode::Strong;
     }
     settings
