@@ -13,7 +13,7 @@ use tests::resp::Reply;
 use tokio::time::sleep;
 use vnode_config::{Config, GuestSource};
 use vnode_ring::rollout::shadow::Expected;
-use vnode_ring::service::{Change, Guarding, Settings, State};
+use vnode_ring::service::{Change, Guarding, Mode, Settings, State};
 use vnode_ring::{ClusterMap, Rollout, Stage, Terms, Versions};
 use vnode_server::node::{Shared, inspect};
 use vnode_wasm::Guest;
@@ -44,6 +44,10 @@ pub(crate) enum Goal {
     Upgraded,
     /// The clerk is gone.
     Purged,
+    /// Outside the story: the rollout of another version of the vault has begun.
+    VaultRollout,
+    /// Outside the story: the conversion of the vault has begun.
+    VaultConversion,
 }
 
 const PLACES: [(&str, Goal); 16] = [
@@ -70,7 +74,7 @@ fn rollout<'a>(map: &'a ClusterMap, service: &str) -> Option<&'a Rollout> {
 }
 
 impl Goal {
-    fn is_reached(self, map: &ClusterMap) -> bool {
+    pub(crate) fn is_reached(self, map: &ClusterMap) -> bool {
         let clerk = map.services().get("clerk").map(|entry| entry.state);
         match self {
             Goal::Nothing => true,
@@ -80,14 +84,19 @@ impl Goal {
             }
             Goal::Upgraded => map.guarding("kv") == Guarding::Lifted,
             Goal::Purged => clerk == Some(State::Purged),
+            Goal::VaultRollout => rollout(map, "vault").is_some(),
+            Goal::VaultConversion => {
+                let vault = map.services().get("vault");
+                vault.is_some_and(|vault| vault.settings.mode != Mode::Causal)
+            }
         }
     }
 }
 
 /// Repeats the request for the current goal at whichever node is the claimant.
 pub(crate) async fn operate(node: Arc<Shared>, wish: Arc<Mutex<Wish>>, components: Vec<Component>) {
-    let [clerk, bad_clerk, other_kv] = components.as_slice() else {
-        panic!("the story has three components");
+    let [clerk, bad_clerk, other_kv, other_vault] = components.as_slice() else {
+        panic!("the operator has four components");
     };
     loop {
         sleep(OPERATE_EVERY).await;
@@ -113,6 +122,15 @@ pub(crate) async fn operate(node: Arc<Shared>, wish: Arc<Mutex<Wish>>, component
             Goal::RolledBack => roll_out(&node, "clerk", bad_clerk, 3_600_000).await,
             Goal::Upgraded => roll_out(&node, "kv", other_kv, 300).await,
             Goal::Purged => drop(node.rollouts().remove("clerk", true).await),
+            Goal::VaultRollout => roll_out(&node, "vault", other_vault, 1_000).await,
+            Goal::VaultConversion => {
+                let change = Change {
+                    mode: Some(Mode::Strong),
+                    ..Change::default()
+                };
+                let vault = node.runtime().registry.service("vault").unwrap();
+                drop(node.rollouts().change(vault, change).await);
+            }
         }
     }
 }
@@ -223,7 +241,7 @@ fn run(served: &Served, seed: u64, (place, during): (&'static str, Goal)) {
     end(world, settled);
 }
 
-fn components() -> Vec<Component> {
+pub(crate) fn components() -> Vec<Component> {
     let folder = tempfile::tempdir().unwrap();
     let load = |(name, section): (&str, &[u8])| {
         let bytes = [&std::fs::read(tests::guest(name)).unwrap(), section].concat();
@@ -238,6 +256,7 @@ fn components() -> Vec<Component> {
         ("clerk", &b""[..]),
         ("clerk-stray", b""),
         ("kv", b"\0\x05\x04demo"),
+        ("vault", b"\0\x05\x04demo"),
     ]
     .map(load)
     .into()

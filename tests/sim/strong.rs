@@ -1,4 +1,5 @@
-//! A strong service under random faults, with a join, a leave or a resize among them.
+//! A strong service under random faults, with a join, a leave, a resize, a rollout or its own
+//! conversion among them.
 //!
 //! `SIM_SEEDS` and `SIM_FROM` select seeds as in [`storm`](crate::storm).
 
@@ -14,6 +15,7 @@ use tokio::time::sleep;
 use vnode_config::{Consistency, GuestSource, ServiceSettings};
 
 use crate::client::Connection;
+use crate::deploys::{Goal, components};
 use crate::node::{NODES, RING, Served};
 use crate::number;
 use crate::world::World;
@@ -25,12 +27,12 @@ const CLIENTS: [&str; 6] = ["c0", "c1", "c2", "c3", "c4", "c5"];
 /// The nodes that are members throughout, which clients connect to.
 const LASTING: usize = 4;
 
-fn served(consistency: Consistency) -> Served {
-    let settings = ServiceSettings {
-        consistency: Some(consistency),
-        ..ServiceSettings::default()
-    };
-    Served::of(&[GuestSource::File(tests::guest("vault"))], settings)
+/// The vault as a causal service.
+fn served() -> Served {
+    let vault = GuestSource::File(tests::guest("vault"));
+    let mut served = Served::of(&[vault], ServiceSettings::default());
+    served.components = components();
+    served
 }
 
 /// Runs until `stop` is set. It holds `calls` for as long, which shows who still runs.
@@ -71,6 +73,15 @@ fn await_answers(world: &mut World, calls: &Calls) {
     });
 }
 
+/// Waits until every node that runs knows that the operator has reached a goal.
+fn await_goal(world: &mut World, goal: Goal) {
+    world.until(&format!("{goal:?}"), RECOVER_WITHIN, |world| {
+        let board = world.board();
+        let mut maps = board.live.values().map(|node| node.runtime().view());
+        maps.all(|view| goal.is_reached(view.map()))
+    });
+}
+
 fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     let mut dice = Dice::new(seed);
     let limits = Limits {
@@ -81,7 +92,11 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
         ..Limits::new(LASTING as u32)
     };
     let joins = seed % 4 == 0;
-    let mut world = World::formed(seed, served, &NODES[..NODES.len() - usize::from(joins)]);
+    let converts = is_strong && seed % 8 == 3;
+    let rolls_out = is_strong && !converts && seed % 3 == 1;
+    let mut served = served.clone();
+    served.consistency = (is_strong && !converts).then_some(Consistency::Strong);
+    let mut world = World::formed(seed, &served, &NODES[..NODES.len() - usize::from(joins)]);
     // One node has a disk that stalls. In most runs it is also wiped or restored once. A wiped node
     // is a cluster of its own until it has joined again, so clients do not use it.
     let (unlucky, is_wiped) = (2 + dice.index(LASTING - 1) as u32, dice.percent(50));
@@ -97,11 +112,18 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
         );
     }
     await_answers(&mut world, &calls);
+    if converts {
+        // The causal history must be free of faults, and on disk.
+        world.wish_deploys(Goal::VaultConversion);
+        await_goal(&mut world, Goal::VaultConversion);
+        world.run_for(Duration::from_millis(100));
+    }
 
     let (schedule, begun) = (Schedule::new(seed, &limits), world.sim.elapsed());
     let backup = (!is_wiped).then(|| world.back_up(unlucky));
     let mut replacement = dice.percent(70).then_some(backup);
     let change_at = dice.index(schedule.steps.len());
+    let rollout_at = dice.index(schedule.steps.len());
     for (nth, step) in schedule.steps.iter().enumerate() {
         let at = begun + Duration::from_millis(step.at_ms);
         world.run_for(at.saturating_sub(world.sim.elapsed()));
@@ -111,6 +133,9 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
             1 => world.wish(&NODES[..LASTING]),
             2 => world.wish_ring([RING / 2, RING * 2][dice.index(2)]),
             _ => {}
+        }
+        if rolls_out && nth == rollout_at {
+            world.wish_deploys(Goal::VaultRollout);
         }
         match step.fault {
             Fault::Pause { node } if node == unlucky => world.stall_disk(node, true),
@@ -127,6 +152,9 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
         lose_power(&mut world);
     }
     world.until("the wished cluster", RECOVER_WITHIN, World::is_whole);
+    if rolls_out {
+        await_goal(&mut world, Goal::VaultRollout);
+    }
     await_answers(&mut world, &calls);
     stop.set(true);
     world.until("the clients to stop", RECOVER_WITHIN, |_| {
@@ -143,7 +171,7 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
 
 #[test]
 fn whatever_breaks_histories_of_a_strong_service_are_linearizable() {
-    let (served, first) = (served(Consistency::Strong), number("SIM_FROM", 1));
+    let (served, first) = (served(), number("SIM_FROM", 1));
     for seed in first..first + number("SIM_SEEDS", 4) {
         run(seed, &served, true);
     }
@@ -151,6 +179,6 @@ fn whatever_breaks_histories_of_a_strong_service_are_linearizable() {
 
 #[test]
 fn the_same_faults_break_a_causal_service() {
-    let served = served(Consistency::Causal);
+    let served = served();
     assert!((1..=4).any(|seed| run(seed, &served, false).judgement() == Judgement::Violated));
 }

@@ -203,7 +203,7 @@ async fn tend_on(
         if mended.is_none_or(|at| at.elapsed() > MEND_PAUSE) && cluster.mend_consensus().await {
             mended = Some(Instant::now());
         }
-        cluster.resume_join().await;
+        cluster.resume_join(&*vnodes).await;
         cluster.drop_lost_voter().await;
         let map = maps.borrow_and_update().clone();
         sight.mark_unchanged();

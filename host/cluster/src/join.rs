@@ -31,7 +31,7 @@ pub use self::probe::{Prober, Reply, Survey};
 pub(crate) use self::relocation::Relocations;
 pub(crate) use self::replacement::{LostVoter, Replacement};
 use crate::ask::{About, Answer, Ask};
-use crate::cluster::{Cluster, ClusterError, PROPOSE_WITHIN};
+use crate::cluster::{Cluster, ClusterError, PROPOSE_WITHIN, Vnodes};
 use crate::failpoint::failpoint;
 use crate::hello::DialError;
 use crate::raft::Consensus;
@@ -186,6 +186,7 @@ impl Cluster {
     pub async fn join(self: &Arc<Self>, address: &str, has_rows: bool) -> Result<(), JoinError> {
         // One after the other, and nobody is let in meanwhile.
         let _one = self.joining.write().await;
+        failpoint("join-begun");
         let cluster = self.enter(address, has_rows, REPLACE_WITHIN).await?;
         // Whoever asked for this goes on with the cluster, and would find the one that this node has left.
         let mut maps = self.maps();
@@ -327,7 +328,7 @@ impl Cluster {
     }
 
     /// Goes on with a join of whose outcome this node has not heard, if that cluster calls for it and has let it in.
-    pub(crate) async fn resume_join(self: &Arc<Self>) {
+    pub(crate) async fn resume_join(self: &Arc<Self>, vnodes: &impl Vnodes) {
         let Some(missed_by) = self.me.missed_by().take() else {
             return;
         };
@@ -336,6 +337,11 @@ impl Cluster {
             return self.note_unexpected_call(missed_by);
         };
         if self.joining.try_read().is_err() || self.consensus().others() > 0 {
+            return;
+        }
+        // On a lone node these are rows that it cannot hand over, such as those of a strong
+        // service. It may have got them since it asked, and `host cluster join` explains that.
+        if vnodes.holds_hints() {
             return;
         }
         for address in &asked.contacts {

@@ -2,7 +2,8 @@
 //!
 //! While a service is converting, its commands wait. The claimant merges all replicas of each range
 //! into the first, whose owner then becomes the range's primary. The other causal replicas are
-//! deleted only after the strong ranges have enough copies. Every step can be repeated.
+//! deleted only after the strong ranges have enough copies, so a range whose primary is lost before
+//! that is gathered again. Every step can be repeated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_cluster::failpoint;
 use vnode_ring::service::{Mode, ServiceEvent};
+use vnode_ring::strong::{Group, Proposal};
 use vnode_ring::{MapEvent, PartitionId, Role, View};
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::anti_entropy::Pair;
@@ -35,18 +37,21 @@ pub async fn run(
     let mut views = runtime.router.views();
     loop {
         let view = Arc::clone(&views.borrow_and_update());
-        let is_converting = |service: &&Arc<Service>| {
-            let entry = view.map().services().get(service.name());
-            entry.is_some_and(|entry| entry.settings.mode == Mode::Converting)
-        };
-        let due = runtime.services().filter(is_converting);
         let mut failed = false;
-        for service in due.filter(|_| view.claimant() == Some(view.me())) {
-            let converted = match has_applied(service.name(), view.map().epoch()) {
-                Ok(()) => convert(&handoff, &view, service).await,
-                Err(why) => Err(why),
+        for service in runtime
+            .services()
+            .filter(|_| view.claimant() == Some(view.me()))
+        {
+            let entry = view.map().services().get(service.name());
+            let done = match entry.map(|entry| entry.settings.mode) {
+                Some(Mode::Converting) => match has_applied(service.name(), view.map().epoch()) {
+                    Ok(()) => convert(&handoff, &view, service).await,
+                    Err(why) => Err(why),
+                },
+                Some(Mode::Strong) => regather(runtime, &view, service).await,
+                Some(Mode::Causal) | None => Ok(()),
             };
-            if let Err(why) = converted {
+            if let Err(why) = done {
                 tracing::debug!(service = service.name(), why, "the conversion has to wait");
                 failed = true;
             }
@@ -75,13 +80,18 @@ async fn convert(
         applied.ok_or("a member has not been upgraded")??;
     }
     let before = survey(handoff).await?;
-    trim::check_ready(handoff).await?;
+    trim::check_caught_up(&before)?;
 
-    let ranges: Vec<_> = view.ring().size().partitions().collect();
+    let ring = view.ring();
+    let ranges: Vec<_> = ring.size().partitions().collect();
+    let replica = |partition| To::Vnode(ring.owner(partition), partition, Role::Primary);
     for ranges in ranges.chunks(RANGES_AT_ONCE) {
-        let gathered = ranges
-            .iter()
-            .map(|range| gather(runtime, view, service, *range));
+        let gathered = ranges.iter().map(|range| {
+            let others = replica_partitions(view, service, *range)
+                .skip(1)
+                .map(replica);
+            gather(runtime, service, *range, others.collect(), replica(*range))
+        });
         for gathered in join_all(gathered.collect()).await {
             gathered.map_err(|failure| failure.to_string())?;
         }
@@ -98,34 +108,69 @@ async fn convert(
     proposed.map(drop).map_err(|error| error.to_string())
 }
 
-/// Merges the replicas of a range into the first, and waits until that has them on disk.
+/// Gives each range that [awaits its rows](Group::awaits_rows) a new primary, which gets them from
+/// the causal replicas. Partitions may have changed owners since, so every member is a source.
+async fn regather(runtime: &Runtime, view: &View, service: &Arc<Service>) -> Result<(), String> {
+    let map = view.map();
+    let groups = map.groups().get(service.name());
+    let groups = groups.map_or(&[][..], |groups| groups.all());
+    if !groups.iter().any(Group::awaits_rows) {
+        return Ok(());
+    }
+    let placement = map.placement(service.settings().replicas());
+    let ranges = view.ring().size().partitions().zip(groups).zip(placement);
+    for ((range, group), wanted) in ranges.filter(|((_, group), _)| group.awaits_rows()) {
+        let primary = wanted.first().copied();
+        let (primary, name) = primary
+            .and_then(|id| Some((id, map.name_of(id)?)))
+            .ok_or("no node can hold the range")?;
+        let sources = view.nodes().iter().flat_map(|node| {
+            replica_partitions(view, service, range)
+                .map(move |partition| To::Vnode(node, partition, Role::Fallback))
+        });
+        let target = To::Vnode(name, range, Role::Fallback);
+        gather(runtime, service, range, sources.collect(), target)
+            .await
+            .map_err(|failure| failure.to_string())?;
+        let event = MapEvent::Reconfigured(vec![Proposal {
+            service: service.storage_name().to_owned(),
+            changes: vec![(range, group.with_members(vec![primary]))],
+        }]);
+        let proposed = runtime.cluster.propose(event).await;
+        proposed.map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
+/// The partitions that hold the causal replicas of a range.
+fn replica_partitions(
+    view: &View,
+    service: &Service,
+    range: PartitionId,
+) -> impl Iterator<Item = PartitionId> + use<> {
+    let size = view.ring().size();
+    (0..service.settings().replicas().min(size.get())).map(move |nth| size.after(range, nth))
+}
+
+/// Merges a range from `sources` into `target`, and waits until that has the rows on disk.
 async fn gather(
     runtime: &Runtime,
-    view: &View,
     service: &Arc<Service>,
     range: PartitionId,
+    sources: Vec<To<'_>>,
+    target: To<'_>,
 ) -> Result<(), Failure> {
-    let ring = view.ring();
-    let replica = |partition| To::Vnode(ring.owner(partition), partition, Role::Primary);
-    for nth in 1..service.n().min(ring.size().get()) {
-        let (first, other) = (replica(ring.size().after(range, nth)), replica(range));
+    for first in sources {
         let pair = Pair {
             runtime,
             service,
             range,
             first,
-            other,
+            other: target,
         };
         let mut push = pair.push().await?;
         while push.next().await?.is_some() {}
     }
-    replicas::confirm(
-        runtime,
-        service,
-        range,
-        replica(range),
-        CommandArgs::default(),
-    )
-    .await
-    .map(drop)
+    let confirmed = replicas::confirm(runtime, service, range, target, CommandArgs::default());
+    confirmed.await.map(drop)
 }

@@ -10,6 +10,7 @@ use vnode::service::Service;
 use vnode_replica::position;
 use vnode_ring::{PartitionId, Role, View};
 use vnode_runtime::replication::replicas::{self, To};
+use vnode_runtime::replication::state::Survey;
 use vnode_runtime::replication::transfer::{Amount, Kind, Which};
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::Changes;
@@ -68,7 +69,11 @@ pub(crate) fn transfer(service: &Service, partition: PartitionId) -> Which {
 /// # Errors
 /// What is in the way.
 pub async fn check_ready(handoff: &HandoffManager) -> Result<(), String> {
-    let survey = survey(handoff).await?;
+    check_caught_up(&survey(handoff).await?)
+}
+
+/// The same for a survey that has been taken.
+pub(crate) fn check_caught_up(survey: &Survey) -> Result<(), String> {
     for node in survey.view.nodes() {
         match survey.reports.get(node) {
             None => return Err(format!("{node} is not up")),

@@ -81,7 +81,9 @@ impl Replica {
 
     /// Switches to causal mode, as on a node that joins a cluster where its service is causal.
     pub fn close_log(&mut self) -> Result<(), StoreError> {
-        self.log = None;
+        if self.log.take().is_none() {
+            return Ok(());
+        }
         self.roll_back();
         self.staged.remove(self.position_row(), false)?;
         self.commit().map(drop)

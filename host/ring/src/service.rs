@@ -213,7 +213,8 @@ impl Services {
     }
 
     /// The name of that service.
-    pub(crate) fn name_stored_as<'a>(&self, stored: &'a str) -> Option<&'a str> {
+    #[must_use]
+    pub fn name_stored_as<'a>(&self, stored: &'a str) -> Option<&'a str> {
         self.stored_as(stored).map(|_| split_storage_name(stored).0)
     }
 

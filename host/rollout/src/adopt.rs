@@ -81,7 +81,7 @@ impl RolloutManager {
         });
         let named: Vec<_> = named.collect();
         for (service, flags, entry) in &named {
-            if !entry.pinned && differs(flags, entry) {
+            if !entry.pinned && differs(flags, &entry.settings) {
                 let changed =
                     ServiceEvent::FlagsChanged(service.name().to_owned(), (*flags).clone());
                 self.commit(changed).await?;
@@ -95,23 +95,20 @@ impl RolloutManager {
 }
 
 /// Whether flags differ from the cluster's settings. They choose the mode only for a new service.
-fn differs(flags: &Settings, entry: &Entry) -> bool {
+fn differs(flags: &Settings, settings: &Settings) -> bool {
     Settings {
-        mode: entry.settings.mode,
+        mode: settings.mode,
         ..flags.clone()
-    } != entry.settings
+    } != *settings
 }
 
 fn adoption(service: &Service) -> Adoption {
     let (guest, settings) = (&service.base_version().guest, service.settings());
     Adoption {
         generation: service.generation(),
-        pinned: service.flags().is_none_or(|flags| {
-            Settings {
-                mode: settings.mode,
-                ..flags.clone()
-            } != settings
-        }),
+        pinned: service
+            .flags()
+            .is_none_or(|flags| differs(flags, &settings)),
         deployment: Deployment {
             name: service.name().to_owned(),
             release: guest.release(),
@@ -157,7 +154,11 @@ fn log_overrides(view: &View, service: &Service, entry: &Entry) {
              `host service set {name} --consistency strong` converts it"
         );
     }
-    if entry.pinned && service.flags().is_none_or(|flags| differs(flags, entry)) {
+    if entry.pinned
+        && service
+            .flags()
+            .is_none_or(|flags| differs(flags, &entry.settings))
+    {
         tracing::info!(
             "the cluster's settings of {name} override this node's flags; `host service show {name}` \
              lists them"

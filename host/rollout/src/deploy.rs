@@ -331,7 +331,7 @@ impl RolloutManager {
         let done = tokio::time::timeout(APPLY_WITHIN, views.wait_for(is_done)).await;
         done.map(drop).map_err(|_| DeployError::Behind {
             node: self.runtime.view().me().clone(),
-            why: format!("{name} does not serve all its ranges yet"),
+            why: format!("{name} does not serve all its ranges yet; `host status` says why"),
         })
     }
 

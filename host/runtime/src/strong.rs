@@ -47,6 +47,8 @@ struct State {
     identity: Option<Identity>,
     is_stopping: bool,
     is_unwell: bool,
+    /// The number of [suspensions](control::suspend) in force.
+    suspensions: usize,
 }
 
 impl Controller {
@@ -171,13 +173,10 @@ fn notification(service: u16, range: PartitionId, event: &Event) -> Box<Request>
 /// Tells the local vnode of a range of an event.
 pub fn notify(runtime: &Runtime, service: &Service, range: PartitionId, event: &Event) {
     let cell = runtime.scheduler.cell(service.index.into(), range);
-    if let Some(inbox) = runtime
-        .scheduler
-        .inboxes()
-        .get(runtime.scheduler.executor_of(cell))
-    {
-        inbox.send(Message::Here(notification(service.index, range, event)));
-    }
+    runtime.scheduler.send(
+        cell,
+        Message::Here(notification(service.index, range, event)),
+    );
 }
 
 /// Has the vnode of a cell that is about to be removed fail the replies that it holds.
@@ -189,13 +188,9 @@ pub fn retire(runtime: &Runtime, cell: usize, vnode: &mut vnode::Vnode) {
 
 /// Has an executor send what a vnode has produced out of turn.
 pub fn deliver(runtime: &Runtime, cell: usize, replies: Replies) {
-    if let Some(inbox) = runtime
+    runtime
         .scheduler
-        .inboxes()
-        .get(runtime.scheduler.executor_of(cell))
-    {
-        inbox.send(Message::Returned(cell, replies));
-    }
+        .send(cell, Message::Returned(cell, replies));
 }
 
 /// [`retire`] for a vnode that is still in its cell.

@@ -154,7 +154,7 @@ pub enum Failure {
     },
     /// A strong range does not serve, and the command has had no effect.
     #[error(
-        "range {partition} has no primary that reaches its in-sync set; a majority of the cluster must be up and connected; nothing was written"
+        "range {partition} has no primary that reaches its in-sync set; a majority of the cluster must be up and connected; this attempt wrote nothing"
     )]
     NoPrimary {
         /// The range.
@@ -162,7 +162,7 @@ pub enum Failure {
     },
     /// A write to a strong range is on its way to the in-sync set.
     #[error(
-        "the in-sync set of range {partition} has not confirmed the write, which may still take effect"
+        "the in-sync set of range {partition} has not confirmed the write, which may still take effect; read to find out, or retry if it had an idempotency token"
     )]
     Unconfirmed {
         /// The range.

@@ -178,7 +178,7 @@ impl Vnode {
                 strong.has_led &= strong.machine.admission() != Admission::Redirect;
             }
             (next, _) => {
-                if mode == Mode::Causal && self.strong.is_some() {
+                if mode == Mode::Causal && self.strong.is_some() || self.awaits_rows() {
                     drop(self.replica().map(|replica| replica.close_log()));
                 }
                 self.retire_copy(replies);
@@ -196,6 +196,12 @@ impl Vnode {
             }
         }
         true
+    }
+
+    /// Whether the vnode merges like a causal one, because its range is being gathered again.
+    fn awaits_rows(&self) -> bool {
+        let layout = self.service.coordination.layout();
+        layout.is_some_and(|layout| layout.awaits_rows(self.partition))
     }
 
     /// Stops taking part in the protocol, and gives up the replies that are held.
@@ -233,7 +239,10 @@ impl Vnode {
                         is_tick |= matches!(event, Some(Event::Tick));
                     }
                 },
-                _ if mode != Mode::Strong || request.work.only_shows() => {
+                _ if mode != Mode::Strong
+                    || request.work.only_shows()
+                    || self.strong.is_none() && self.awaits_rows() =>
+                {
                     self.attend(&mut VecDeque::from([request]), replies);
                 }
                 _ => self.serve_causal_write(*request, replies),
@@ -343,6 +352,9 @@ impl Vnode {
             coordination.request_ticks();
         }
 
+        if strong.machine.context().group.is_provisional && !strong.effects.is_empty() {
+            vnode_cluster::failpoint("only-copy");
+        }
         let (service, me) = (self.service.index, strong.layout.identity.me);
         for effect in std::mem::take(&mut strong.effects) {
             let exchange = |member, term, seq| Exchange {

@@ -7,6 +7,15 @@ use super::{SMALL, await_in_sync, deploy};
 
 const ROWS: i64 = 200;
 
+fn fill(cluster: &Cluster) {
+    deploy(cluster.node(1), "kv", &["--as", "carts"]);
+    let sets: Vec<_> = (0..ROWS)
+        .map(|n| line(&format!("CARTS.SET k{n} {n}")))
+        .collect();
+    let replies = cluster.node(2).client().pipeline(&sets);
+    assert!(replies.iter().all(|reply| *reply == Reply::ok()));
+}
+
 fn assert_filled(node: &Node) {
     let gets: Vec<_> = (0..ROWS)
         .map(|n| line(&format!("CARTS.GET k{n}")))
@@ -22,13 +31,7 @@ fn assert_filled(node: &Node) {
 fn a_converted_service_keeps_its_rows_and_cannot_go_back() {
     let mut cluster = Cluster::of(4, SMALL);
     cluster.seated();
-    deploy(cluster.node(1), "kv", &["--as", "carts"]);
-    let sets: Vec<_> = (0..ROWS)
-        .map(|n| line(&format!("CARTS.SET k{n} {n}")))
-        .collect();
-    let replies = cluster.node(2).client().pipeline(&sets);
-    assert!(replies.iter().all(|reply| *reply == Reply::ok()));
-
+    fill(&cluster);
     cluster
         .node(1)
         .must(&["service", "set", "carts", "--consistency", "strong"]);
@@ -53,4 +56,29 @@ fn a_converted_service_keeps_its_rows_and_cannot_go_back() {
         (cluster.node(2).client().run("CARTS.DBSIZE") == Reply::Int(ROWS)).then_some(())
     });
     assert_filled(cluster.node(2));
+}
+
+#[test]
+fn a_range_whose_only_copy_is_lost_after_the_conversion_is_gathered_again() {
+    let mut cluster = Cluster::faulty(3, SMALL);
+    cluster.join(2);
+    cluster.join(3);
+    cluster.commit();
+    cluster.seated();
+    fill(&cluster);
+    cluster.end_at(3, "only-copy", 0);
+    let request = r#"{"consistency": "strong"}"#;
+    let _conversion = cluster
+        .node(1)
+        .begin("PATCH", "/v1/services/carts", request);
+    tests::eventually("the node to die", || {
+        cluster.node_mut(3).has_ended().then_some(())
+    });
+
+    cluster.wipe(3);
+    cluster.restart(3);
+    cluster.join(3);
+    cluster.agree();
+    await_in_sync(&cluster);
+    assert_filled(cluster.node(1));
 }

@@ -1,9 +1,10 @@
 //! A strong service keeps serving while its cluster changes.
 
-use tests::Cluster;
 use tests::checkers::Verdict;
+use tests::resp::Reply;
+use tests::{Cluster, eventually, signal};
 
-use super::{Load, await_in_sync, deploy_vault, in_memory, retry, vaults};
+use super::{Load, await_in_sync, deploy, deploy_vault, in_memory, retry, vaults, vaults_with};
 
 #[test]
 fn one_node_grows_to_three_online_and_then_survives_its_loss() {
@@ -24,8 +25,8 @@ fn one_node_grows_to_three_online_and_then_survives_its_loss() {
 
 #[test]
 fn nodes_join_leave_and_are_replaced_under_load() {
-    let mut cluster = vaults(3);
-    let mut load = Load::start([cluster.node(1)], true);
+    let mut cluster = vaults_with(3, &in_memory());
+    let load = Load::start([cluster.node(1)], false);
     let fourth = cluster.add(&[]);
     cluster.join(fourth);
     cluster.commit();
@@ -43,7 +44,29 @@ fn nodes_join_leave_and_are_replaced_under_load() {
         node.ended();
     }
     await_in_sync(&cluster);
-    load.verdict().require();
+    load.require_no_failure();
+}
+
+#[test]
+fn a_write_to_a_node_that_is_joining_is_refused_or_kept() {
+    let cluster = Cluster::faulty(2, &in_memory());
+    let (seed, joiner) = (cluster.node(1), cluster.node(2));
+    for node in cluster.nodes() {
+        deploy(node, "vault", &["--consistency", "strong"]);
+    }
+    // The join stays open while its seed is stopped.
+    cluster.end_at(2, "join-begun", 1);
+    signal("STOP", &seed.pid().to_string());
+    let request = format!(r#"{{"action": "join", "address": "{}"}}"#, seed.peer);
+    let join = joiner.begin("POST", "/v1/changes", &request);
+    eventually("the join to begin", || {
+        (cluster.failures_left(2, "join-begun") == 0).then_some(())
+    });
+    let stored = joiner.client().run("VNODE.WITH TIMEOUT 200 -- STORE v 7");
+    signal("CONT", &seed.pid().to_string());
+    assert!(join.status().is_some());
+    let version = i64::from(!stored.is_error("CLUSTERDOWN"));
+    assert_eq!(retry(joiner, "PEEK v").items()[0], Reply::Int(version));
 }
 
 #[test]

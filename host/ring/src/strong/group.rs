@@ -21,6 +21,9 @@ pub struct Group {
     pub min: usize,
     /// The final position of a range that has stopped for a resize.
     pub sealed: Option<Position>,
+    /// The range was converted and has never had enough members to serve, so its causal replicas
+    /// are still current.
+    pub is_provisional: bool,
 }
 
 /// A node's proposal for the next term.
@@ -58,8 +61,15 @@ impl Group {
         wanted.iter().all(|id| self.members.contains(id))
     }
 
+    /// Whether the only copy of a converted range is lost, and must be gathered again.
+    #[must_use]
+    pub fn awaits_rows(&self) -> bool {
+        self.is_provisional && self.members.is_empty()
+    }
+
     /// A proposal to start the next term with these members.
-    pub(super) fn with_members(&self, members: Vec<MemberId>) -> Reconfiguration {
+    #[must_use]
+    pub fn with_members(&self, members: Vec<MemberId>) -> Reconfiguration {
         Reconfiguration {
             term: self.term,
             members,
@@ -79,6 +89,7 @@ impl Group {
             self.term = term;
             self.members.clone_from(&proposed.members);
             self.sealed = proposed.sealed;
+            self.is_provisional &= !self.is_enough(count);
         }
     }
 
@@ -98,6 +109,7 @@ impl Group {
             members,
             min: copies.min(MIN_IN_SYNC),
             sealed: None,
+            is_provisional: false,
         }
     }
 }

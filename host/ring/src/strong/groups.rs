@@ -42,7 +42,10 @@ impl Groups {
         term: u64,
         copies: usize,
     ) -> Groups {
-        let ranges = holders.map(|holder| Group::new(term, vec![holder], copies));
+        let ranges = holders.map(|holder| Group {
+            is_provisional: copies > 1,
+            ..Group::new(term, vec![holder], copies)
+        });
         Groups {
             ranges: ranges.collect(),
             resized: None,
@@ -101,6 +104,7 @@ impl Groups {
                 group.term = term;
             }
             group.min = group.due_min(copies);
+            group.is_provisional &= !group.is_enough(group.members.len());
         }
         Some(fitted)
     }

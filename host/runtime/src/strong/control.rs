@@ -194,7 +194,8 @@ async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
     let view = runtime.view();
     let me = member_number(&view).filter(|_| !view.map().groups().is_empty())?;
     let is_registered = runtime.strong.identity(&view).is_some();
-    if is_registered && proposals(runtime).is_empty() {
+    if is_registered && proposals(runtime).is_empty() || runtime.strong.state.lock().suspensions > 0
+    {
         return None;
     }
     sleep(COLLECT_FOR).await;
@@ -230,7 +231,9 @@ async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
             me,
             started: epoch,
         };
-        update(runtime, |state| state.identity = Some(identity));
+        update(runtime, |state| {
+            state.identity = (state.suspensions == 0).then_some(identity);
+        });
     }
     // A proposal that changed nothing must not be repeated in a tight loop.
     let has_changed = !is_registered || epoch > view.map().epoch();
@@ -255,10 +258,8 @@ fn proposals(runtime: &Runtime) -> Vec<Proposal> {
 
 fn warn_of_lost_sets(view: &View, proposals: &[Proposal]) {
     for Proposal { service, changes } in proposals {
-        let groups = view
-            .map()
-            .groups()
-            .get(service.split('#').next().unwrap_or_default());
+        let name = view.map().services().name_stored_as(service);
+        let groups = name.and_then(|name| view.map().groups().get(name));
         let is_lost = |group: &&Group| group.term > 0 && group.members.is_empty();
         let lost = changes
             .iter()
@@ -270,6 +271,32 @@ fn warn_of_lost_sets(view: &View, proposals: &[Proposal]) {
                  remaining copy, and acknowledged writes may be lost"
             );
         }
+    }
+}
+
+/// Keeps strong commands from running on this node until it is dropped.
+pub struct Suspension(Arc<Runtime>);
+
+/// Takes the node out of the protocol as a restart does, and waits for the running commands.
+pub async fn suspend(runtime: &Arc<Runtime>) -> Suspension {
+    update(runtime, |state| {
+        (state.identity, state.suspensions) = (None, state.suspensions + 1);
+    });
+    let suspension = Suspension(Arc::clone(runtime));
+    for service in strong_services(runtime) {
+        for range in runtime.ring_size().partitions() {
+            let cell = runtime.scheduler.cell(service.index.into(), range);
+            // It fails only if the vnode runs no more commands anyway.
+            drop(super::retire_in_place(runtime, cell).await);
+        }
+    }
+    suspension
+}
+
+impl Drop for Suspension {
+    fn drop(&mut self) {
+        update(&self.0, |state| state.suspensions -= 1);
+        self.0.strong.wake.notify_one();
     }
 }
 

@@ -10,6 +10,7 @@ use vnode_cluster::ProposeError;
 use vnode_cluster::join::JoinError;
 use vnode_ring::service::ServiceError;
 use vnode_ring::{Change, MapError, MapEvent, MemberStatus, NodeName, Staged};
+use vnode_runtime::strong;
 
 use super::Node;
 use super::body::Sent;
@@ -115,10 +116,17 @@ async fn join(node: &Shared, address: String) -> Result<ChangeOutcome, Problem> 
             .hint("give the peer or HTTP address of a member, such as 127.0.0.1:7380"));
     }
     let peer = peer_address(&address).await;
-    let has_rows = node.has_rows();
-    let cluster = Arc::clone(&node.cluster);
-    let joined = uncancellable(async move { cluster.join(&peer, has_rows).await }).await?;
-    joined.map_err(not_joined)?;
+    // Rows of strong services stay behind, so none may appear after the check.
+    let suspension = match node.runtime().view().nodes().len() {
+        1 => Some(strong::control::suspend(node.runtime()).await),
+        _ => None,
+    };
+    let (cluster, has_rows) = (Arc::clone(&node.cluster), node.has_rows());
+    let joined = uncancellable(async move {
+        let _suspension = suspension;
+        cluster.join(&peer, has_rows).await
+    });
+    joined.await?.map_err(not_joined)?;
     // An emptied member is back in its old place, and nothing is staged.
     let returned = node.cluster.map().is_some_and(|map| {
         let status = map.members().get(&node.name).map(|member| member.status);

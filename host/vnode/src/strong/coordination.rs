@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
-use vnode_ring::strong::{Context, Groups, MemberId, Reconfiguration};
+use vnode_ring::strong::{Context, Group, Groups, MemberId, Reconfiguration};
 use vnode_ring::{ClusterMap, NodeName, PartitionId};
 use vnode_store::Commit;
 
@@ -62,12 +62,19 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// `None` for a range of another ring.
+    fn group(&self, range: PartitionId) -> Option<&Group> {
+        let group = self.groups.of(range);
+        group.filter(|_| self.map.ring().size().contains(range))
+    }
+
+    /// See [`Group::awaits_rows`].
+    pub(super) fn awaits_rows(&self, range: PartitionId) -> bool {
+        self.group(range).is_some_and(Group::awaits_rows)
+    }
+
+    /// `None` for a range of another ring, and for one that awaits its rows.
     pub(super) fn context(&self, range: PartitionId) -> Option<Context> {
-        let group = self
-            .groups
-            .of(range)
-            .filter(|_| self.map.ring().size().contains(range))?;
+        let group = self.group(range).filter(|group| !group.awaits_rows())?;
         Some(Context {
             me: self.identity.me,
             group: group.clone(),
