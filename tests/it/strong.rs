@@ -1,5 +1,6 @@
 //! Strong services on real nodes: commands on one tag are linearizable whatever fails.
 
+mod causal;
 mod conversion;
 mod failover;
 mod membership;

@@ -257,6 +257,14 @@ impl Cluster {
         self.node_mut(number).kill();
     }
 
+    /// Stops a node with SIGTERM, and waits until it has ended.
+    pub fn stop(&mut self, number: usize) {
+        self.node(number).ask_to_end();
+        eventually("the node to stop", || {
+            self.node_mut(number).has_ended().then_some(())
+        });
+    }
+
     /// Starts a node again that has ended, at the same addresses.
     pub fn restart(&mut self, number: usize) {
         self.restart_with(number, &[]);

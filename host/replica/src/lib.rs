@@ -8,6 +8,7 @@
 //! - `merge` stages what other replicas ask for: merges and conditional removals.
 //! - `read` answers their queries: digests, pages of rows, tombstones and tree leaves.
 //! - `trees` keeps the hash trees for anti-entropy, and `changes` tracks writes during a resize.
+//! - `tags` has the digests by which a quorum read covers all rows of a tag.
 //! - `surplus` detects rows of ranges that the partition does not replicate.
 //! - `log`, `overwrite`, `memo` and `internal` serve strong services: positions, copying without
 //!   merging, replies for safe retries, and the rows that hold those.
@@ -27,6 +28,7 @@ mod read;
 mod replica;
 mod restore;
 mod surplus;
+mod tags;
 #[cfg(test)]
 mod tests;
 mod trees;

@@ -9,6 +9,7 @@ use crate::ReplicaError;
 use crate::changes::ChangeTracker;
 use crate::log::Log;
 use crate::memo::Sweep;
+use crate::tags::TagDigests;
 use crate::trees::Trees;
 use crate::writer::{Update, Writer};
 
@@ -32,6 +33,7 @@ pub struct Replica {
     committed: Batch,
     last_commit: Option<Commit>,
     pub(crate) trees: Trees,
+    pub(crate) tags: TagDigests,
     pub(crate) changes: ChangeTracker,
     /// Buffer for merged objects.
     pub(crate) scratch: Vec<u8>,
@@ -62,6 +64,7 @@ impl Replica {
             committed: Batch::new(),
             last_commit: None,
             trees: Trees::new(ring_size),
+            tags: TagDigests::default(),
             changes: ChangeTracker::default(),
             scratch: Vec::new(),
             surplus: false,
@@ -235,8 +238,8 @@ impl Replica {
         let commit = self.apply();
         match commit {
             Ok(commit) => self.last_commit = Some(commit),
-            // The trees include changes that the store rejected. They are rebuilt on demand.
-            Err(_) => self.trees.clear(),
+            // They include changes that the store rejected.
+            Err(_) => self.clear_digests(),
         }
         mem::swap(&mut self.staged, &mut self.committed);
         self.staged.clear();
@@ -247,8 +250,15 @@ impl Replica {
 
     fn apply(&mut self) -> Result<Commit, StoreError> {
         self.trees.update(&self.staged, self.store.as_mut())?;
+        self.tags.update(&self.staged, self.store.as_mut())?;
         self.changes.record_batch(&self.staged);
         self.store.apply(&self.staged)
+    }
+
+    /// Drops the hash trees and the digests of tags, which are rebuilt on demand.
+    fn clear_digests(&mut self) {
+        self.trees.clear();
+        self.tags.clear();
     }
 
     /// The last commit since the replica was opened. Anything older is already durable.
@@ -265,7 +275,7 @@ impl Replica {
 
     /// Removes up to `max_rows` rows without leaving tombstones.
     pub fn drop_rows(&mut self, max_rows: usize) -> Result<Page, StoreError> {
-        self.trees.clear();
+        self.clear_digests();
         self.store.drop_rows(max_rows)
     }
 
@@ -286,6 +296,7 @@ impl Replica {
         other.writer.learn_seq(other.store.as_mut());
         mem::swap(&mut self.store, &mut other.store);
         mem::swap(&mut self.trees, &mut other.trees);
+        mem::swap(&mut self.tags, &mut other.tags);
         if self.is_dry_run() {
             self.writer.follow(&other.writer);
             self.surplus = other.surplus;

@@ -1,6 +1,7 @@
 //! Tests of a whole [`Replica`] on the memory store, without a guest.
 
 mod strong;
+mod tags;
 
 use proptest::prelude::*;
 use vnode_protocol::descriptor::MergePolicy::{self, LastWrite, Siblings};

@@ -35,6 +35,7 @@ use self::clock::Clock;
 pub use self::limits::Limits;
 use self::peer::health::PeerHealth;
 use self::registry::ServiceRegistry;
+use self::replication::handover::Handover;
 use self::replication::repair_metrics::RepairMetrics;
 use self::replication::state::ReplicaState;
 use self::router::Router;
@@ -68,6 +69,8 @@ pub struct Runtime {
     pub repairs: RepairMetrics,
     /// Which replicas are complete.
     pub replica_state: Arc<ReplicaState>,
+    /// Whether this node or its stand-ins coordinate its causal ranges.
+    pub handover: Handover,
     /// This node as a member of the in-sync sets of strong services.
     pub strong: strong::Controller,
     /// Limits and timeouts.
@@ -100,6 +103,7 @@ impl Runtime {
         let runtime = Runtime {
             scheduler: Scheduler::new(services.len(), view.ring().size(), executors),
             registry: ServiceRegistry::new(services, view.map(), limits.request_timeout),
+            handover: Handover::new(&view),
             router: Router::new(view, stamps.first_id),
             clock: Clock::new(stamps.clock),
             peer_health: PeerHealth::new(Arc::clone(&engine)),

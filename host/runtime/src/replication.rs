@@ -1,10 +1,12 @@
 //! Keeps the replicas of each range equal.
 //!
 //! `quorum` replicates commands on the executors. The other modules run as tasks: they compare and
-//! repair replicas, remove tombstones, and record which replicas are complete.
+//! repair replicas, remove tombstones, record which replicas are complete, and hand ranges over
+//! during a restart.
 
 mod activity;
 pub mod anti_entropy;
+pub mod handover;
 pub mod hints;
 pub mod lineage;
 pub(crate) mod quorum;

@@ -23,10 +23,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::oneshot;
 use vnode::request::Request;
 use vnode_ring::{PartitionId, RingSize};
 
 use self::cell::{VnodeCell, VnodeTable};
+use self::executor::Executor;
 use self::inbox::{Inbox, Message};
 
 /// How often a task checks whether a vnode is back in its cell.
@@ -84,6 +86,22 @@ impl Scheduler {
     /// The inbox of each executor.
     pub fn inboxes(&self) -> &[Arc<Inbox>] {
         &self.inboxes
+    }
+
+    /// Runs `ask` on every executor, between two of its passes, and returns the results.
+    pub(crate) async fn ask_executors<T: Send + 'static>(
+        &self,
+        ask: impl FnOnce(&mut Executor) -> T + Clone + Send + 'static,
+    ) -> Vec<T> {
+        let send = |inbox: &Arc<Inbox>| {
+            let ((answer, answered), ask) = (oneshot::channel(), ask.clone());
+            inbox.send(Message::Inspect(Box::new(move |executor| {
+                drop(answer.send(ask(executor)));
+            })));
+            answered
+        };
+        let answers = crate::join_all(self.inboxes.iter().map(send).collect()).await;
+        answers.into_iter().flatten().collect()
     }
 
     /// One cell for each partition of each service.
@@ -157,7 +175,7 @@ impl Scheduler {
         cells.any(|cell| test(&cell))
     }
 
-    fn send(&self, cell: usize, message: Message) {
+    pub(crate) fn send(&self, cell: usize, message: Message) {
         if let Some(inbox) = self.inboxes.get(self.executor_of(cell)) {
             inbox.send(message);
         }

@@ -37,8 +37,9 @@ use vnode_config::{Config, StorageKind};
 use vnode_handoff::resize::KeepRing;
 use vnode_ring::{IndexError, NodeName, RingError};
 use vnode_runtime::clock::now_ms;
+use vnode_runtime::replication::handover;
 use vnode_runtime::scheduler::inbox::Message;
-use vnode_runtime::{Limits, Stamps, strong};
+use vnode_runtime::{Limits, Runtime, Stamps, strong};
 use vnode_store::data_dir::{DataDir, DataDirError};
 use vnode_store::{Acknowledge, Engine, StoreError};
 use vnode_wasm::component_store::ComponentStore;
@@ -317,24 +318,12 @@ impl Node {
         self.frontends.close_resp();
         let timeout = self.shared.config.limits.drain_timeout;
         let drained = self.control.block_on(async {
-            let mut waiting = Vec::new();
-            for inbox in coordinator.runtime.scheduler.inboxes() {
-                let (done, drained) = oneshot::channel();
-                inbox.send(Message::Drain(done));
-                waiting.push(drained);
-            }
-            tokio::time::timeout(timeout, async {
-                for drained in waiting {
-                    drop(drained.await);
-                }
-                // No Redis client waits for anything now; requests by HTTP may.
-                while !coordinator.runtime.router.is_idle()
-                    || !coordinator.runtime.scheduler.cells().idle()
-                {
-                    tokio::time::sleep(DRAIN_POLL).await;
-                }
-            })
-            .await
+            let runtime = &coordinator.runtime;
+            let drain = async {
+                handover::stop(runtime, await_idle(runtime)).await;
+                await_idle(runtime).await;
+            };
+            tokio::time::timeout(timeout, drain).await
         });
         match drained {
             Ok(()) => {
@@ -356,6 +345,23 @@ impl Node {
         self.shared.engine.close()?;
         self.control.shutdown_timeout(Duration::from_millis(200));
         Ok(())
+    }
+}
+
+/// Stops reading from Redis clients, and waits until no command is running.
+async fn await_idle(runtime: &Runtime) {
+    let mut waiting = Vec::new();
+    for inbox in runtime.scheduler.inboxes() {
+        let (done, drained) = oneshot::channel();
+        inbox.send(Message::Drain(done));
+        waiting.push(drained);
+    }
+    for drained in waiting {
+        drop(drained.await);
+    }
+    // No Redis client waits for anything now; requests by HTTP may.
+    while !runtime.router.is_idle() || !runtime.scheduler.cells().idle() {
+        tokio::time::sleep(DRAIN_POLL).await;
     }
 }
 

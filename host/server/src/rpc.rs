@@ -6,7 +6,7 @@ mod golden;
 use serde::Serialize;
 use vnode_handoff::{partition_sizes, repair, restore, survey};
 use vnode_runtime::peer::rpc::{Rpc, from_bytes, to_bytes};
-use vnode_runtime::replication::lineage;
+use vnode_runtime::replication::{handover, lineage};
 use vnode_runtime::router::coverage;
 
 use crate::coordinator::Coordinator;
@@ -47,6 +47,7 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
         Rpc::Applied(service, epoch) => understood(rollouts.has_applied(&service, epoch)),
         Rpc::Findings(service, id) => understood(rollouts.findings_here(&service, id)),
         Rpc::Undo(request) => understood(rollouts.undo_page(&request).await),
+        Rpc::Handover(peer, stage) => understood(handover::answer(runtime, peer, stage).await),
     }
 }
 

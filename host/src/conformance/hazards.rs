@@ -43,7 +43,7 @@ pub fn warnings(guest: &Arc<Guest>) -> Vec<String> {
             }
         }
     }
-    let lost_update = "read-modify-write under last-write-wins loses updates when a node restarts; \
+    let lost_update = "read-modify-write under last-write-wins loses updates when a node fails; \
                        make the service strong";
     let stray_key = "uses a key outside the command's {tag}, which fails unless both happen to \
                      share a partition; give all its keys one tag";

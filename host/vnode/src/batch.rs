@@ -19,7 +19,7 @@ use vnode_wasm::{
 
 use super::call::{Call, Part, scope};
 use super::failure::Failure;
-use super::request::{Replies, Request};
+use super::request::{Replies, Request, Work};
 use super::service::{CommandStats, Ended};
 use super::strong::Terms;
 use super::touched::Meeting;
@@ -290,6 +290,10 @@ impl Vnode {
             return;
         };
         first.alone = true;
+        if self.has_read_quorum(first) {
+            // Its quorum read covered only its keys.
+            first.work = Work::Look;
+        }
         if !unread {
             self.serving().set_typed(first.command);
         }

@@ -8,6 +8,7 @@
 //! - `batch` runs many commands in one [`call`], which several vnodes may share.
 //! - `shadow` dry-runs another version beside the serving one; [`comparison`] keeps the results.
 //! - [`guard`] runs the old and the new version of a rollout on every command.
+//! - [`tag`] extends a quorum read to the rows that a command does not declare.
 //! - [`strong`] replicates the range of a strong service.
 //! - `life` starts, restarts, upgrades and stops the guest.
 //! - [`replica`] serves other replicas, `resize` copies rows to the vnodes of a resized ring, and
@@ -40,6 +41,7 @@ pub mod service;
 mod shadow;
 mod shared_instances;
 pub mod strong;
+pub mod tag;
 mod touched;
 pub mod trace;
 
@@ -301,11 +303,15 @@ impl Vnode {
     /// budget that is smaller than the command's own.
     pub fn run_one(
         &mut self,
-        request: Box<Request>,
+        mut request: Box<Request>,
         replies: &mut Replies,
         stats: &[CommandStats],
         budget: Duration,
     ) -> Option<Box<Request>> {
+        if !request.alone && self.has_read_quorum(&request) {
+            // It was expected to run in a batch, so its quorum read covered only its keys.
+            (request.work, request.alone) = (Work::Look, true);
+        }
         if !request.work.runs() {
             self.attend(&mut VecDeque::from([request]), replies);
             return None;

@@ -16,6 +16,7 @@ use super::args::CommandArgs;
 use super::failure::Failure;
 use super::request::{Held, Looked, Replies, ReplyTo, Request, Work};
 use super::{Guest, Vnode};
+use crate::tag;
 use crate::trace::sign;
 
 /// Rows that are merged in one batch, unless a single request has more.
@@ -51,6 +52,17 @@ pub enum Fetched<'a> {
 
 /// The answers of one replica, one for each key; `None` when it failed or what it said is not whole.
 pub fn fetched(answer: &[u8], keys: usize) -> Option<SmallVec<[Fetched<'_>; 8]>> {
+    let (all, rest) = split_fetched(answer, keys)?;
+    rest.is_empty().then_some(all)
+}
+
+/// The digests of tags that follow those answers. Release 0.1.0 sends none.
+pub fn fetched_tags(answer: &[u8], keys: usize) -> impl Iterator<Item = u64> {
+    tag::numbers(split_fetched(answer, keys).unwrap_or_default().1)
+}
+
+/// The answers for the keys, and what follows them.
+pub fn split_fetched(answer: &[u8], keys: usize) -> Option<(SmallVec<[Fetched<'_>; 8]>, &[u8])> {
     let mut rest = is_done(answer)?;
     let mut all = SmallVec::with_capacity(keys);
     for _ in 0..keys {
@@ -68,7 +80,7 @@ pub fn fetched(answer: &[u8], keys: usize) -> Option<SmallVec<[Fetched<'_>; 8]>>
         });
         rest = after;
     }
-    rest.is_empty().then_some(all)
+    Some((all, rest))
 }
 
 /// What a replica says of a whole range.
@@ -335,10 +347,13 @@ impl Vnode {
         let mut held = SmallVec::new();
         let looked = match self.replica() {
             None => Err(Failure::Draining),
-            Some(_) => self.digests(&request, &mut held).map_err(Failure::from),
+            Some(_) => self
+                .digests(&request, &mut held)
+                .and_then(|()| self.tag_digest(&mut request))
+                .map_err(Failure::from),
         };
         match looked {
-            Ok(()) => replies.looked.push(Looked { request, held }),
+            Ok(tag) => replies.looked.push(Looked { request, held, tag }),
             Err(failure) => replies.fail(request.reply_to, &failure),
         }
     }
@@ -474,5 +489,8 @@ fn fetch(
             }
         }
     }
-    Ok(())
+    match request.words.len() {
+        words if words % 2 == 1 => tag::answer(replica, request.words.get(words - 1), out),
+        _ => Ok(()),
+    }
 }

@@ -1,6 +1,7 @@
 //! One command on its way to a vnode, and what comes back.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use vnode_wasm::{CoveragePage, Placement};
 use super::args::CommandArgs;
 use super::failure::Failure;
 use crate::strong::Exchange;
+use crate::tag::TagDigest;
 use crate::trace::Trace;
 
 /// How many replicas a command has and waits for, and for how long. The names are riak's.
@@ -128,7 +130,8 @@ pub enum Work {
     /// Take in these objects: one word, the rows of a [`Batch`](vnode_store::Batch), and maybe their
     /// [checksum](super::replica::page_checksum).
     Merge,
-    /// Give its objects under these keys: pairs of words, a key and what is held there already ([`Held`]).
+    /// Give its objects under these keys: pairs of words, a key and what is held there already
+    /// ([`Held`]). An odd last word is a [query](crate::tag::query) for digests of tags.
     Fetch,
     /// Give its next rows, whatever their range: one word, where to go on, empty at first. See
     /// [`page`](super::replica::page).
@@ -285,8 +288,29 @@ impl Request {
 
     /// Whether nobody waits for it any more, at `now`.
     pub fn is_late(&self, now: Instant) -> bool {
-        let closed = matches!(&self.reply_to, ReplyTo::Task(task) if task.is_closed());
+        let closed = matches!(self.reply_to.sender(), ReplyTo::Task(task) if task.is_closed());
         closed || now.saturating_duration_since(self.arrived) > self.consistency.within()
+    }
+
+    /// Takes the time that it has waited off its timeout, for the node that gets it next. False if
+    /// it is late.
+    pub fn deduct_wait(&mut self, now: Instant) -> bool {
+        if self.is_late(now) {
+            return false;
+        }
+        let waited = now.saturating_duration_since(self.arrived).as_millis();
+        let waited = u32::try_from(waited).unwrap_or(u32::MAX);
+        self.consistency.timeout_ms = self.consistency.timeout_ms.saturating_sub(waited);
+        self.arrived += Duration::from_millis(waited.into());
+        true
+    }
+
+    /// Ends the [`Detour`]s of a command that is routed again.
+    #[inline]
+    pub fn end_detours(&mut self) {
+        while let ReplyTo::Detour(detour) = &mut self.reply_to {
+            self.reply_to = std::mem::replace(&mut detour.to, ReplyTo::Nobody);
+        }
     }
 }
 
@@ -317,6 +341,15 @@ pub struct Entruster {
     pub to: ReplyTo,
     /// They go out if it went well.
     pub entrusted: Vec<Entrusted>,
+}
+
+/// A command that a later replica coordinates in place of an earlier one.
+#[derive(Debug)]
+pub struct Detour {
+    /// Who waits for its reply.
+    pub to: ReplyTo,
+    /// Shows that it has none yet.
+    pub token: Arc<()>,
 }
 
 /// Who waits for a reply.
@@ -357,6 +390,8 @@ pub enum ReplyTo {
     Nobody,
     /// The vnode of a strong range on this node.
     Primary(Box<Exchange>),
+    /// The sender of a command that was routed around a node.
+    Detour(Box<Detour>),
 }
 
 impl ReplyTo {
@@ -364,6 +399,7 @@ impl ReplyTo {
     pub fn sender(&self) -> &ReplyTo {
         match self {
             ReplyTo::Entruster(entruster) => &entruster.to,
+            ReplyTo::Detour(detour) => detour.to.sender(),
             _ => self,
         }
     }
@@ -492,6 +528,8 @@ pub struct Looked {
     pub request: Box<Request>,
     /// What is held here under each of its keys.
     pub held: SmallVec<[Held; 1]>,
+    /// Set if the command may read rows that it does not declare.
+    pub tag: Option<TagDigest>,
 }
 
 /// One reply in `Replies`.

@@ -33,10 +33,7 @@ fn an_orderly_restart_fails_no_command_at_the_other_nodes() {
     for number in 1..=3 {
         let others = (1..=3).filter(|other| *other != number);
         let load = Load::start(others.map(|other| cluster.node(other)), false);
-        cluster.node(number).ask_to_end();
-        eventually("the node to stop", || {
-            cluster.node_mut(number).has_ended().then_some(())
-        });
+        cluster.stop(number);
         load.await_progress();
         cluster.restart(number);
         await_in_sync(&cluster);

@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::request::{ReplyTo, Request, Work};
@@ -272,18 +271,14 @@ impl Task {
 
     /// All clients of the node.
     async fn clients(&self) -> Vec<ClientInfo> {
-        let mut clients = Vec::new();
-        for inbox in self.runtime.scheduler.inboxes() {
-            let (answer, answered) = oneshot::channel();
-            inbox.send(Message::Inspect(Box::new(move |executor| {
-                let mut here = Vec::new();
-                executor
-                    .connections()
-                    .sessions(|session| here.push(session.client.clone()));
-                drop(answer.send(here));
-            })));
-            clients.extend(answered.await.unwrap_or_default());
-        }
+        let asked = self.runtime.scheduler.ask_executors(|executor| {
+            let mut here = Vec::new();
+            executor
+                .connections()
+                .sessions(|session| here.push(session.client.clone()));
+            here
+        });
+        let mut clients = asked.await.concat();
         clients.sort_by_key(|client| client.id);
         clients
     }

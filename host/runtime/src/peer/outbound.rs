@@ -59,6 +59,8 @@ pub(crate) struct Outbound {
     running: Cell<bool>,
     /// When it last broke or could not be made; none once it is there again.
     broken_at: Cell<Option<Instant>>,
+    /// Until when commands that need the node wait, because it is stopping in good order.
+    stopping_until: Cell<Option<Instant>>,
     blocked: Cell<bool>,
     dirty: Cell<bool>,
     /// Nobody needs it any more.
@@ -81,6 +83,7 @@ impl Outbound {
             writer: RefCell::default(),
             running: Cell::new(false),
             broken_at: Cell::new(None),
+            stopping_until: Cell::new(None),
             blocked: Cell::new(false),
             dirty: Cell::new(false),
             over: Cell::new(false),
@@ -200,6 +203,43 @@ impl OutboundLinks {
     pub(crate) fn is_broken(&self, node: usize) -> bool {
         let link = self.by_node.get(node).and_then(Option::as_ref);
         link.is_some_and(|link| link.broken_at.get().is_some())
+    }
+
+    /// Whether the node at that position of the view is stopping, and takes no more commands.
+    pub(crate) fn is_stopping(&self, node: usize) -> bool {
+        let link = self.by_node.get(node).and_then(Option::as_ref);
+        link.is_some_and(|link| link.stopping_until.get().is_some())
+    }
+
+    /// Sends commands again to the nodes that have not stopped in time.
+    pub(crate) fn expire_stopping(&self, now: Instant) {
+        for link in self.links.values() {
+            link.stopping_until
+                .update(|until| until.filter(|until| now < *until));
+        }
+    }
+
+    /// Notes that a node takes no more commands for now. Returns whether it has answered all.
+    pub(crate) fn mark_stopping(&self, node: &NodeName, until: Instant) -> bool {
+        self.links.get(node).is_none_or(|link| {
+            link.stopping_until.set(Some(until));
+            let pending = link.pending.borrow();
+            !pending.iter().any(|(_, one)| one.request.work.is_named())
+        })
+    }
+
+    /// Treats the link to a node as broken, ahead of that node closing it.
+    pub(crate) fn mark_stopped(&self, node: &NodeName, until: Instant) {
+        if let Some(link) = self.links.get(node) {
+            link.stopping_until.set(Some(until));
+            link.broken_at.set(Some(Instant::now()));
+        }
+    }
+
+    /// Whether commands for a node are sent to it.
+    pub(crate) fn reaches(&self, node: &NodeName) -> bool {
+        let link = self.links.get(node);
+        link.is_some_and(|link| link.broken_at.get().is_none())
     }
 
     /// Has links made again that broke, though nobody waits for their nodes: they are not asked until then.
@@ -356,6 +396,9 @@ pub(crate) fn start(
         for request in link.take_all() {
             now.lost(&link.node, request, happened);
         }
+        if link.stopping_until.get().is_some() {
+            now.retry_held();
+        }
         inbox.wake();
     });
 }
@@ -412,7 +455,10 @@ async fn serve(
     link.flush();
     link.heard.set(Instant::now());
     link.silent.set(false);
-    link.broken_at.set(None);
+    if link.broken_at.take().is_some() && link.stopping_until.take().is_some() {
+        executor.borrow_mut().retry_held();
+        inbox.wake();
+    }
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
     while !link.over.get() && !link.silent.get() {
         if let Err(error) = read(link, &mut reader, &mut buffer).await {

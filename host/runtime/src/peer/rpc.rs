@@ -13,8 +13,8 @@ use self::messages::{UndoRpc, Verify};
 use crate::Runtime;
 use crate::peer::health::PeerReport;
 use crate::peer::rpc::messages::{ComponentRpc, Receive};
-use crate::replication::lineage;
 use crate::replication::state::Manifest;
+use crate::replication::{handover, lineage};
 use crate::router::remote_coverage::PageRpc;
 
 /// Time for a node to say something that it knows.
@@ -63,6 +63,8 @@ pub enum Rpc {
     Findings(String, u64),
     /// For keys that a rolled-back version wrote.
     Undo(UndoRpc),
+    /// To take part in the handover of this node's ranges.
+    Handover(NodeName, handover::Stage),
 }
 
 /// Asks another node for something that it knows. `None` when it does not answer soon, or does not understand.

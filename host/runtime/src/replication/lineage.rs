@@ -91,6 +91,12 @@ pub(crate) async fn clear_link(runtime: &Runtime, peer: &NodeName) -> Result<(),
     }
 }
 
+/// Asks a peer whether it holds hints for this node.
+pub(crate) async fn has_hints(runtime: &Runtime, peer: &NodeName) -> Result<bool, String> {
+    let theirs = exchange(runtime, peer, Action::Compare).await?;
+    Ok(theirs.is_some_and(|theirs| is_hinted(runtime, &theirs)))
+}
+
 /// Outdates every existing copy of every member's store, before tombstones older than `before_ms`
 /// are removed: each member takes a checkpoint, and then all of them store all checkpoints.
 pub(crate) async fn fence(runtime: &Runtime, view: &View, before_ms: u64) -> Result<(), String> {
@@ -132,6 +138,9 @@ pub async fn answer(
     theirs: &Summary,
     action: Action,
 ) -> Result<Summary, String> {
+    if runtime.handover.has_stopped() {
+        return Err("the node is stopping".into());
+    }
     require_current_member(&runtime.view(), theirs)?;
     compare(runtime, &theirs.node, Some(theirs));
     act(runtime, action).await?;
@@ -162,14 +171,16 @@ fn compare(runtime: &Runtime, peer: &NodeName, theirs: Option<&Summary>) {
             .replica_state
             .compare(theirs.member, &theirs.lineage, started_ms);
     }
-    let mut hinted = theirs.iter().flat_map(|theirs| &theirs.hinted);
-    runtime.replica_state.heard_from(
-        peer,
-        hinted.any(|name| {
-            runtime.view().map().services().stored_as(name).is_some()
-                || runtime.registry.stored_as(name).is_some()
-        }),
-    );
+    let has_hints = theirs.is_some_and(|theirs| is_hinted(runtime, theirs));
+    runtime.replica_state.heard_from(peer, has_hints);
+}
+
+/// Whether a peer holds hints of a service that this node runs or is about to.
+fn is_hinted(runtime: &Runtime, theirs: &Summary) -> bool {
+    theirs.hinted.iter().any(|name| {
+        runtime.view().map().services().stored_as(name).is_some()
+            || runtime.registry.stored_as(name).is_some()
+    })
 }
 
 async fn act(runtime: &Runtime, action: Action) -> Result<(), String> {

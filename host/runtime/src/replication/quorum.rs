@@ -23,7 +23,9 @@
 //! instead of `&mut self` and borrows the replicator from it between effects. No reference to a
 //! request can outlive an effect; the request is looked up again by its id.
 
+mod catch_up;
 mod delegated_reply;
+mod duty;
 mod each;
 mod failover;
 mod in_flight;
@@ -49,6 +51,9 @@ use vnode_protocol::descriptor::CommandSpec;
 use vnode_ring::quorum::{Outcome, Quorum};
 use vnode_ring::{Holder, PartitionId, View};
 
+use self::catch_up::Pulled;
+use self::duty::Detours;
+pub(crate) use self::duty::Duty;
 use self::in_flight::{InFlight, RequestId};
 pub(crate) use self::port::{Port, SendOptions};
 use self::read_repair::PendingReadRepair;
@@ -68,7 +73,10 @@ pub(crate) struct Replicator {
     answers: Vec<ReplicaAnswer>,
     /// Oldest first.
     pending_repairs: VecDeque<PendingReadRepair>,
+    pulled: Pulled,
     rejoin_window: RejoinWindow,
+    duty: Duty,
+    detours: Detours,
     /// Whether the local store refused writes when it was last checked.
     read_only: bool,
 }
@@ -81,7 +89,10 @@ impl Replicator {
             requests: InFlight::default(),
             answers: Vec::new(),
             pending_repairs: VecDeque::new(),
+            pulled: Pulled::default(),
             rejoin_window: RejoinWindow::at_start(view),
+            duty: Duty::default(),
+            detours: Detours::default(),
             read_only: false,
         }
     }

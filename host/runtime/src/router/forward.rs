@@ -26,7 +26,7 @@ const TRIES_MAX: u8 = 3;
 /// Commands that wait for a newer view.
 const HELD_MAX: usize = 64 * 1024;
 
-/// A command for which this node does not know enough yet.
+/// A command that waits for a newer view, or for a change of coordinator.
 pub(crate) struct Held {
     /// The epoch it waits for.
     epoch: u64,
@@ -36,6 +36,7 @@ pub(crate) struct Held {
 impl Executor {
     /// Takes a request of a client of this node, or of this node itself, and sends it where it belongs.
     pub fn submit(&mut self, mut request: Box<Request>) {
+        request.end_detours();
         self.replicator.on_resubmitted(&request.reply_to);
         if !self.is_numbered(&request) {
             return self.renumber(request);
@@ -48,6 +49,9 @@ impl Executor {
                 self.replicator
                     .on_routed(&request.reply_to, holder, &self.view);
                 (request.partition, request.role) = (holder.partition, holder.role);
+                if request.partition != request.range && request.work.is_named() {
+                    self.begin_detours(&mut request);
+                }
                 self.send_to(&holder, request);
             }
             None => {
@@ -55,6 +59,15 @@ impl Executor {
                 let failure = Failure::NobodyUp { partition };
                 self.replies.fail(request.reply_to, &failure);
             }
+        }
+    }
+
+    /// Notes the owners of the replicas before the one that a command goes to.
+    fn begin_detours(&mut self, request: &mut Request) {
+        let (ring, range, chosen) = (self.view.ring(), request.range, request.partition);
+        let replicas = (0..request.consistency.n).map(|nth| ring.size().after(range, nth.into()));
+        for skipped in replicas.take_while(|partition| *partition != chosen) {
+            self.replicator.begin_detour(ring.owner(skipped), request);
         }
     }
 
@@ -129,6 +142,10 @@ impl Executor {
         if self.view.is_here(holder) {
             return Replicator::on_command(self, request);
         }
+        let is_command = matches!(request.work, Work::Command | Work::Look);
+        if is_command && self.outbound.is_stopping(holder.node.into()) {
+            return self.hold_until(request, 0);
+        }
         let epoch = self.view.map().epoch();
         let sent = self
             .outbound
@@ -174,7 +191,7 @@ impl Executor {
             self.adopt_newest();
         }
         if epoch > self.view.map().epoch() {
-            return self.hold(request, epoch);
+            return self.hold_until(request, epoch);
         }
         let size = self.view.ring().size();
         if !size.contains(request.partition) || !size.contains(request.range) {
@@ -197,12 +214,20 @@ impl Executor {
     /// Answers a command that this node is not to run with `stale` if another node sent it over a link of this executor, and sends
     /// it on otherwise.
     fn reject(&mut self, request: Box<Request>) {
+        if let Some(request) = self.answer_stale(request) {
+            self.submit(request);
+        }
+    }
+
+    /// Answers `stale` if the command came over a link of this executor, and returns it otherwise.
+    pub(crate) fn answer_stale(&mut self, request: Box<Request>) -> Option<Box<Request>> {
         match *request.reply_to.sender() {
             ReplyTo::Peer { executor, link, id } if usize::from(executor) == self.index => {
                 let epoch = self.view.map().epoch();
                 self.inbound.deliver_stale(link, id, epoch);
+                None
             }
-            _ => self.submit(request),
+            _ => Some(request),
         }
     }
 
@@ -217,9 +242,13 @@ impl Executor {
     /// A node answered that it does not own the partition at its epoch.
     pub(crate) fn stale(&mut self, request: Box<Request>, epoch: u64) {
         self.adopt_newest();
+        if self.needs_primary(&request) {
+            // One failover may take several epochs, so only the timeout limits the tries.
+            return self.await_primary_at(request, epoch);
+        }
         match self.once_more(request) {
             None => {}
-            Some(request) if epoch > self.view.map().epoch() => self.hold(request, epoch),
+            Some(request) if epoch > self.view.map().epoch() => self.hold_until(request, epoch),
             Some(request) => self.submit(request),
         }
     }
@@ -268,7 +297,9 @@ impl Executor {
         self.replies.fail(request.reply_to, &failure);
     }
 
-    fn hold(&mut self, request: Box<Request>, epoch: u64) {
+    /// Keeps a command at least until the map is at `epoch`.
+    pub(crate) fn hold_until(&mut self, mut request: Box<Request>, epoch: u64) {
+        request.end_detours();
         if self.held.len() >= HELD_MAX {
             return self.give_up(request);
         }
@@ -288,17 +319,22 @@ impl Executor {
         for (node, request) in self.outbound.adopt(&self.view) {
             self.lost(&node, request, Happened::Perhaps);
         }
+        self.retry_held();
+        self.retry_primaries();
+        // Commands that wait here for a vnode which is not the owner's any more are turned away by its cell.
+        for number in self.staged.waiting() {
+            self.schedule(number);
+        }
+    }
+
+    /// Routes the held commands again. Those that must still wait come back.
+    pub(crate) fn retry_held(&mut self) {
         for held in std::mem::take(&mut self.held) {
             match held.request.reply_to.sender() {
                 ReplyTo::Peer { .. } => self.serve(held.request, held.epoch),
                 _ if held.epoch > self.view.map().epoch() => self.held.push_back(held),
                 _ => self.submit(held.request),
             }
-        }
-        self.retry_primaries();
-        // Commands that wait here for a vnode which is not the owner's any more are turned away by its cell.
-        for number in self.staged.waiting() {
-            self.schedule(number);
         }
     }
 
@@ -314,6 +350,8 @@ impl Executor {
             .into_iter()
             .partition(|held| held.request.is_late(now));
         self.held = held.into();
+        self.outbound.expire_stopping(now);
+        self.retry_held();
         late.extend(over.into_iter().map(|held| held.request));
         for request in late {
             self.keep_hint(&request);

@@ -56,6 +56,7 @@ impl Delivery<'_> {
                 there => self.send(there, Waiter::Flight(flight, holder), reply),
             },
             ReplyTo::Primary(exchange) => self.strong.on_answer(&exchange, reply),
+            ReplyTo::Detour(detour) => self.deliver(detour.to, reply),
             ReplyTo::Nobody => {}
         }
     }

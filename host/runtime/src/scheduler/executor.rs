@@ -129,6 +129,8 @@ impl Executor {
         let mut views = runtime.router.views();
         views.mark_changed();
         let command_table_source = runtime.registry.command_table();
+        let mut replicator = Replicator::new(index, &runtime.view());
+        replicator.set_duty(runtime.handover.first_duty());
         let executor = Executor {
             index,
             view: runtime.view(),
@@ -136,7 +138,7 @@ impl Executor {
             inbound: InboundLinks::default(),
             outbound: OutboundLinks::default(),
             held: VecDeque::new(),
-            replicator: Replicator::new(index, &runtime.view()),
+            replicator,
             strong: Waiting::default(),
             crowd: 0,
             service_names: forward::service_names(&runtime),

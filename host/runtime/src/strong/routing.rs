@@ -84,8 +84,8 @@ impl Executor {
         self.view.my_position().map(usize::from) == Some(node)
     }
 
-    /// Runs a command here or sends it on. It need not have come from a client of this node: a
-    /// node with a newer map than its sender knows a later primary.
+    /// Runs a command here or sends it on. Another node's command goes back to its sender instead,
+    /// because this node may be about to stop.
     pub(crate) fn send_to_primary(&mut self, mut request: Box<Request>) {
         if request.work == Work::Each {
             // It is one replica's copy of a command from before a conversion. All copies would
@@ -95,6 +95,13 @@ impl Executor {
             };
             return self.replies.fail(request.reply_to, &failure);
         }
+        let primary = self.primary_of(&request);
+        if !primary.is_some_and(|node| self.is_me(node)) {
+            match self.answer_stale(request) {
+                Some(own) => request = own,
+                None => return,
+            }
+        }
         request.partition = request.range;
         request.role = vnode_ring::Role::Primary;
         request.alone |= request.trace.is_some();
@@ -102,7 +109,7 @@ impl Executor {
             .strong
             .commands
             .contains_key(&(request.service, request.range));
-        match self.primary_of(&request).filter(|_| !is_behind_others) {
+        match primary.filter(|_| !is_behind_others) {
             Some(node) if self.is_me(node) => self.stage(request),
             Some(node) if !self.outbound.is_broken(node) => {
                 let epoch = self.view.map().epoch();
@@ -126,6 +133,14 @@ impl Executor {
             .primary_of(&request)
             .is_some_and(|node| self.is_me(node))
         {
+            true => self.await_primary(request),
+            false => self.resubmit(request),
+        }
+    }
+
+    /// Takes a command back from a node that is not its primary at `epoch`.
+    pub(crate) fn await_primary_at(&mut self, request: Box<Request>, epoch: u64) {
+        match epoch > self.view.map().epoch() {
             true => self.await_primary(request),
             false => self.resubmit(request),
         }
@@ -160,16 +175,12 @@ impl Executor {
 
     /// Routes a command with what is left of its time, or refuses it.
     fn resubmit(&mut self, mut request: Box<Request>) {
-        let now = Instant::now();
-        if request.is_late(now) {
+        if !request.deduct_wait(Instant::now()) {
             let partition = request.range;
             return self
                 .replies
                 .fail(request.reply_to, &Failure::NoPrimary { partition });
         }
-        let waited = u32::try_from((now - request.arrived).as_millis()).unwrap_or(u32::MAX);
-        request.consistency.timeout_ms = request.consistency.timeout_ms.saturating_sub(waited);
-        request.arrived += Duration::from_millis(waited.into());
         self.submit(request);
     }
 

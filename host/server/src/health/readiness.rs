@@ -22,7 +22,9 @@ pub(crate) fn checks(runtime: &Runtime) -> Vec<(&'static str, bool)> {
         ),
         (
             "replicas",
-            runtime.replica_state.is_ready() && runtime.strong.is_ready(&view),
+            runtime.replica_state.is_ready()
+                && runtime.handover.has_resumed()
+                && runtime.strong.is_ready(&view),
         ),
     ]
 }

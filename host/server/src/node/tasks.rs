@@ -9,7 +9,7 @@ use vnode_cluster::driver::tend_voters;
 use vnode_handoff::{convert, hinted, ownership, refill, resize, trim};
 use vnode_rollout::{adopt, driver, schemas, services};
 use vnode_runtime::replication::state::persist;
-use vnode_runtime::replication::{anti_entropy, lineage, tombstone_gc};
+use vnode_runtime::replication::{anti_entropy, handover, lineage, tombstone_gc};
 use vnode_runtime::scheduler::{idle, restart};
 use vnode_runtime::strong;
 
@@ -35,6 +35,7 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("replica record", runtime, persist::keep_saved);
     supervisor.spawn("replica trim", handoff, trim::run);
     supervisor.spawn("store lineage", runtime, lineage::announce);
+    supervisor.spawn("range handover", runtime, handover::resume);
     supervisor.spawn("tombstone GC", runtime, tombstone_gc::reap);
     supervisor.spawn("vnode restart", runtime, restart::restart_failed);
     supervisor.spawn("ring resize", &node.coordinator.resizer, resize::tend);

@@ -49,6 +49,7 @@ impl Vnode for Hostile {
             .summary("Store a value beside the others"),
         any("RAN").arity(-1).key(1).syntax("[key]").summary("Commands that this instance ran"),
         read("ROLE").arity(2).key(1).syntax("key").summary("What this vnode is to the key"),
+        read("ROWS").arity(2).key(1).syntax("key").summary("Rows after a forged cursor, and all"),
         any("SAW").arity(2).key(1).syntax("key").summary("Rows that init of this instance saw"),
         coverage("PAGES").arity(1).concat().summary("Pages without end"),
         coverage("LOOPALL").arity(1).sum().summary("Never return, on every vnode"),
@@ -82,6 +83,13 @@ impl Vnode for Hostile {
                 return Ok(Reply::bulk(role));
             }
             "GET" => return Ok(store::get(key)?.into()),
+            "ROWS" => {
+                let count = |cursor| -> Result<Reply> {
+                    let rows = store::scan(cursor, 1000, store::Projection::Keys)?.rows;
+                    Ok(Reply::int(i64::try_from(rows.len()).unwrap_or(i64::MAX)))
+                };
+                return Ok(Reply::array([count(Some(&[0; 8]))?, count(None)?]));
+            }
             "BIGREPLY" => {
                 let bytes = usize::try_from(command.int(2)?).unwrap_or(0);
                 return Ok(Reply::bulk(vec![b'x'; bytes]));

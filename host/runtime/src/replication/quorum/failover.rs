@@ -6,8 +6,8 @@ use vnode_ring::Holder;
 
 use super::{Port, SendOptions};
 
-/// The replica that coordinates a range while the local store is read-only: the next reachable
-/// primary on another node. It gets the reads too, because the local replica misses new writes.
+/// The replica that coordinates a range in place of the local one: the next reachable primary on
+/// another node. It gets the reads too, because the local replica may miss writes.
 ///
 /// Only later replicas qualify, so that a command cannot loop when several disks are full.
 pub(super) fn next_remote_primary(port: &impl Port, request: &Request) -> Option<Holder> {
@@ -22,12 +22,9 @@ pub(super) fn next_remote_primary(port: &impl Port, request: &Request) -> Option
 
 /// Forwards a command with what is left of its timeout.
 pub(super) fn forward(port: &mut impl Port, mut request: Box<Request>, holder: &Holder) {
-    if request.is_late(Instant::now()) {
+    if !request.deduct_wait(Instant::now()) {
         return port.time_out(request);
     }
-    let elapsed = u32::try_from(request.arrived.elapsed().as_millis()).unwrap_or(u32::MAX);
-    request.consistency.timeout_ms = request.consistency.timeout_ms.saturating_sub(elapsed);
-    request.arrived = Instant::now();
     (request.partition, request.role) = (holder.partition, holder.role);
     port.send(holder, request, &SendOptions::default());
 }

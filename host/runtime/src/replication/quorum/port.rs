@@ -36,6 +36,9 @@ pub(crate) trait Port {
     /// Whether the link to the holder's node has failed and is not restored yet.
     fn is_link_broken(&self, holder: &Holder) -> bool;
 
+    /// Whether the holder's node has just stopped in good order, and will soon be seen as down.
+    fn has_just_stopped(&self, holder: &Holder) -> bool;
+
     /// The far end of an inbound link, if that link comes from the holder's node.
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd>;
 
@@ -63,6 +66,9 @@ pub(crate) trait Port {
 
     /// Routes a command again, by the newest view.
     fn retry(&mut self, request: Box<Request>);
+
+    /// Keeps a command until the duty or the view changes, and routes it again then.
+    fn hold(&mut self, request: Box<Request>);
 
     /// Delivers a reply.
     fn reply(&mut self, to: ReplyTo, reply: &[u8]);

@@ -2,8 +2,8 @@
 //!
 //! 1. The local vnode looks up the digests of the command's keys.
 //! 2. [`Replicator::on_keys_looked_up`] sends them to the other replicas in a [`Work::Fetch`]. Each
-//!    answers with the objects that differ.
-//! 3. Once the read quorum is met, the local vnode merges those objects.
+//!    answers with the objects that differ, and with its digest of the [tag](vnode::tag) if asked.
+//! 3. Once the read quorum is met, the local vnode merges what it lacks (`catch_up`).
 //! 4. The guest runs the command on the local vnode, as it would without replicas.
 //!
 //! So there is one way to run a command and one way to reconcile replicas. `read_repair` follows
@@ -14,15 +14,17 @@ use std::collections::BTreeSet;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
-use vnode::replica::{DONE, Fetched, INCOMPLETE, fetch_header, fetched, is_done};
+use vnode::replica::{DONE, Fetched, INCOMPLETE, fetch_header, fetched_tags, split_fetched};
 use vnode::request::{Held, Looked, Request, Work};
-use vnode::trace::first_word;
-use vnode_ring::ObjectRef;
+use vnode::tag::{self, TagDigest};
+use vnode_replica::cursor;
+use vnode_ring::{Holder, ObjectRef};
 use vnode_store::{Batch, RowKey};
 
+use super::catch_up::{CatchUp, Pull, Step};
 use super::in_flight::RequestId;
-use super::request::{AnswerBytes, Purpose};
-use super::{Port, Replicator, in_flight, incomplete, wait_for_one};
+use super::request::{AnswerBytes, Purpose, QuorumRequest};
+use super::{Port, Replicator, in_flight, incomplete};
 
 /// The most commands that share one fetch. Its answer may hold a value for each.
 const COMMANDS_PER_FETCH: usize = 32;
@@ -60,15 +62,18 @@ fn fetch(port: &mut impl Port, commands: Vec<Looked>) {
     }
     let local = commands.iter().flat_map(|one| one.held.iter().copied());
     let local: Vec<Held> = local.collect();
+    let mut tags: Vec<TagDigest> = commands.iter().filter_map(|one| one.tag).collect();
+    tags.dedup();
     let fetch = Request {
         work: Work::Fetch,
-        words: fetch_args(port, &commands),
+        words: fetch_args(port, &commands, &tags),
         arrived: last_arrival(&commands),
         ..first.copy()
     };
     let version = first.trace.as_ref().and_then(|trace| trace.version.clone());
     let read = Read {
         local,
+        tags,
         answers: vec![AnswerBytes::new(); fetch.consistency.n.into()],
         fetch: Box::new(fetch.copy()),
         commands,
@@ -83,26 +88,29 @@ fn fetch(port: &mut impl Port, commands: Vec<Looked>) {
     Replicator::decide(port, id);
 }
 
-/// Each key of the commands, followed by its hash and local digest.
-fn fetch_args(port: &impl Port, commands: &[Looked]) -> CommandArgs {
+/// Each key of the commands, followed by its hash and local digest, and then the query for `tags`.
+fn fetch_args(port: &impl Port, commands: &[Looked], tags: &[TagDigest]) -> CommandArgs {
     let mut pairs: SmallVec<[_; 16]> = SmallVec::with_capacity(commands.len());
-    for Looked { request, held } in commands {
+    for Looked { request, held, .. } in commands {
         let spec = port.command_spec(request);
         let positions = spec.map(|spec| spec.key_positions(request.words.len()));
         for (position, held) in positions.into_iter().flatten().zip(held) {
             pairs.push((request.words.get(position), held.to_bytes()));
         }
     }
-    CommandArgs::copy(pairs.iter().flat_map(|(key, held)| [*key, held.as_slice()]))
+    let query = (!tags.is_empty()).then(|| tag::query(tags));
+    let words = pairs.iter().flat_map(|(key, held)| [*key, held.as_slice()]);
+    CommandArgs::copy(words.chain(query.as_deref()))
 }
 
 /// The read quorum is met: merges what the replicas sent, then runs the commands.
 pub(super) fn run_commands(port: &mut impl Port, id: RequestId) {
-    let Some(Purpose::Read(read)) = in_flight(port).purpose_mut(id) else {
+    let Some((read, holders)) = in_flight(port).get_mut(id).and_then(QuorumRequest::as_read) else {
         return;
     };
     let mut commands = std::mem::take(&mut read.commands);
-    let merges = read.merges();
+    let mut steps = read.pulls(holders);
+    steps.extend(read.merges().into_iter().map(Step::Merge));
     if read.has_incomplete_answer() {
         commands = incomplete::refuse_unproven(port, id, commands);
     }
@@ -113,48 +121,11 @@ pub(super) fn run_commands(port: &mut impl Port, id: RequestId) {
             trace.steps.extend(request.steps());
         }
     }
-    merge_then_run(port, merges, commands);
-}
-
-/// Starts the next merge, or queues the commands if none is left.
-fn merge_then_run(port: &mut impl Port, mut merges: Vec<Box<Request>>, commands: Vec<Looked>) {
-    let Some(mut merge) = merges.pop() else {
-        for Looked { mut request, .. } in commands {
-            request.work = Work::Command;
-            port.run_locally(request);
-        }
-        return;
-    };
-    let deadline = last_arrival(&commands) + merge.consistency.within();
-    let rest = merges;
-    merge.reply_to = wait_for_one(port, deadline, Purpose::Merge { rest, commands });
-    port.run_locally(merge);
-}
-
-/// Continues after a merge. If it failed, no command runs here, because the local data is stale.
-pub(super) fn on_merged(port: &mut impl Port, id: RequestId, answer: &[u8]) {
-    let Some(Purpose::Merge { rest, commands }) = in_flight(port).take_purpose(id) else {
-        return;
-    };
-    if is_done(answer).is_some() {
-        return merge_then_run(port, rest, commands);
-    }
-    // Fail over only if the store refuses writes. After any other error this replica keeps running
-    // commands on the same key, and a second coordinator would race with it.
-    let store_refused = matches!(&*first_word(answer), "ERR" | "OOM");
-    for Looked { mut request, .. } in commands {
-        // A trace is about this replica, so it does not fail over.
-        if store_refused && request.trace.is_none() {
-            request.work = Work::Command;
-            Replicator::on_store_refused(port, request, answer);
-        } else {
-            port.reply(request.reply_to, answer);
-        }
-    }
+    CatchUp { steps, commands }.advance(port);
 }
 
 /// Work that several commands share gets the deadline of the one that arrived last.
-fn last_arrival(commands: &[Looked]) -> Instant {
+pub(super) fn last_arrival(commands: &[Looked]) -> Instant {
     let arrivals = commands.iter().map(|looked| looked.request.arrived);
     arrivals.max().unwrap_or_else(Instant::now)
 }
@@ -167,6 +138,8 @@ pub(super) struct Read {
     pub(super) fetch: Box<Request>,
     /// The hash and local digest of each key. The digest of a missing object is 0.
     pub(super) local: Vec<Held>,
+    /// The local digests of the tags that the read covers.
+    pub(super) tags: Vec<TagDigest>,
     /// By replica; empty until it answers.
     pub(super) answers: Vec<AnswerBytes>,
     /// When read repair repeats the fetch: each replica's digests from the first round.
@@ -176,7 +149,35 @@ pub(super) struct Read {
 impl Read {
     /// A replica's answer for each key, if it sent a valid one.
     fn parse(&self, replica: usize) -> Option<SmallVec<[Fetched<'_>; 8]>> {
-        fetched(self.answers.get(replica)?, self.local.len())
+        let (answers, _) = split_fetched(self.answers.get(replica)?, self.local.len())?;
+        Some(answers)
+    }
+
+    /// The hash of each tag of which a replica has another digest, and that digest.
+    fn other_tags(&self, replica: usize) -> impl Iterator<Item = (u64, u64)> {
+        let answer = self.answers.get(replica).filter(|_| !self.tags.is_empty());
+        let theirs = answer.map(|answer| fetched_tags(answer, self.local.len()));
+        let pairs = self.tags.iter().zip(theirs.into_iter().flatten());
+        pairs
+            .filter(|(local, theirs)| local.digest != *theirs)
+            .map(|(local, theirs)| (local.hash, theirs))
+    }
+
+    /// One pull for each tag in which a replica may have writes that the local vnode lacks.
+    fn pulls(&self, holders: impl Iterator<Item = Holder>) -> Vec<Step> {
+        let mut pulls = Vec::new();
+        for (replica, from) in holders.enumerate() {
+            for (hash, digest) in self.other_tags(replica).filter(|(_, digest)| *digest != 0) {
+                pulls.push(Step::Pull(Box::new(Pull {
+                    from,
+                    hash,
+                    digest,
+                    cursor: cursor::encode(hash, b""),
+                    fetch: self.fetch.copy(),
+                })));
+            }
+        }
+        pulls
     }
 
     /// One local merge for each replica that sent objects. Each has a full timeout of its own,
@@ -198,7 +199,7 @@ impl Read {
         rows.batch
     }
 
-    /// Whether a replica that has answered has no object for at least one key.
+    /// Whether a replica that has answered has no object for some key, or may lack rows of a tag.
     pub(super) fn lacks_a_key(&self, replica: usize) -> bool {
         let is_missing = |(answer, local): (&Fetched<'_>, &Held)| match answer {
             Fetched::Same => local.digest == 0,
@@ -207,10 +208,13 @@ impl Read {
         };
         let is_header = |answer: &AnswerBytes| answer.as_slice() == DONE;
         match self.parse(replica) {
-            Some(answers) => answers.iter().zip(&self.local).any(is_missing),
+            Some(answers) => {
+                answers.iter().zip(&self.local).any(is_missing)
+                    || self.other_tags(replica).next().is_some()
+            }
             // Only the local replica answers with a bare header.
             None if self.answers.get(replica).is_some_and(is_header) => {
-                self.local.iter().any(|local| local.digest == 0)
+                self.local.iter().any(|local| local.digest == 0) || !self.tags.is_empty()
             }
             None => true,
         }

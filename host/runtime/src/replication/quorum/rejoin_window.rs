@@ -12,6 +12,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode_ring::{NodeName, PartitionId, View};
 
+use crate::replication::handover::is_returning;
+
 /// Hinted handoff starts as soon as the owner is back, and may take seconds.
 pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
 
@@ -20,11 +22,10 @@ pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
 pub(super) struct RejoinWindow(BTreeMap<NodeName, Instant>);
 
 impl RejoinWindow {
-    /// A node that starts as an owner in a cluster has just returned itself.
+    /// Includes this node if it has just returned itself.
     pub(super) fn at_start(view: &View) -> RejoinWindow {
         let mut window = RejoinWindow::default();
-        let has_peers = view.nodes().len() > 1;
-        if has_peers && view.ring().partitions_of(view.me()).next().is_some() {
+        if is_returning(view) {
             window.0.insert(view.me().clone(), Instant::now());
         }
         window

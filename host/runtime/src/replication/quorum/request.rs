@@ -11,12 +11,13 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 use vnode::replica::{INCOMPLETE, is_done};
-use vnode::request::{Looked, ReplyTo, Request, Written};
+use vnode::request::{ReplyTo, Written};
 use vnode::trace::{Step, first_word, signed};
 use vnode_ring::quorum::{Answer, Collector, Outcome, Quorum};
 use vnode_ring::{Holder, NodeName, Role, View};
 
 use super::REPLICAS;
+use super::catch_up::{CatchUp, Pull};
 use super::each::Each;
 use super::in_flight::RequestId;
 use super::read::Read;
@@ -36,12 +37,9 @@ pub(super) enum Purpose {
     /// The replicas report what they hold under the keys of some commands.
     Read(Read),
     /// The local vnode merges what one replica reported to a read.
-    Merge {
-        /// The merges that follow this one.
-        rest: Vec<Box<Request>>,
-        /// The commands that run after the last merge.
-        commands: Vec<Looked>,
-    },
+    Merge(CatchUp),
+    /// One replica sends a page of a tag's rows for a read.
+    Pull(Box<Pull>, CatchUp),
     /// Every replica runs a command.
     Each(Each),
     /// The local vnode runs a traced command.
@@ -63,7 +61,8 @@ impl Purpose {
             Purpose::Write(written) => written.trace.is_some(),
             Purpose::Read(read) => read.commands.iter().any(|one| one.request.trace.is_some()),
             Purpose::Each(each) => each.traced,
-            Purpose::Merge { .. }
+            Purpose::Merge(_)
+            | Purpose::Pull(..)
             | Purpose::Trace(_)
             | Purpose::Repair(_)
             | Purpose::Parts { .. } => false,
@@ -271,6 +270,14 @@ impl QuorumRequest {
     }
 
     /// The read and its replicas, if this request is one.
+    pub(super) fn as_read(&mut self) -> Option<(&mut Read, impl Iterator<Item = Holder>)> {
+        let Purpose::Read(read) = &mut self.purpose else {
+            return None;
+        };
+        Some((read, self.replicas.iter().map(|one| one.holder)))
+    }
+
+    /// The same for a request that has ended.
     pub(super) fn into_read(self) -> Option<(Read, SmallVec<[Holder; REPLICAS]>)> {
         let Purpose::Read(read) = self.purpose else {
             return None;

@@ -78,8 +78,8 @@ pub(super) fn fail(port: &mut impl Port, id: RequestId) {
             let to = std::mem::replace(to, ReplyTo::Nobody);
             (vec![(to, false)], no_answer())
         }
-        Purpose::Merge { commands, .. } => {
-            let commands = std::mem::take(commands).into_iter();
+        Purpose::Merge(catch_up) | Purpose::Pull(_, catch_up) => {
+            let commands = std::mem::take(&mut catch_up.commands).into_iter();
             let clients = commands.map(|looked| (looked.request.reply_to, false));
             (clients.collect(), no_answer())
         }

@@ -1,5 +1,6 @@
 //! A port that records effects, for tests of the replicator without sockets, threads or guests.
 
+mod duty;
 mod read;
 #[cfg(not(feature = "sim"))]
 mod with_executor;
@@ -52,6 +53,7 @@ struct TestPort {
     read_only: bool,
     durability: Verdict,
     broken_links: Vec<Holder>,
+    stopped: Vec<Holder>,
 
     /// Requests for the local vnode.
     queued: Vec<Box<Request>>,
@@ -61,6 +63,7 @@ struct TestPort {
     /// Replies that wait for the disk.
     parked: Vec<(ReplyTo, Vec<u8>)>,
     retried: Vec<Box<Request>>,
+    held: Vec<Box<Request>>,
     skipped_links: Vec<u64>,
     repaired_rows: usize,
 }
@@ -100,11 +103,13 @@ impl TestPort {
             read_only: false,
             durability: Verdict::Now,
             broken_links: Vec::new(),
+            stopped: Vec::new(),
             queued: Vec::new(),
             sent: Vec::new(),
             replies: Vec::new(),
             parked: Vec::new(),
             retried: Vec::new(),
+            held: Vec::new(),
             skipped_links: Vec::new(),
             repaired_rows: 0,
         }
@@ -198,6 +203,10 @@ impl Port for TestPort {
         self.broken_links.contains(holder)
     }
 
+    fn has_just_stopped(&self, holder: &Holder) -> bool {
+        self.stopped.contains(holder)
+    }
+
     /// Link `n` comes from the node of replica `n`.
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd> {
         let sender = self.holders.get(usize::try_from(link).ok()?)?;
@@ -243,6 +252,10 @@ impl Port for TestPort {
 
     fn retry(&mut self, request: Box<Request>) {
         self.retried.push(request);
+    }
+
+    fn hold(&mut self, request: Box<Request>) {
+        self.held.push(request);
     }
 
     fn reply(&mut self, to: ReplyTo, reply: &[u8]) {

@@ -26,16 +26,25 @@ use vnode_store::Verdict;
 use super::in_flight::RequestId;
 use super::request::{Purpose, QuorumRequest, ReplicaAnswer};
 use super::{
-    Port, REPLICAS, Replicator, delegated_reply, each, failover, in_flight, incomplete, read,
-    read_repair, shortfall, split, trace,
+    Port, REPLICAS, Replicator, catch_up, delegated_reply, duty, each, failover, in_flight,
+    incomplete, read, read_repair, shortfall, split, trace,
 };
 
 impl Replicator {
     /// Takes a request for a local vnode. If it is a client's command, this node coordinates it.
-    pub(crate) fn on_command(port: &mut impl Port, mut request: Box<Request>) {
-        if request.work != Work::Command {
-            return port.run_locally(request);
+    pub(crate) fn on_command(port: &mut impl Port, request: Box<Request>) {
+        match request.work {
+            Work::Command => {}
+            // It has waited for a conversion that was cancelled.
+            Work::Once | Work::Claim => {
+                let failure = Failure::Usage("an idempotency token needs a strong service".into());
+                return port.queue_failure(request.reply_to, &failure);
+            }
+            _ => return port.run_locally(request),
         }
+        let Some(mut request) = duty::divert(port, request) else {
+            return;
+        };
         if port.replicator().read_only
             && let Some(holder) = failover::next_remote_primary(port, &request)
         {
@@ -212,7 +221,8 @@ impl Replicator {
                     *slot = answer.bytes.into_vec();
                 }
             }
-            Purpose::Merge { .. } => return read::on_merged(port, id, &answer.bytes),
+            Purpose::Merge(_) => return catch_up::on_merged(port, id, &answer.bytes),
+            Purpose::Pull(..) => return catch_up::on_page(port, id, &answer.bytes),
             Purpose::Trace(_) => return trace::on_reply(port, id, &answer.bytes, answer.version),
             Purpose::Repair(_) => return read_repair::send_repairs(port, id, &answer.bytes),
             Purpose::Parts { .. } => return split::on_part_answered(port, id, &answer.bytes),
@@ -272,7 +282,8 @@ impl Replicator {
                 }
                 port.reply(to, &reply);
             }
-            Purpose::Merge { .. }
+            Purpose::Merge(_)
+            | Purpose::Pull(..)
             | Purpose::Trace(_)
             | Purpose::Repair(_)
             | Purpose::Parts { .. } => {}

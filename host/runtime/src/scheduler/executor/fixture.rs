@@ -165,7 +165,11 @@ pub(crate) fn socket_pair() -> (TcpStream, TcpStream) {
 pub(crate) fn not_found(request: Box<Request>) -> Looked {
     let hash = request.hash;
     let held = [Held { hash, digest: 0 }].into();
-    Looked { request, held }
+    Looked {
+        request,
+        held,
+        tag: None,
+    }
 }
 
 /// Compiled once for all tests.

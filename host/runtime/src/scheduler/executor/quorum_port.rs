@@ -42,6 +42,10 @@ impl Port for Executor {
         self.outbound.is_broken(holder.node.into())
     }
 
+    fn has_just_stopped(&self, holder: &Holder) -> bool {
+        self.outbound.is_stopping(holder.node.into()) && self.is_link_broken(holder)
+    }
+
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd> {
         self.inbound.end_at(holder.node.into(), link)
     }
@@ -76,6 +80,10 @@ impl Port for Executor {
 
     fn retry(&mut self, request: Box<Request>) {
         self.reroute(request);
+    }
+
+    fn hold(&mut self, request: Box<Request>) {
+        self.hold_until(request, 0);
     }
 
     fn reply(&mut self, to: ReplyTo, reply: &[u8]) {

@@ -3,9 +3,11 @@
 use tokio::time::Instant;
 use vnode::replica::{DONE, Fetched, INCOMPLETE};
 use vnode::request::{Held, Looked, Request, Work};
+use vnode::tag::TagDigest;
+use vnode_replica::cursor;
 use vnode_ring::PartitionId;
 use vnode_ring::object::{Actor, Context, Dot, FIRST_SCHEMA, Hlc, Object, ObjectRef};
-use vnode_store::Changes;
+use vnode_store::{Batch, Changes, RowKey};
 
 use super::{GET, TestPort};
 use crate::replication::quorum::Replicator;
@@ -57,7 +59,14 @@ fn get(port: &mut TestPort, version: Option<u64>) {
         digest: version.map_or(0, digest),
     };
     let held = [held].into();
-    Replicator::on_keys_looked_up(port, vec![Looked { request, held }]);
+    Replicator::on_keys_looked_up(
+        port,
+        vec![Looked {
+            request,
+            held,
+            tag: None,
+        }],
+    );
     Replicator::process_answers(port);
 }
 
@@ -128,7 +137,14 @@ fn a_read_that_predates_a_resize_is_routed_again() {
     let mut request = port.command(GET);
     request.range = PartitionId::from_id(100);
     let held = [Held { hash: 0, digest: 0 }].into();
-    Replicator::on_keys_looked_up(&mut port, vec![Looked { request, held }]);
+    Replicator::on_keys_looked_up(
+        &mut port,
+        vec![Looked {
+            request,
+            held,
+            tag: None,
+        }],
+    );
     assert_eq!(port.retried.len(), 1);
     assert!(port.sent.is_empty() && port.replicator.is_idle());
 }
@@ -247,4 +263,72 @@ fn a_key_is_absent_if_all_replicas_lack_it_even_if_all_are_incomplete() {
     let mut port = two_incomplete_replicas(None);
     port.answer(1, &answer(INCOMPLETE, Fetched::Nothing));
     assert_eq!(take_queued(&mut port), [Work::Command]);
+}
+
+const TAG: TagDigest = TagDigest {
+    hash: 5,
+    actor: 9,
+    digest: 100,
+};
+
+/// Takes a command that may read undeclared rows up to the answer of one other replica, which has
+/// these digests of its tag.
+fn get_with_tag(port: &mut TestPort, theirs: &[u64]) {
+    let looked = Looked {
+        request: port.command(GET),
+        held: [Held { hash: 5, digest: 0 }].into(),
+        tag: Some(TAG),
+    };
+    Replicator::on_keys_looked_up(port, vec![looked]);
+    Replicator::process_answers(port);
+    port.take_sent(2);
+    let digests = theirs.iter().flat_map(|digest| digest.to_le_bytes());
+    port.answer(1, &Vec::from_iter(same().into_iter().chain(digests)));
+}
+
+/// A page with a row `k` under each hash, which continues after the last.
+fn page(hashes: &[u64]) -> Vec<u8> {
+    let mut rows = Batch::new();
+    for &hash in hashes {
+        rows.pass_on(RowKey { hash, key: b"k" }, &object(2));
+    }
+    let next = cursor::encode(*hashes.last().unwrap(), b"k");
+    let length = u32::try_from(next.len()).unwrap().to_le_bytes();
+    [DONE, &length, &next, rows.as_bytes()].concat()
+}
+
+#[test]
+fn a_tag_is_not_pulled_from_a_replica_that_is_equal_empty_or_of_the_last_release() {
+    for theirs in [&[TAG.digest][..], &[0], &[]] {
+        let mut port = TestPort::new();
+        get_with_tag(&mut port, theirs);
+        assert_eq!(take_queued(&mut port), [Work::Command]);
+        assert!(port.sent.is_empty());
+    }
+}
+
+#[test]
+fn a_tag_that_differs_is_pulled_once_and_merged_before_the_command_runs() {
+    let mut port = TestPort::new();
+    get_with_tag(&mut port, &[200]);
+    for hashes in [&[TAG.hash][..], &[TAG.hash, TAG.hash + 1]] {
+        assert!(port.queued.is_empty());
+        port.answer(1, &page(hashes));
+        let merge = port.queued.pop().unwrap();
+        assert_merges(&merge, 2);
+        port.deliver(merge.reply_to, DONE);
+    }
+    assert_eq!(take_queued(&mut port), [Work::Command]);
+
+    get_with_tag(&mut port, &[200]);
+    assert_eq!(take_queued(&mut port), [Work::Command]);
+}
+
+#[test]
+fn a_command_whose_pull_fails_does_not_run() {
+    let mut port = TestPort::new();
+    get_with_tag(&mut port, &[200]);
+    port.answer(1, b"-BUSY\r\n");
+    assert!(port.queued.is_empty());
+    assert_eq!(port.retried.len(), 1);
 }

@@ -7,6 +7,7 @@ use vnode_ring::PartitionId;
 use vnode_store::Commit;
 
 use super::TestPort;
+use crate::replication::quorum::catch_up::{self, CatchUp};
 use crate::replication::quorum::read::{self, Read};
 use crate::replication::quorum::request::{AnswerBytes, Purpose};
 use crate::replication::quorum::{Replicator, in_flight, start_uncounted};
@@ -64,6 +65,7 @@ fn no_command_runs_without_what_other_replicas_hold() {
         let command = not_found(request);
         let held = command.held[0];
         let read = Read {
+            tags: Vec::new(),
             fetch: Box::new(Request {
                 work: Work::Fetch,
                 words: CommandArgs::copy([b"k".as_slice(), &held.to_bytes()]),
@@ -93,12 +95,12 @@ fn a_command_runs_on_the_next_replica_when_what_others_hold_cannot_be_merged_her
     let (mut request, answer) = command.expect("a key");
     request.work = Work::Look;
     request.consistency.n = 2;
-    let merge = Purpose::Merge {
-        rest: Vec::new(),
+    let merge = Purpose::Merge(CatchUp {
+        steps: Vec::new(),
         commands: vec![not_found(request)],
-    };
+    });
     let id = start_uncounted(&mut first, Instant::now() + WITHIN, merge);
-    read::on_merged(&mut first, id, b"-ERR no space left\r\n");
+    catch_up::on_merged(&mut first, id, b"-ERR no space left\r\n");
     assert!(first.queued.is_empty());
 
     let forwarded = first.take_sent(1).request;

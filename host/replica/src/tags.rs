@@ -1,0 +1,98 @@
+//! Digests of tags, by which a coordinator learns whether it has missed writes to any of their rows.
+//!
+//! A digest covers the causal contexts of a tag's rows, without the entries of the coordinator's own
+//! actor. The coordinator has all of its own writes, and those on their way to a replica must not
+//! count as a difference.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use vnode_ring::ObjectRef;
+use vnode_store::{Batch, Page, Scan, Store, StoreError};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::{Replica, cursor};
+
+/// A tag with up to so many rows is scanned for each digest. That of a larger one is cached.
+const SMALL_ROWS: usize = 16;
+/// The cache starts over when it has so many digests.
+const CACHED_MAX: usize = 4096;
+/// Rows of one step of a scan.
+const STEP_ROWS: usize = 1024;
+
+/// The digests of large tags, by the tag's hash and the coordinator's actor.
+#[derive(Default)]
+pub(crate) struct TagDigests(BTreeMap<(u64, u64), u64>);
+
+impl TagDigests {
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// Updates the digests for a batch that is about to be applied to `store`.
+    pub(crate) fn update(
+        &mut self,
+        batch: &Batch,
+        store: &mut dyn Store,
+    ) -> Result<(), StoreError> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        for change in batch.changes() {
+            let row = change.row;
+            for ((_, actor), digest) in self.0.range_mut((row.hash, 0)..=(row.hash, u64::MAX)) {
+                for object in [store.get(row)?, change.object].into_iter().flatten() {
+                    *digest ^= row_digest(row.key, object, *actor);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Replica {
+    /// The digest of what actors other than `actor` have written to the rows with this hash; 0 if
+    /// they have written nothing.
+    pub fn tag_digest(&mut self, hash: u64, actor: u64) -> Result<u64, StoreError> {
+        if let Some(digest) = self.tags.0.get(&(hash, actor)) {
+            return Ok(*digest);
+        }
+        let (mut digest, mut rows, mut reached) = (0, 0, Vec::new());
+        loop {
+            let from = reached.clone();
+            let scan = Scan {
+                from: cursor::resume(&from, hash),
+                to_hash: hash,
+                max_rows: STEP_ROWS,
+                max_bytes: usize::MAX,
+            };
+            let page = self.store.scan(&scan, &mut |row, object| {
+                digest ^= row_digest(row.key, object, actor);
+                rows += 1;
+                reached = cursor::encode(row.hash, row.key);
+                ControlFlow::Continue(())
+            })?;
+            if page == Page::Last {
+                break;
+            }
+        }
+        if rows > SMALL_ROWS {
+            if self.tags.0.len() >= CACHED_MAX {
+                self.tags.clear();
+            }
+            self.tags.0.insert((hash, actor), digest);
+        }
+        Ok(digest)
+    }
+}
+
+/// A row's share of a digest. An unreadable object has none.
+fn row_digest(key: &[u8], object: &[u8], actor: u64) -> u64 {
+    let context = ObjectRef::parse(object).map(|object| object.context());
+    let dots = context.iter().flat_map(|context| context.dots());
+    dots.filter(|dot| dot.actor.0 != actor)
+        .fold(0, |digest, dot| {
+            let fields = [actor, dot.actor.0, dot.seq].map(u64::to_le_bytes);
+            digest ^ xxh3_64_with_seed(key, xxh3_64(fields.as_flattened()))
+        })
+}

@@ -1,0 +1,68 @@
+//! Digests of tags.
+
+use proptest::prelude::*;
+use vnode_protocol::descriptor::MergePolicy::Siblings;
+use vnode_ring::FIRST_SCHEMA;
+use vnode_store::RowKey;
+
+use super::{foreign, merge, replica, row, write};
+use crate::Replica;
+
+fn in_tag(key: &[u8]) -> RowKey<'_> {
+    RowKey {
+        hash: row(1).hash,
+        key,
+    }
+}
+
+fn digest(replica: &mut Replica) -> u64 {
+    replica.tag_digest(row(1).hash, replica.actor()).unwrap()
+}
+
+#[test]
+fn only_foreign_writes_to_the_tag_change_its_digest() {
+    let (mut replica, theirs) = (replica(), foreign(7, 1, FIRST_SCHEMA, Some("theirs")));
+    write(&mut replica, in_tag(b"a"), Some("own"));
+    merge(&mut replica, row(2), &theirs, Siblings);
+    assert_eq!(digest(&mut replica), 0);
+
+    merge(&mut replica, in_tag(b"b"), &theirs, Siblings);
+    let with_theirs = digest(&mut replica);
+    assert_ne!(with_theirs, 0);
+    for value in [Some("own"), None] {
+        write(&mut replica, in_tag(b"b"), value);
+        assert_eq!(digest(&mut replica), with_theirs);
+    }
+    let deleted = foreign(7, 2, FIRST_SCHEMA, None);
+    merge(&mut replica, in_tag(b"b"), &deleted, Siblings);
+    assert_ne!(digest(&mut replica), with_theirs);
+}
+
+proptest! {
+    #[test]
+    fn a_cached_digest_follows_every_change(
+        steps in prop::collection::vec((0..40_u8, 0..4_u64, 1..9_u64), 60..120),
+    ) {
+        let mut replica = replica();
+        for (key, actor, seq) in steps {
+            let key = [key];
+            let row = in_tag(&key);
+            match actor {
+                0 => write(&mut replica, row, (seq > 2).then_some("own")),
+                1 => {
+                    let digest = replica.digest(row).unwrap();
+                    replica.reap(row, digest).unwrap();
+                    replica.commit().unwrap();
+                }
+                _ => {
+                    let theirs = foreign(actor, seq, FIRST_SCHEMA, Some("theirs"));
+                    merge(&mut replica, row, &theirs, Siblings);
+                }
+            }
+            digest(&mut replica);
+        }
+        let cached = digest(&mut replica);
+        replica.tags.clear();
+        prop_assert_eq!(digest(&mut replica), cached);
+    }
+}

@@ -1,0 +1,184 @@
+//! Passes the coordination of causal ranges between a node and its stand-ins, so that no range has
+//! two coordinators during an orderly restart.
+//!
+//! To [`stop`], a node has its peers hold their commands for it, waits until all earlier commands
+//! are answered, and then has the peers route around it.
+//!
+//! To [`resume`], a node forwards its commands to the stand-ins until it has caught up and every
+//! peer routes through it. It then holds new commands until the forwarded ones are answered.
+//!
+//! Failures skip these steps, and peers of release 0.1.0 take no part in them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout};
+use vnode_ring::{NodeName, View};
+
+use super::lineage;
+use super::quorum::Duty;
+use super::state::peers_up;
+use crate::peer::rpc::{self, Rpc};
+use crate::{Runtime, join_all};
+
+/// The longest that a node holds commands for one attempt to resume, after several have failed.
+const HOLD_MAX: Duration = Duration::from_secs(60);
+/// How often a node checks whether held commands can go on.
+const HOLD_POLL: Duration = Duration::from_millis(2);
+/// How often a returning node asks its peers.
+const RESUME_POLL: Duration = Duration::from_millis(50);
+
+/// What a node tells its peers. Variant order is wire format.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub enum Stage {
+    /// It is back. True once the peer routes through it and its detours are answered.
+    Returned,
+    /// The peer must hold its commands. True once all earlier ones are answered.
+    Stopping,
+    /// The peer must route around it.
+    Stopped,
+}
+
+/// How far this node's own handovers have come.
+pub struct Handover {
+    has_resumed: AtomicBool,
+    has_stopped: AtomicBool,
+}
+
+impl Handover {
+    pub(crate) fn new(first_view: &View) -> Handover {
+        Handover {
+            has_resumed: AtomicBool::new(!is_returning(first_view)),
+            has_stopped: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether the node coordinates its ranges itself.
+    pub fn has_resumed(&self) -> bool {
+        self.has_resumed.load(Ordering::Acquire)
+    }
+
+    /// Whether peers route around the node, and must not open new links to it.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.has_stopped.load(Ordering::Acquire)
+    }
+
+    /// The duty with which an executor starts.
+    pub(crate) fn first_duty(&self) -> Duty {
+        match self.has_resumed() {
+            true => Duty::Coordinating,
+            false => Duty::Deferring,
+        }
+    }
+}
+
+/// Whether a node that starts with this view may have had stand-ins.
+pub(crate) fn is_returning(view: &View) -> bool {
+    view.nodes().len() > 1 && view.ring().owners().contains(view.me())
+}
+
+/// How long a handover may hold commands. It leaves them time to run afterwards.
+fn hold_for(runtime: &Runtime) -> Duration {
+    runtime.limits.request_timeout / 3
+}
+
+/// Takes this node's ranges back from its stand-ins once that is safe.
+pub async fn resume(runtime: Arc<Runtime>) {
+    let mut hold_for = hold_for(&runtime);
+    while !runtime.handover.has_resumed() {
+        if !runtime.replica_state.is_ready() || !peers_let_resume(&runtime).await {
+            sleep(RESUME_POLL).await;
+            continue;
+        }
+        set_duty(&runtime, Duty::Resuming).await;
+        // Two nodes that resume at once may hold each other's forwarded commands.
+        let drained = timeout(hold_for, await_forwarded(&runtime)).await.is_ok();
+        // The last forwarded commands may have left hints.
+        if drained && timeout(hold_for, peers_let_resume(&runtime)).await == Ok(true) {
+            set_duty(&runtime, Duty::Coordinating).await;
+            runtime.handover.has_resumed.store(true, Ordering::Release);
+        } else {
+            set_duty(&runtime, Duty::Deferring).await;
+            hold_for = (hold_for * 2).min(HOLD_MAX);
+            sleep(RESUME_POLL).await;
+        }
+    }
+}
+
+/// Whether every peer that is up routes through this node and has no hints for it.
+async fn peers_let_resume(runtime: &Runtime) -> bool {
+    let view = runtime.view();
+    let lets_resume = async |peer| {
+        tell(runtime, peer, Stage::Returned).await == Ok(true)
+            && lineage::has_hints(runtime, peer).await == Ok(false)
+    };
+    let answers = join_all(peers_up(&view).map(lets_resume).collect()).await;
+    answers.into_iter().all(|lets| lets)
+}
+
+async fn await_forwarded(runtime: &Runtime) {
+    let scheduler = &runtime.scheduler;
+    while scheduler
+        .ask_executors(|executor| executor.replicator.has_detours(executor.view.me()))
+        .await
+        .contains(&true)
+    {
+        sleep(HOLD_POLL).await;
+    }
+}
+
+async fn set_duty(runtime: &Runtime, duty: Duty) {
+    let done = runtime.scheduler.ask_executors(move |executor| {
+        executor.replicator.set_duty(duty);
+        executor.retry_held();
+    });
+    done.await;
+}
+
+/// Hands this node's ranges to their stand-ins. `drained` ends once its own clients have their
+/// replies. Gives up on a slow command or peer after a moment.
+pub async fn stop(runtime: &Runtime, drained: impl Future<Output = ()>) {
+    let view = runtime.view();
+    let pause = async |peer| {
+        while tell(runtime, peer, Stage::Stopping).await == Ok(false) {
+            sleep(HOLD_POLL).await;
+        }
+    };
+    let paused = join_all(peers_up(&view).map(pause).collect());
+    let finished = async { tokio::join!(paused, drained) };
+    if timeout(hold_for(runtime), finished).await.is_err() {
+        tracing::debug!("handing ranges over while commands are still running");
+    }
+    runtime.handover.has_stopped.store(true, Ordering::Release);
+    let told = peers_up(&view).map(|peer| tell(runtime, peer, Stage::Stopped));
+    drop(timeout(hold_for(runtime), join_all(told.collect())).await);
+}
+
+async fn tell(runtime: &Runtime, peer: &NodeName, stage: Stage) -> Result<bool, String> {
+    let request = Rpc::Handover(runtime.view().me().clone(), stage);
+    let answer = rpc::call_optional(runtime, peer, &request).await?;
+    Ok(answer.unwrap_or(true))
+}
+
+/// Answers a peer that has reached a [`Stage`].
+pub async fn answer(runtime: &Runtime, peer: NodeName, stage: Stage) -> bool {
+    // The peer may hang at any stage.
+    let until = Instant::now() + 2 * hold_for(runtime);
+    let answers = runtime
+        .scheduler
+        .ask_executors(move |executor| match stage {
+            Stage::Returned => {
+                executor.outbound.mend();
+                executor.outbound.reaches(&peer) && !executor.replicator.has_detours(&peer)
+            }
+            Stage::Stopping => executor.outbound.mark_stopping(&peer, until),
+            Stage::Stopped => {
+                executor.outbound.mark_stopped(&peer, until);
+                executor.retry_held();
+                true
+            }
+        });
+    !answers.await.contains(&false)
+}

@@ -1,0 +1,162 @@
+//! Brings the local vnode up to date with a read quorum, and then runs the read's commands.
+//!
+//! Objects under declared keys come with the replicas' answers. If a replica's digest of a tag
+//! differs, its rows of that tag are pulled page by page. That digest is then remembered, so a
+//! replica that is merely behind costs one pull, and not one for each command.
+
+use std::collections::BTreeSet;
+
+use tokio::time::Instant;
+use vnode::args::CommandArgs;
+use vnode::replica::{is_done, page};
+use vnode::request::{Looked, Request, Work};
+use vnode::trace::first_word;
+use vnode_replica::cursor;
+use vnode_ring::Holder;
+use vnode_store::{Batch, Changes};
+
+use super::in_flight::RequestId;
+use super::read::{last_arrival, merge_of};
+use super::request::Purpose;
+use super::{Port, Replicator, SendOptions, in_flight, wait_for_one};
+
+/// The record of pulled digests starts over when it has so many.
+const PULLED_MAX: usize = 16 * 1024;
+
+/// The digests of tags whose rows a local vnode has merged. Each is specific to that vnode's actor.
+#[derive(Default)]
+pub(super) struct Pulled(BTreeSet<u64>);
+
+impl Pulled {
+    fn insert(&mut self, digest: u64) {
+        if self.0.len() >= PULLED_MAX {
+            self.0.clear();
+        }
+        self.0.insert(digest);
+    }
+}
+
+/// Something to do before the commands run.
+pub(super) enum Step {
+    /// The local vnode merges some rows.
+    Merge(Box<Request>),
+    /// A replica sends its next rows of a tag.
+    Pull(Box<Pull>),
+    /// All rows of a tag with this digest are merged.
+    Remember(u64),
+}
+
+/// The transfer of one tag's rows from one replica.
+pub(super) struct Pull {
+    pub(super) from: Holder,
+    pub(super) hash: u64,
+    /// That replica's digest of the tag.
+    pub(super) digest: u64,
+    /// Where the next page starts.
+    pub(super) cursor: Vec<u8>,
+    /// The read's request, which names the local vnode.
+    pub(super) fetch: Request,
+}
+
+/// Commands that wait for some steps.
+pub(super) struct CatchUp {
+    /// The next one is last.
+    pub(super) steps: Vec<Step>,
+    pub(super) commands: Vec<Looked>,
+}
+
+impl CatchUp {
+    /// Starts the next step, or queues the commands if none is left.
+    pub(super) fn advance(mut self, port: &mut impl Port) {
+        while let Some(step) = self.steps.pop() {
+            match step {
+                Step::Merge(mut merge) => {
+                    let start = last_arrival(&self.commands).max(merge.arrived);
+                    let deadline = start + merge.consistency.within();
+                    merge.reply_to = wait_for_one(port, deadline, Purpose::Merge(self));
+                    return port.run_locally(merge);
+                }
+                Step::Pull(pull) if port.replicator().pulled.0.contains(&pull.digest) => {}
+                Step::Pull(pull) => return self.request_page(port, pull),
+                Step::Remember(digest) => port.replicator_mut().pulled.insert(digest),
+            }
+        }
+        for Looked { mut request, .. } in self.commands {
+            request.work = Work::Command;
+            port.run_locally(request);
+        }
+    }
+
+    /// Each page has a timeout of its own, so that a large tag is merged even if these commands
+    /// time out.
+    fn request_page(self, port: &mut impl Port, pull: Box<Pull>) {
+        let mut request = Box::new(Request {
+            work: Work::Page,
+            partition: pull.from.partition,
+            role: pull.from.role,
+            words: CommandArgs::copy([pull.cursor.as_slice()]),
+            arrived: Instant::now(),
+            ..pull.fetch.copy()
+        });
+        let (from, n) = (pull.from, request.consistency.n.into());
+        if !port.fits_ring(&request) || !port.view().holders(request.range, n).contains(&from) {
+            return self.start_over(port);
+        }
+        let deadline = request.arrived + request.consistency.within();
+        request.reply_to = wait_for_one(port, deadline, Purpose::Pull(pull, self));
+        port.send(&from, request, &SendOptions::default());
+    }
+
+    /// Routes the commands again, because a replica of their quorum is gone.
+    fn start_over(self, port: &mut impl Port) {
+        for Looked { request, .. } in self.commands {
+            port.retry(request);
+        }
+    }
+}
+
+/// Continues after a page of a pull.
+pub(super) fn on_page(port: &mut impl Port, id: RequestId, answer: &[u8]) {
+    let Some(Purpose::Pull(mut pull, mut catch_up)) = in_flight(port).take_purpose(id) else {
+        return;
+    };
+    let Some((rows, next)) = page(answer) else {
+        return catch_up.start_over(port);
+    };
+    let mut of_tag = Batch::new();
+    for change in Changes::new(rows).filter(|change| change.row.hash == pull.hash) {
+        of_tag.pass_on(change.row, change.object.unwrap_or_default());
+    }
+    let merge = Step::Merge(merge_of(&of_tag, &pull.fetch));
+    let then = match cursor::decode(next).is_some_and(|row| row.hash == pull.hash) {
+        true => {
+            pull.cursor = next.to_vec();
+            Step::Pull(pull)
+        }
+        false => Step::Remember(pull.digest),
+    };
+    catch_up.steps.extend([then, merge]);
+    catch_up.advance(port);
+}
+
+/// Continues after a merge. If it failed, no command runs here, because the local data is stale.
+pub(super) fn on_merged(port: &mut impl Port, id: RequestId, answer: &[u8]) {
+    let Some(Purpose::Merge(catch_up)) = in_flight(port).take_purpose(id) else {
+        return;
+    };
+    if is_done(answer).is_some() {
+        return catch_up.advance(port);
+    }
+    // Fail over only if the store refuses writes. After any other error this replica keeps running
+    // commands on the same key, and a second coordinator would race with it.
+    let store_refused = matches!(&*first_word(answer), "ERR" | "OOM");
+    for Looked { mut request, .. } in catch_up.commands {
+        // A trace is about this replica, so it does not fail over.
+        if store_refused && request.trace.is_none() {
+            request.work = Work::Command;
+            Replicator::on_store_refused(port, request, answer);
+        } else {
+            port.reply(request.reply_to, answer);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Whether this executor coordinates its node's ranges, and which commands have gone around a node.
+//!
+//! [`handover`](crate::replication::handover) changes the duty and waits for the detours.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use vnode::request::{Detour, ReplyTo, Request};
+use vnode_ring::NodeName;
+
+use super::{Port, Replicator, failover};
+
+/// What an executor does with the commands that its node should coordinate.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Duty {
+    /// It runs them.
+    #[default]
+    Coordinating,
+    /// It forwards them to the replica that stood in while the node was down.
+    Deferring,
+    /// It holds them until those that it has forwarded are answered.
+    Resuming,
+}
+
+/// For each node, a token that every unanswered command which was routed around it shares.
+#[derive(Default)]
+pub(super) struct Detours(BTreeMap<NodeName, Arc<()>>);
+
+impl Replicator {
+    pub(crate) fn set_duty(&mut self, duty: Duty) {
+        self.duty = duty;
+    }
+
+    /// Counts a command as a detour around `node` until it is answered or routed again.
+    pub(crate) fn begin_detour(&mut self, node: &NodeName, request: &mut Request) {
+        let token = Arc::clone(self.detours.0.entry(node.clone()).or_default());
+        let to = std::mem::replace(&mut request.reply_to, ReplyTo::Nobody);
+        request.reply_to = ReplyTo::Detour(Box::new(Detour { to, token }));
+    }
+
+    /// Whether a command that was routed around `node` is still unanswered.
+    pub(crate) fn has_detours(&self, node: &NodeName) -> bool {
+        let token = self.detours.0.get(node);
+        token.is_some_and(|token| Arc::strong_count(token) > 1)
+    }
+}
+
+/// Whether a command's quorum needs a fallback for a node that has just stopped.
+fn awaits_fallback(port: &impl Port, request: &Request) -> bool {
+    let wanted = &request.consistency;
+    let holders = port.view().holders(request.range, wanted.n.into());
+    let stopped = holders.iter().filter(|one| port.has_just_stopped(one));
+    let stopped = stopped.count();
+    stopped > 0 && holders.len() - stopped < wanted.r.max(wanted.w).into()
+}
+
+/// Forwards or holds a command during a handover. Returns it if it is to run here.
+pub(super) fn divert(port: &mut impl Port, mut request: Box<Request>) -> Option<Box<Request>> {
+    if awaits_fallback(port, &request) {
+        port.hold(request);
+        return None;
+    }
+    let duty = port.replicator().duty;
+    if duty == Duty::Coordinating {
+        return Some(request);
+    }
+    let Some(stand_in) = failover::next_remote_primary(port, &request) else {
+        return Some(request);
+    };
+    if duty == Duty::Resuming {
+        port.hold(request);
+    } else {
+        let me = port.view().me().clone();
+        port.replicator_mut().begin_detour(&me, &mut request);
+        failover::forward(port, request, &stand_in);
+    }
+    None
+}

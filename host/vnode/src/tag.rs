@@ -1,0 +1,91 @@
+//! A vnode's part in extending a quorum read to the rows that a command does not declare.
+//!
+//! Only the typed interface can reach such rows. Before a command runs through it, the replicas
+//! compare their [digests](Replica::tag_digest) of its tag along with its keys.
+
+use vnode_protocol::descriptor::CommandKind;
+use vnode_replica::Replica;
+use vnode_wasm::Refusal;
+
+use crate::Vnode;
+use crate::request::{Request, Work};
+
+/// The coordinator's digest of a command's tag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TagDigest {
+    /// The hash that the tag's rows share.
+    pub hash: u64,
+    /// The coordinator's actor, whose writes the digest leaves out.
+    pub actor: u64,
+    /// 0 if no other actor has written to the tag.
+    pub digest: u64,
+}
+
+/// The last word of a [`Work::Fetch`] that also asks for these digests. Release 0.1.0 ignores it.
+pub fn query(tags: &[TagDigest]) -> Vec<u8> {
+    let fields = tags.iter().flat_map(|tag| [tag.hash, tag.actor]);
+    fields.flat_map(u64::to_le_bytes).collect()
+}
+
+/// The numbers in a query, or the digests in its answer.
+pub(crate) fn numbers(bytes: &[u8]) -> impl Iterator<Item = u64> {
+    bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes)
+}
+
+/// Appends the digests that a [`query`] asks for.
+pub(crate) fn answer(
+    replica: &mut Replica,
+    query: &[u8],
+    out: &mut impl Extend<u8>,
+) -> Result<(), Refusal> {
+    let mut fields = numbers(query);
+    while let (Some(hash), Some(actor)) = (fields.next(), fields.next()) {
+        out.extend(replica.tag_digest(hash, actor)?.to_le_bytes());
+    }
+    Ok(())
+}
+
+impl Vnode {
+    /// Whether a command has a read quorum, which must cover its tag if it runs typed.
+    pub(crate) fn has_read_quorum(&self, request: &Request) -> bool {
+        let spec = self.guest_version.command(request.command);
+        matches!(request.work, Work::Command | Work::Look)
+            && request.consistency.looks()
+            && spec.is_some_and(|spec| {
+                spec.looks() && matches!(spec.kind, CommandKind::Read | CommandKind::Write)
+            })
+    }
+
+    /// The local digest of the tag of a command's first key, if its quorum read must cover that.
+    /// Marks the command as [`alone`](Request::alone), which shows later that it was covered.
+    pub(crate) fn tag_digest(
+        &mut self,
+        request: &mut Request,
+    ) -> Result<Option<TagDigest>, Refusal> {
+        if !self.runs_typed(request) || !self.has_read_quorum(request) {
+            return Ok(None);
+        }
+        request.alone = true;
+        let (Some(hash), Some(replica)) = (self.tag_hash(request), self.replica()) else {
+            return Ok(None);
+        };
+        let actor = replica.actor();
+        let digest = replica.tag_digest(hash, actor)?;
+        Ok(Some(TagDigest {
+            hash,
+            actor,
+            digest,
+        }))
+    }
+
+    fn tag_hash(&self, request: &Request) -> Option<u64> {
+        let spec = self.guest_version.command(request.command)?;
+        let key = request
+            .words
+            .get(spec.key_positions(request.words.len()).next()?);
+        Some(match spec.keys.as_ref()?.prefix.as_bytes() {
+            [] => request.hash,
+            prefix => self.service.placement.hash_of(&[prefix, key].concat()),
+        })
+    }
+}

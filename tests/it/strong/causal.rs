@@ -1,0 +1,90 @@
+//! What the same workload can rely on in a causal service.
+
+use tests::checkers::Verdict;
+use tests::resp::{Reply, line};
+use tests::{Cluster, Node, eventually, signal, up};
+
+use super::{Load, SMALL, deploy};
+
+fn causal_vaults() -> Cluster {
+    let cluster = Cluster::of(3, SMALL);
+    cluster.seated();
+    deploy(cluster.node(1), "vault", &[]);
+    cluster
+}
+
+#[test]
+fn an_orderly_restart_forks_no_history() {
+    let mut cluster = causal_vaults();
+    let mut load = Load::start(cluster.nodes(), false);
+    for number in [1, 2, 3, 1, 2, 3] {
+        cluster.stop(number);
+        load.await_progress();
+        cluster.restart(number);
+        cluster.node_mut(number).await_ready();
+        load.await_progress();
+    }
+    load.verdict().require();
+}
+
+#[test]
+fn an_orderly_restart_fails_no_command_at_the_other_nodes() {
+    let mut cluster = causal_vaults();
+    let mut load = Load::start([cluster.node(1), cluster.node(2)], false);
+    for _ in 0..3 {
+        cluster.stop(3);
+        load.await_progress();
+        cluster.restart(3);
+        cluster.node_mut(3).await_ready();
+        load.await_progress();
+    }
+    load.verdict().require();
+    assert_eq!(load.calls.failures(), []);
+}
+
+#[test]
+fn a_coordinator_that_missed_writes_reads_undeclared_rows_from_the_quorum() {
+    /// The rows of the first vault take several pages.
+    const WRITES: [i64; 3] = [2000, 1, 1];
+    let cluster = causal_vaults();
+    let mut client = cluster.node(2).client();
+    let names = (0..).map(|n| format!("v{n}")).filter(|name| {
+        let replicas = client.call(&["VNODE.REPLICAS", name, "SERVICE", "vault"]);
+        replicas.items().remove(0).items()[0].text() == cluster.node(1).name
+    });
+    let vaults: Vec<_> = WRITES.into_iter().zip(names).collect();
+
+    cluster.node(2).must(&["transfers", "pause"]);
+    signal("STOP", &cluster.node(1).pid().to_string());
+    eventually("the others to miss it", || {
+        let misses = |number: usize| up(&cluster.node(number).json("/v1/cluster")).len() == 2;
+        (misses(2) && misses(3)).then_some(())
+    });
+    for (writes, name) in &vaults {
+        let stores = (1..=*writes).map(|id| line(&format!("STORE {name} {id}")));
+        client.pipeline(&stores.collect::<Vec<_>>());
+    }
+    signal("CONT", &cluster.node(1).pid().to_string());
+    cluster.agree();
+
+    for (writes, name) in vaults {
+        // Two of the replicas may be on the node that missed the writes.
+        let state = super::retry(cluster.node(1), &format!("VNODE.WITH R 3 -- PEEK {name}"));
+        let expected = [writes, writes, writes - 1].map(Reply::Int);
+        assert_eq!(state.items()[..3], expected, "{name}");
+    }
+}
+
+#[test]
+fn a_forged_cursor_shows_no_row_of_another_range() {
+    let node = Node::in_memory();
+    deploy(&node, "hostile", &["--as", "forger"]);
+    let for_all_keys = |command: &str, rest: &str| {
+        let commands = (0..200).map(|n| line(&format!("FORGER.{command} k{n}{rest}")));
+        node.client().pipeline(&commands.collect::<Vec<_>>())
+    };
+    for_all_keys("SET", " v");
+    for counts in for_all_keys("ROWS", "").into_iter().map(Reply::items) {
+        assert!(counts[0].int() > 0 && counts[0] == counts[1], "{counts:?}");
+    }
+}
