@@ -160,8 +160,11 @@ impl Cluster {
 
     /// How often it will fail at that place yet.
     pub fn failures_left(&self, number: usize, place: &str) -> usize {
-        let text = std::fs::read_to_string(self.places(number).join(place));
-        text.expect("a file").trim().parse().expect("a number")
+        // The file is empty while the node rewrites it.
+        eventually("a count", || {
+            let text = std::fs::read_to_string(self.places(number).join(place));
+            text.expect("a file").trim().parse().ok()
+        })
     }
 
     fn mark(&self, number: usize, place: &str, times: usize) {

@@ -103,6 +103,12 @@ pub trait Vnodes: Send + Sync + 'static {
     ) -> impl Future<Output = bool> + Send;
     /// Whether the vnodes here hold something for other nodes, which have to have it before this one may go.
     fn holds_hints(&self) -> bool;
+
+    /// Stops writing rows that could not follow a lone node into another cluster, until the result
+    /// is dropped.
+    fn suspend_for_join(&self) -> impl Future<Output = impl Send> + Send {
+        async {}
+    }
     /// Answers what another node asks of the vnodes here.
     fn answer(&self, request: Vec<u8>) -> impl Future<Output = Vec<u8>> + Send;
 }

@@ -339,17 +339,17 @@ impl Cluster {
         if self.joining.try_read().is_err() || self.consensus().others() > 0 {
             return;
         }
-        // On a lone node these are rows that it cannot hand over, such as those of a strong
-        // service. It may have got them since it asked, and `host cluster join` explains that.
-        if vnodes.holds_hints() {
-            return;
-        }
         for address in &asked.contacts {
             if let Ok(door) = Door::open(address, &self.name, self.me.tls()).await
                 && let Ok(about) = door.about().await
                 && about.lists(&self.name, self.number_in(asked.cluster))
             {
-                // Its rows were no hindrance when it asked.
+                let _suspension = vnodes.suspend_for_join().await;
+                // On a lone node these are rows that cannot follow it, and that may be newer than
+                // its request. `host cluster join` explains that. Other rows were no hindrance.
+                if vnodes.holds_hints() {
+                    return;
+                }
                 match self.join(address, false).await {
                     Ok(()) => return,
                     Err(error) => {

@@ -81,9 +81,7 @@ impl Replica {
 
     /// Switches to causal mode, as on a node that joins a cluster where its service is causal.
     pub fn close_log(&mut self) -> Result<(), StoreError> {
-        if self.log.take().is_none() {
-            return Ok(());
-        }
+        self.log = None;
         self.roll_back();
         self.staged.remove(self.position_row(), false)?;
         self.commit().map(drop)

@@ -114,6 +114,8 @@ pub struct Vnode {
     candidate: Option<Box<Candidate>>,
     /// Set while it takes part in the protocol of a strong service.
     strong: Option<Box<Strong>>,
+    /// Its replica is in strong mode, which may outlast `strong`.
+    has_log: bool,
     /// Its guest has run since the last check for idleness.
     used: bool,
     /// Its guest was stopped in good order or never started, so the next start is no restart.
@@ -163,6 +165,7 @@ impl Vnode {
             guard: None,
             candidate: None,
             strong: None,
+            has_log: false,
             used: true,
             resting: true,
             withheld: false,

@@ -88,8 +88,7 @@ impl Vnode {
     /// those may run now. If not, they are left there or redirected. A causal vnode admits all.
     #[inline]
     pub fn admit(&mut self, mailbox: &mut VecDeque<Box<Request>>, replies: &mut Replies) -> bool {
-        self.service.mode() == Mode::Causal && self.strong.is_none()
-            || self.admit_strong(mailbox, replies)
+        self.service.mode() == Mode::Causal && !self.has_log || self.admit_strong(mailbox, replies)
     }
 
     fn admit_strong(
@@ -178,12 +177,14 @@ impl Vnode {
                 strong.has_led &= strong.machine.admission() != Admission::Redirect;
             }
             (next, _) => {
-                if mode == Mode::Causal && self.strong.is_some() || self.awaits_rows() {
+                if self.has_log && (mode == Mode::Causal || self.awaits_rows()) {
+                    self.has_log = false;
                     drop(self.replica().map(|replica| replica.close_log()));
                 }
                 self.retire_copy(replies);
                 self.strong = next.and_then(|(layout, context)| {
                     let position = self.replica()?.open_log(layout.identity.cluster).ok()?;
+                    self.has_log = true;
                     Some(Box::new(Strong {
                         machine: Machine::new(context, position),
                         layout,
@@ -281,8 +282,9 @@ impl Vnode {
 
     /// Refuses the writes of causal replication. Only this node's schema migration may get through.
     fn serve_causal_write(&mut self, request: Request, replies: &mut Replies) {
-        let is_migration =
-            request.work == Work::Merge && matches!(request.reply_to, ReplyTo::Task(_));
+        let is_migration = self.strong.is_some()
+            && request.work == Work::Merge
+            && matches!(request.reply_to, ReplyTo::Task(_));
         let done = match self.replica().filter(|_| is_migration) {
             Some(replica) => replica.rewrite(request.words.get(0)).map_err(Failure::from),
             None => Err(Failure::Moving {

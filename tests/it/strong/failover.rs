@@ -1,7 +1,10 @@
 //! Nodes of a strong service stop, lose their disks or are cut off.
 
+use std::io::Write;
+use std::sync::mpsc::{self, TryRecvError};
+
 use tests::checkers::Verdict;
-use tests::resp::Reply;
+use tests::resp::{Reply, line};
 use tests::{Cluster, eventually};
 
 use super::{Load, SMALL, await_in_sync, deploy_vault, in_memory, retry, vaults, vaults_with};
@@ -40,6 +43,35 @@ fn an_orderly_restart_fails_no_command_at_the_other_nodes() {
         load.await_progress();
         assert_eq!(load.calls.failures(), []);
     }
+}
+
+#[test]
+fn a_pipeline_keeps_its_order_while_primaries_change() {
+    let mut cluster = vaults_with(3, &in_memory());
+    let mut reader = cluster.node(1).client();
+    let mut writer = reader.stream().try_clone().unwrap();
+    let ((sent, expected), (stop, stopped)) = (mpsc::sync_channel(64), mpsc::channel::<()>());
+    std::thread::spawn(move || {
+        for id in (1..).take_while(|_| stopped.try_recv() == Err(TryRecvError::Empty)) {
+            for vault in 0..8 {
+                let command = line(&format!("STORE v{vault} {id}"));
+                writer.write_all(&command).unwrap();
+                sent.send(id).unwrap();
+            }
+        }
+    });
+    let checker = std::thread::spawn(move || {
+        for id in expected {
+            assert_eq!(reader.reply().items()[..2], [id, id].map(Reply::Int));
+        }
+    });
+    for number in [2, 3] {
+        cluster.stop(number);
+        cluster.restart(number);
+        await_in_sync(&cluster);
+    }
+    drop(stop);
+    checker.join().unwrap();
 }
 
 #[test]

@@ -70,6 +70,22 @@ fn a_write_to_a_node_that_is_joining_is_refused_or_kept() {
 }
 
 #[test]
+fn a_strong_service_without_rows_becomes_causal_like_that_of_the_cluster_it_joins() {
+    let cluster = Cluster::apart(2, &in_memory());
+    deploy(cluster.node(1), "vault", &[]);
+    deploy(cluster.node(2), "vault", &["--consistency", "strong"]);
+    cluster.join(2);
+    cluster.commit();
+    for vault in 0..50 {
+        let reply = retry(
+            cluster.node(2),
+            &format!("VNODE.WITH W 3 -- STORE v{vault} 1"),
+        );
+        assert_eq!(reply.items()[1], Reply::Int(1));
+    }
+}
+
+#[test]
 fn the_ring_grows_and_shrinks_under_load() {
     let cluster = vaults(3);
     let mut load = Load::start(cluster.nodes(), true);

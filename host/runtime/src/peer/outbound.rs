@@ -320,6 +320,18 @@ impl OutboundLinks {
         std::mem::take(&mut self.wanted)
     }
 
+    /// Visits each unanswered request, with the position of its node in the view.
+    pub(crate) fn for_each_pending(&self, mut visit: impl FnMut(usize, &Request)) {
+        for (node, link) in self.by_node.iter().enumerate() {
+            if let Some(link) = link {
+                let pending = link.pending.borrow();
+                pending
+                    .iter()
+                    .for_each(|(_, one)| visit(node, &one.request));
+            }
+        }
+    }
+
     /// Whether no command waits for another node.
     pub(crate) fn idle(&self) -> bool {
         self.links

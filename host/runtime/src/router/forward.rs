@@ -244,7 +244,7 @@ impl Executor {
         self.adopt_newest();
         if self.needs_primary(&request) {
             // One failover may take several epochs, so only the timeout limits the tries.
-            return self.await_primary_at(request, epoch);
+            return self.take_back(request, epoch);
         }
         match self.once_more(request) {
             None => {}

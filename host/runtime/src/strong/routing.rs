@@ -3,7 +3,7 @@
 //!
 //! A command whose primary cannot be reached has not run, so it waits here for the next one.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -27,6 +27,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 pub(crate) struct Waiting {
     /// Commands without a primary, by service and range.
     commands: BTreeMap<(u16, PartitionId), VecDeque<Box<Request>>>,
+    /// Some of those can be routed by the present view.
+    is_due: bool,
     /// Answers on their way to local vnodes.
     answers: Vec<Box<Request>>,
 }
@@ -139,11 +141,9 @@ impl Executor {
     }
 
     /// Takes a command back from a node that is not its primary at `epoch`.
-    pub(crate) fn await_primary_at(&mut self, request: Box<Request>, epoch: u64) {
-        match epoch > self.view.map().epoch() {
-            true => self.await_primary(request),
-            false => self.resubmit(request),
-        }
+    pub(crate) fn take_back(&mut self, request: Box<Request>, epoch: u64) {
+        self.strong.is_due |= epoch <= self.view.map().epoch();
+        self.await_primary(request);
     }
 
     pub(crate) fn await_primary(&mut self, request: Box<Request>) {
@@ -154,7 +154,9 @@ impl Executor {
             .entry((request.service, request.range))
             .or_default();
         if queue.len() < max {
-            return queue.push_back(request);
+            // A connection's commands have rising ids, and may come back in any order.
+            let at = queue.partition_point(|earlier| earlier.id <= request.id);
+            return queue.insert(at, request);
         }
         let failure = Failure::Busy {
             partition: request.range,
@@ -163,13 +165,27 @@ impl Executor {
         self.replies.fail(request.reply_to, &failure);
     }
 
-    /// Routes the waiting commands again.
+    /// Routes the waiting commands again, unless earlier ones may still come back from a former
+    /// primary of their range.
     pub(crate) fn retry_primaries(&mut self) {
-        for request in std::mem::take(&mut self.strong.commands)
-            .into_values()
-            .flatten()
-        {
-            self.resubmit(request);
+        self.strong.is_due = false;
+        if !self.strong.has_commands() {
+            return;
+        }
+        let mut unsettled = BTreeSet::new();
+        self.outbound.for_each_pending(|node, request| {
+            if self.needs_primary(request) && self.primary_of(request) != Some(node) {
+                unsettled.insert((request.service, request.range));
+            }
+        });
+        let now = Instant::now();
+        for (range, commands) in std::mem::take(&mut self.strong.commands) {
+            for request in commands {
+                match unsettled.contains(&range) && !request.is_late(now) {
+                    true => self.await_primary(request),
+                    false => self.resubmit(request),
+                }
+            }
         }
     }
 
@@ -208,8 +224,11 @@ impl Executor {
         }
     }
 
-    /// Hands the queued answers to their vnodes.
+    /// Hands the queued answers to their vnodes, and routes the commands that have come back.
     pub(crate) fn stage_answers(&mut self) {
+        if self.strong.is_due {
+            self.retry_primaries();
+        }
         for answer in std::mem::take(&mut self.strong.answers) {
             self.stage(answer);
         }

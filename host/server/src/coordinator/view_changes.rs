@@ -103,6 +103,10 @@ impl Vnodes for Coordinator {
             || partition_sizes::has_strong_rows(&self.runtime)
     }
 
+    async fn suspend_for_join(&self) -> impl Send {
+        strong::control::suspend(&self.runtime).await
+    }
+
     fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool {
         self.handoff.is_carried(partition, to)
     }

@@ -96,6 +96,8 @@ impl CatchUp {
             role: pull.from.role,
             words: CommandArgs::copy([pull.cursor.as_slice()]),
             arrived: Instant::now(),
+            // A fallback must not answer in that replica's place.
+            tries: u8::MAX,
             ..pull.fetch.copy()
         });
         let (from, n) = (pull.from, request.consistency.n.into());
@@ -109,7 +111,8 @@ impl CatchUp {
 
     /// Routes the commands again, because a replica of their quorum is gone.
     fn start_over(self, port: &mut impl Port) {
-        for Looked { request, .. } in self.commands {
+        for Looked { mut request, .. } in self.commands {
+            request.work = Work::Command;
             port.retry(request);
         }
     }

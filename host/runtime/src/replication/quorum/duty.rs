@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vnode::request::{Detour, ReplyTo, Request};
-use vnode_ring::NodeName;
+use vnode_ring::{Holder, NodeName};
 
 use super::{Port, Replicator, failover};
 
@@ -49,8 +49,8 @@ impl Replicator {
 fn awaits_fallback(port: &impl Port, request: &Request) -> bool {
     let wanted = &request.consistency;
     let holders = port.view().holders(request.range, wanted.n.into());
-    let stopped = holders.iter().filter(|one| port.has_just_stopped(one));
-    let stopped = stopped.count();
+    let has_stopped = |holder: &&Holder| port.is_stopping(holder) && port.is_link_broken(holder);
+    let stopped = holders.iter().filter(has_stopped).count();
     stopped > 0 && holders.len() - stopped < wanted.r.max(wanted.w).into()
 }
 

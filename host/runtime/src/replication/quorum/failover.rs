@@ -22,6 +22,9 @@ pub(super) fn next_remote_primary(port: &impl Port, request: &Request) -> Option
 
 /// Forwards a command with what is left of its timeout.
 pub(super) fn forward(port: &mut impl Port, mut request: Box<Request>, holder: &Holder) {
+    if port.is_stopping(holder) {
+        return port.hold(request);
+    }
     if !request.deduct_wait(Instant::now()) {
         return port.time_out(request);
     }

@@ -36,8 +36,8 @@ pub(crate) trait Port {
     /// Whether the link to the holder's node has failed and is not restored yet.
     fn is_link_broken(&self, holder: &Holder) -> bool;
 
-    /// Whether the holder's node has just stopped in good order, and will soon be seen as down.
-    fn has_just_stopped(&self, holder: &Holder) -> bool;
+    /// Whether the holder's node is stopping in good order, and will soon be seen as down.
+    fn is_stopping(&self, holder: &Holder) -> bool;
 
     /// The far end of an inbound link, if that link comes from the holder's node.
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd>;

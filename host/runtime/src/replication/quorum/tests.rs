@@ -53,7 +53,7 @@ struct TestPort {
     read_only: bool,
     durability: Verdict,
     broken_links: Vec<Holder>,
-    stopped: Vec<Holder>,
+    stopping: Vec<Holder>,
 
     /// Requests for the local vnode.
     queued: Vec<Box<Request>>,
@@ -103,7 +103,7 @@ impl TestPort {
             read_only: false,
             durability: Verdict::Now,
             broken_links: Vec::new(),
-            stopped: Vec::new(),
+            stopping: Vec::new(),
             queued: Vec::new(),
             sent: Vec::new(),
             replies: Vec::new(),
@@ -203,8 +203,8 @@ impl Port for TestPort {
         self.broken_links.contains(holder)
     }
 
-    fn has_just_stopped(&self, holder: &Holder) -> bool {
-        self.stopped.contains(holder)
+    fn is_stopping(&self, holder: &Holder) -> bool {
+        self.stopping.contains(holder)
     }
 
     /// Link `n` comes from the node of replica `n`.

@@ -42,8 +42,8 @@ impl Port for Executor {
         self.outbound.is_broken(holder.node.into())
     }
 
-    fn has_just_stopped(&self, holder: &Holder) -> bool {
-        self.outbound.is_stopping(holder.node.into()) && self.is_link_broken(holder)
+    fn is_stopping(&self, holder: &Holder) -> bool {
+        self.outbound.is_stopping(holder.node.into())
     }
 
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd> {

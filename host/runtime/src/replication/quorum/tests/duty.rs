@@ -47,8 +47,17 @@ fn a_command_with_a_token_never_runs_without_replication() {
 fn a_command_waits_for_fallbacks_only_if_stopped_replicas_leave_no_quorum() {
     let mut port = TestPort::new();
     for stopped in [1, 2] {
-        port.stopped.push(port.holders[stopped]);
+        port.stopping.push(port.holders[stopped]);
+        port.broken_links.push(port.holders[stopped]);
         set(&mut port, Duty::Coordinating);
     }
     assert_eq!((port.queued.len(), port.held.len()), (1, 1));
+}
+
+#[test]
+fn a_command_for_a_stopping_stand_in_is_held_as_this_nodes_own() {
+    let mut port = TestPort::new();
+    port.stopping.push(port.holders[1]);
+    set(&mut port, Duty::Deferring);
+    assert_eq!(port.held[0].partition, port.holders[0].partition);
 }
