@@ -60,7 +60,7 @@ lint: guests tools
 	@$(CARGO) fmt --manifest-path tests/guests/Cargo.toml --all --check
 	@$(CARGO) clippy $(TESTED) --all-targets --features nodes -- -D warnings
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) -- -D warnings
-	@shellcheck $(wildcard tests/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh host/benches/deploy.sh)
+	@shellcheck $(wildcard tests/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh host/benches/deploy.sh host/benches/strong.sh)
 
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets
@@ -112,8 +112,9 @@ upgrade-test: nodes
 # The long runs: more seeds, longer fault schedules, and the tests marked `#[ignore = "soak"]`.
 soak: nodes conformance-guests tools
 	@SIM_SEEDS=$${SIM_SEEDS:-6} $(MAKE) --no-print-directory simulate
+	@SIM_SEEDS=$${STRONG_SEEDS:-1000} $(CARGO) test $(NODES) --features sim --test sim -- strong::whatever
 	@NEMESIS_SECONDS=$${NEMESIS_SECONDS:-60} $(PROCESS_TESTS) -- nemesis::
-	@$(PROCESS_TESTS) -- --ignored
+	@NEMESIS_SECONDS=$${NEMESIS_SECONDS:-600} $(PROCESS_TESTS) -- --ignored
 
 # `sync` flushes the compilers' output first, which would otherwise stall the nodes' writes.
 integration: nodes conformance-guests tools

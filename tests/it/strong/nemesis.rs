@@ -4,22 +4,120 @@
 use std::time::{Duration, Instant};
 
 use tests::checkers::{Judgement, Verdict};
-use tests::nemesis::Schedule;
+use tests::nemesis::{Limits, Schedule};
 use tests::{Cluster, eventually, up};
 
 use super::{Load, SMALL, deploy, deploy_vault};
 use crate::replication::nemesis::{cluster, inflict, limits, seeds};
 
+/// The node that loses its disk and leaves. Neither clients nor random faults touch it.
+const LAST: usize = 5;
+
+fn follow(schedule: &Schedule, cluster: &mut Cluster) {
+    println!("{schedule}");
+    let begun = Instant::now();
+    for step in &schedule.steps {
+        std::thread::sleep(Duration::from_millis(step.at_ms).saturating_sub(begun.elapsed()));
+        inflict(step.fault, cluster);
+    }
+}
+
 #[test]
 fn histories_are_linearizable_whatever_happens_to_the_nodes() {
     let (mut cluster, cuts) = cluster(SMALL);
     deploy_vault(&cluster);
-    let schedule = Schedule::new(seeds()[0], &limits(cuts));
-    println!("{schedule}");
-    let (mut load, begun) = (Load::start(cluster.nodes(), true), Instant::now());
-    for step in &schedule.steps {
-        std::thread::sleep(Duration::from_millis(step.at_ms).saturating_sub(begun.elapsed()));
-        inflict(step.fault, &mut cluster);
+    let mut load = Load::start(cluster.nodes(), true);
+    follow(&Schedule::new(seeds()[0], &limits(cuts)), &mut cluster);
+    load.verdict().require();
+}
+
+/// Repeats the commands at the first node until all succeed. They need a settled cluster.
+fn operate(cluster: &Cluster, commands: &[&[&str]]) {
+    eventually(&format!("{commands:?}"), || {
+        let succeeds = |words: &&[&str]| cluster.node(1).cli(words).status.success();
+        commands.iter().all(succeeds).then_some(())
+    });
+}
+
+fn change(cluster: &Cluster, change: &[&str]) {
+    let change = [&["cluster"], change].concat();
+    operate(
+        cluster,
+        &[&change, &["cluster", "plan"], &["cluster", "commit"]],
+    );
+}
+
+fn join_empty(cluster: &mut Cluster) {
+    cluster.wipe(LAST);
+    cluster.restart(LAST);
+    let seed = cluster.node(1).http.to_string();
+    eventually("the join", || {
+        let joined = cluster.node(LAST).cli(&["cluster", "join", &seed]);
+        joined.status.success().then_some(())
+    });
+}
+
+/// Starts the operation of a round. The round's faults hit it while it runs.
+fn begin_operation(cluster: &mut Cluster, round: u64) {
+    let backup = cluster.folder().join(format!("backup{}", round / 8));
+    let data = cluster.node(LAST).data.clone();
+    match round % 8 {
+        0 => change(
+            cluster,
+            &["resize", if round % 16 < 8 { "32" } else { "16" }],
+        ),
+        1 => {
+            cluster.kill(LAST);
+            tests::copy(&data, &backup);
+            cluster.restart(LAST);
+        }
+        2 => {
+            let file = cluster.folder().join("vault.wasm");
+            let section = format!("\0\x05\x04{round:04}").into_bytes();
+            let vault = std::fs::read(tests::guest("vault")).unwrap();
+            std::fs::write(&file, [vault, section].concat()).unwrap();
+            let upgrade = ["guest", "upgrade", tests::arg(&file), "--soak", "1s"];
+            operate(cluster, &[&upgrade]);
+        }
+        3 => {
+            cluster.wipe(LAST);
+            tests::copy(&backup, &data);
+            cluster.restart(LAST);
+        }
+        4 => {
+            (1..=LAST).for_each(|number| cluster.kill(number));
+            (1..=LAST).for_each(|number| cluster.restart(number));
+        }
+        5 => join_empty(cluster),
+        6 => change(cluster, &["leave", &cluster.node(LAST).name]),
+        _ => {
+            eventually("the node to leave", || {
+                cluster.node_mut(LAST).has_ended().then_some(())
+            });
+            join_empty(cluster);
+            operate(cluster, &[&["cluster", "plan"], &["cluster", "commit"]]);
+        }
+    }
+}
+
+#[test]
+#[ignore = "soak"]
+fn histories_are_linearizable_through_lost_disks_and_operations() {
+    let (mut cluster, cuts) = cluster(SMALL);
+    deploy_vault(&cluster);
+    let mut load = Load::start(cluster.nodes().take(LAST - 1), true);
+    let end = Instant::now() + Duration::from_millis(limits(cuts).length_ms);
+    let limits = Limits {
+        nodes: u32::try_from(LAST - 1).unwrap(),
+        length_ms: 8_000,
+        ..limits(cuts)
+    };
+    for round in (0..).take_while(|round| *round < 8 || Instant::now() < end) {
+        println!("round {round}");
+        begin_operation(&mut cluster, round);
+        follow(&Schedule::new(seeds()[0] + round, &limits), &mut cluster);
+        operate(&cluster, &[&["cluster", "wait"]]);
+        load.await_progress();
     }
     load.verdict().require();
 }
