@@ -23,6 +23,8 @@ pub(crate) struct Board {
     starts: BTreeMap<&'static str, u64>,
     /// The map that each node had last since it started.
     epochs: BTreeMap<&'static str, (ClusterId, u64)>,
+    /// The nodes that were restored from a backup, with the newest epoch at that time.
+    restored: BTreeMap<&'static str, u64>,
     /// Every map that any node has had.
     maps: BTreeMap<(ClusterId, u64), Arc<ClusterMap>>,
     /// How often what happened: to see that a run means something.
@@ -90,11 +92,21 @@ impl Board {
             .map(|(node, _)| *node)
     }
 
-    /// No partition is served by two nodes of a cluster, whatever maps they have.
+    /// Notes that a node's data directory has gone back in time.
+    pub(crate) fn restores(&mut self, node: &'static str) {
+        let newest = self.maps.keys().map(|(_, epoch)| *epoch).max();
+        self.restored.insert(node, newest.unwrap_or(0));
+    }
+
+    /// No partition is served by two nodes of a cluster, whatever maps they have. Only a restored
+    /// node cannot know what it has given away, until it has caught up with the map.
     pub(crate) fn one_serves(&self) {
         let mut served: BTreeMap<(ClusterId, PartitionId), &str> = BTreeMap::new();
         for (node, live) in &self.live {
             let view = live.runtime().view();
+            if self.restored.get(node) > Some(&view.map().epoch()) {
+                continue;
+            }
             let serves = |partition: &PartitionId| live.runtime().scheduler.serves(*partition);
             for partition in view.ring().size().partitions().filter(serves) {
                 if let Some(other) = served.insert((view.map().cluster(), partition), node) {

@@ -93,7 +93,8 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     };
     let joins = seed % 4 == 0;
     let converts = is_strong && seed % 8 == 3;
-    let rolls_out = is_strong && !converts && seed % 3 == 1;
+    // A resize waits until the operator has finalized a rollout.
+    let rolls_out = is_strong && !converts && seed % 4 != 2 && seed % 3 == 1;
     let mut served = served.clone();
     served.consistency = (is_strong && !converts).then_some(Consistency::Strong);
     let mut world = World::formed(seed, &served, &NODES[..NODES.len() - usize::from(joins)]);

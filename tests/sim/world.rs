@@ -412,6 +412,7 @@ impl World {
         if let Some(Backup { files, rows }) = backup {
             tests::copy(&files.path().join("data"), &path);
             *places = rows;
+            self.board().restores(name(node));
         }
     }
 
