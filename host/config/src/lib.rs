@@ -66,7 +66,7 @@ pub struct Config {
     pub replication: Replication,
     /// What the operator wants of single services, by service name; only from the file.
     pub services: BTreeMap<String, ServiceSettings>,
-    /// The mode in which `--vnode` first deploys a service, in place of the one that its guest
+    /// The mode in which this node first deploys a service, in place of the one that its guest
     /// declares; only from the file.
     pub consistency: BTreeMap<String, Consistency>,
     /// Where rows are kept. Default `disk`.
@@ -229,7 +229,7 @@ impl Consistency {
     fn parse(text: &str) -> Result<Consistency, String> {
         let found = [Consistency::Causal, Consistency::Strong]
             .into_iter()
-            .find(|one| one.word() == text);
+            .find(|one| one.word().eq_ignore_ascii_case(text));
         found.ok_or_else(|| format!("expected \"causal\" or \"strong\", found {text:?}"))
     }
 }

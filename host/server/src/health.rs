@@ -124,7 +124,7 @@ impl HealthReport {
         if view.claimant().is_none() {
             problems.push(Problem::new(
                 "no_claimant",
-                "no claimant is known: cluster changes are blocked, but commands are still served",
+                "no claimant is known: cluster changes are blocked, but causal services still answer",
                 "start the voters that are down: a majority has to be up; if it is lost for good, stop a surviving node and run `host recover --data DIR`",
             ));
         }

@@ -104,7 +104,7 @@ impl Invocation {
         let path = config.data_dir(&config.node_name(config.peer));
         if vnode_server::node::lacks_guests(&config, &path) {
             let failure = Failure::usage("no guest to run")
-                .next("name one: `host --vnode kv` (built in) or `host --vnode FILE.wasm`; `host --help` shows the rest");
+                .next("name one: `host --vnode kv` (built in) or `host --vnode FILE.wasm`, or take a cluster's with --join; `host --help` shows the rest");
             return Err(failure.into());
         }
         Ok(Some(Box::new(config)))

@@ -36,7 +36,7 @@ fn default_file() -> String {
     }
     text.push_str(
         "\n# Replication of one service, by its name; omitted values come from its guest, then from n, r and w above.\n\
-         # [service.kv]\n# consistency = \"causal\"   # or \"strong\"; applies when --vnode first deploys it\n\
+         # [service.kv]\n# consistency = \"causal\"   # or \"strong\"; applies when it is first deployed\n\
          # n = 3\n# r = 2\n# w = 2\n\
          # pr = 0   # how many of the r replies must come from primaries; pw likewise for w\n# pw = 0\n\
          # dw = 0   # how many of the w replicas must have the write on disk\n\

@@ -52,19 +52,24 @@ fn http_retries_with_an_idempotency_key_apply_once() {
     let cluster = Cluster::apart(1, SMALL);
     let node = cluster.node(1);
     deploy(node, "wallet", &[]);
-    let deposit = |amount: &str| {
+    let deposit = |key: &str, amount: &str| {
         let body = format!(r#"{{"args":["ann","{amount}"]}}"#);
         let request = ureq::post(format!(
             "http://{}/v1/services/wallet/commands/deposit",
             node.http
         ));
         let request = request
-            .header("idempotency-key", "k1")
+            .header("idempotency-key", key)
             .content_type("application/json");
         request.send(body)?.into_body().read_to_string()
     };
-    let first = deposit("5").unwrap();
-    assert_eq!(deposit("5").unwrap(), first);
-    assert!(matches!(deposit("6"), Err(ureq::Error::StatusCode(422))));
+    let first = deposit("k1", "5").unwrap();
+    for key in ["k1", r#""k1""#] {
+        assert_eq!(deposit(key, "5").unwrap(), first);
+    }
+    assert!(matches!(
+        deposit("k1", "6"),
+        Err(ureq::Error::StatusCode(422))
+    ));
     assert_eq!(node.client().run("BALANCE ann").items()[0], Reply::Int(5));
 }

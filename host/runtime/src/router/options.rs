@@ -209,7 +209,9 @@ fn parse_options(
             if value == b"--" {
                 return Err(Failure::Usage("VNODE.WITH: 'ID' needs a token".into()));
             }
-            *token = Some(Token::new(value)?);
+            if token.replace(Token::new(value)?).is_some() {
+                return Err(Failure::Usage("VNODE.WITH takes only one 'ID'".into()));
+            }
         } else if options.set(name, value).is_none() {
             let shown = String::from_utf8_lossy(name);
             let wrong = match value {

@@ -83,7 +83,7 @@ pub(super) async fn run_command(
     let words = arguments::into_words(&command, std::mem::take(&mut call.args), limits)?;
     let token = headers
         .get("idempotency-key")
-        .map(|token| Token::new(token.as_bytes()));
+        .map(|token| Token::new(unquoted(token.as_bytes())));
     let token = token.transpose().map_err(|failure| {
         Problem::new(StatusCode::BAD_REQUEST, failure.to_string())
             .hint("send a UUID as the Idempotency-Key")
@@ -210,13 +210,21 @@ fn target(node: &Shared, service: &str, command: &str) -> Result<GuestCommand, P
     Ok(target)
 }
 
+/// The text of an `Idempotency-Key`, which some clients send as a quoted string.
+fn unquoted(key: &[u8]) -> &[u8] {
+    match key {
+        [b'"', text @ .., b'"'] => text,
+        text => text,
+    }
+}
+
 /// An error reply as a problem; the status tells whose turn it is.
 fn refused(code: String, message: String) -> Problem {
     let (status, hint) = match code.as_str() {
         "BUSY" | "TRYAGAIN" | "LOADING" => (StatusCode::SERVICE_UNAVAILABLE, "retry with backoff"),
         "NOREPLICAS" | "CLUSTERDOWN" => (
             StatusCode::SERVICE_UNAVAILABLE,
-            "too few replicas answer: GET /v1/status says why; nothing was written",
+            "too few replicas answer: GET /v1/status says why; this attempt wrote nothing",
         ),
         "TIMEOUT" => (
             StatusCode::GATEWAY_TIMEOUT,
