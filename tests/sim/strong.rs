@@ -143,7 +143,10 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
             Fault::Resume { node } if node == unlucky => world.stall_disk(node, false),
             fault => world.suffer(fault, dice.percent(50)),
         }
+        // An empty node learns of a resized ring only through `--join`, which is not simulated.
+        let has_other_ring = is_wiped && seed % 4 == 2 && nth >= change_at;
         if step.fault == (Fault::Kill { node: unlucky })
+            && !has_other_ring
             && let Some(backup) = replacement.take()
         {
             world.replace_disk(unlucky, backup);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tests::checkers::{Judgement, Verdict};
 use tests::nemesis::{Limits, Schedule};
-use tests::{Cluster, eventually, up};
+use tests::{Cluster, Node, eventually, up};
 
 use super::{Load, SMALL, deploy, deploy_vault};
 use crate::replication::nemesis::{cluster, inflict, limits, seeds};
@@ -34,7 +34,11 @@ fn histories_are_linearizable_whatever_happens_to_the_nodes() {
 /// Repeats the commands at the first node until all succeed. They need a settled cluster.
 fn operate(cluster: &Cluster, commands: &[&[&str]]) {
     eventually(&format!("{commands:?}"), || {
-        let succeeds = |words: &&[&str]| cluster.node(1).cli(words).status.success();
+        let succeeds = |words: &&[&str]| {
+            let output = cluster.node(1).cli(words);
+            print!("{}", tests::text(&output));
+            output.status.success()
+        };
         commands.iter().all(succeeds).then_some(())
     });
 }
@@ -49,11 +53,16 @@ fn change(cluster: &Cluster, change: &[&str]) {
 
 fn join_empty(cluster: &mut Cluster) {
     cluster.wipe(LAST);
-    cluster.restart(LAST);
-    let seed = cluster.node(1).http.to_string();
-    eventually("the join", || {
-        let joined = cluster.node(LAST).cli(&["cluster", "join", &seed]);
-        joined.status.success().then_some(())
+    let seed = cluster.node(1).peer.to_string();
+    cluster.restart_with(LAST, &["--join", &seed]);
+}
+
+/// A resize waits for this. The faults may have made the rollout go back.
+fn end_rollout(node: &Node) {
+    eventually("the rollout to end", || {
+        node.cli(&["guest", "finalize", "--service", "vault"]);
+        let shown = node.must(&["service", "show", "vault"]);
+        (shown.contains("finalized") || shown.contains("rolled-back")).then_some(())
     });
 }
 
@@ -85,6 +94,7 @@ fn begin_operation(cluster: &mut Cluster, round: u64) {
             cluster.restart(LAST);
         }
         4 => {
+            end_rollout(cluster.node(1));
             (1..=LAST).for_each(|number| cluster.kill(number));
             (1..=LAST).for_each(|number| cluster.restart(number));
         }
