@@ -194,6 +194,7 @@ impl Consensus {
         Box::pin(async move {
             let (log, machine) = machine::open(&standing.log_in(directory))?;
             let (maps, agreed_voters) = (machine.maps(), machine.voters());
+            log.step_down(number, &agreed_voters.borrow());
             let outcomes = machine.outcomes();
             let config = config(&standing.cluster.to_string())?;
             let supervisor = Supervisor::default();

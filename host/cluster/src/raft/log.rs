@@ -7,12 +7,13 @@
 //! Files are written on the task that calls. They are tiny, openraft needs the result before it goes on, and under
 //! simulation there are no other threads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use openraft::entry::RaftPayload;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{AnyError, ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader};
 use parking_lot::{Mutex, MutexGuard};
@@ -122,6 +123,24 @@ impl Log {
         // After a sync has failed, what was read may be in the system's cache alone, and no other sync brings it to the disk.
         log.replace(log.content())?;
         Ok(Some(log))
+    }
+
+    /// Keeps node `me` from leading in its old term again, which openraft would have it do at once.
+    /// A log that was restored from a copy lacks entries of that term, and the node would write
+    /// others under the same ids. `voters` are those of the snapshot; a sole voter keeps its term.
+    pub(crate) fn step_down(&self, me: u64, voters: &BTreeSet<u64>) {
+        let content = &mut self.lock().content;
+        let mut entries = content.entries.values().rev();
+        let has_others = match entries.find_map(|entry| entry.get_membership()) {
+            Some(membership) => membership.voter_ids().any(|voter| voter != me),
+            None => voters.iter().any(|voter| *voter != me),
+        };
+        if let Some(vote) = &mut content.vote
+            && vote.leader_id.node_id == me
+            && has_others
+        {
+            vote.committed = false;
+        }
     }
 
     /// Makes an empty log in `directory`, or replaces the one there.

@@ -3,7 +3,7 @@
 use super::{entries, id, network, proposal};
 use crate::raft::log::{LOG_FILE, Log};
 use crate::raft::machine::{self, Machine, OpenError};
-use crate::raft::{Peer, Raft, SNAPSHOT_EVERY_ENTRIES, TypeConfig};
+use crate::raft::{Peer, Raft, SNAPSHOT_EVERY_ENTRIES, TypeConfig, Vote};
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine, StorageHelper};
 use std::collections::BTreeMap;
@@ -145,4 +145,18 @@ async fn a_log_goes_on_behind_the_snapshot_that_was_the_last_to_arrive() {
     log.blocking_append(entries(8, 10)).await.unwrap();
     log.save_committed(Some(id(9))).await.unwrap();
     assert_eq!(started(to.path()).await.unwrap().epoch(), 10);
+}
+
+#[tokio::test]
+async fn only_a_sole_voter_leads_again_without_an_election() {
+    // The leader, the voters, and whether node 1 keeps its committed vote.
+    for (leader, voters, keeps) in [(1, &[1][..], true), (1, &[1, 2], false), (2, &[1, 2], true)] {
+        let directory = tempdir().unwrap();
+        let (mut log, _) = machine::open(directory.path()).unwrap();
+        let vote = Vote::new_committed(1, leader);
+        log.save_vote(&vote).await.unwrap();
+        log.step_down(1, &voters.iter().copied().collect());
+        let vote = log.read_vote().await.unwrap().unwrap();
+        assert_eq!(vote.is_committed(), keeps, "{leader} among {voters:?}");
+    }
 }
