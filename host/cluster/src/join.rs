@@ -344,11 +344,18 @@ impl Cluster {
                 && let Ok(about) = door.about().await
                 && about.lists(&self.name, self.number_in(asked.cluster))
             {
-                let _suspension = vnodes.suspend_for_join().await;
+                // Checked first too, so that a node which cannot join is not suspended each time.
+                let suspension = match vnodes.holds_hints() {
+                    true => None,
+                    false => Some(vnodes.suspend_for_join().await),
+                };
                 // On a lone node these are rows that cannot follow it, and that may be newer than
-                // its request. `host cluster join` explains that. Other rows were no hindrance.
-                if vnodes.holds_hints() {
-                    return;
+                // its request. Other rows were no hindrance.
+                if suspension.is_none() || vnodes.holds_hints() {
+                    return tracing::warn!(
+                        "an interrupted join does not continue, because this node has rows that \
+                         cannot follow it; `host cluster join {address}` says what to do"
+                    );
                 }
                 match self.join(address, false).await {
                     Ok(()) => return,

@@ -1,8 +1,8 @@
-//! Digests of tags, by which a coordinator learns whether it has missed writes to any of their rows.
+//! Digests of tags, which show a coordinator whether it has missed writes to any of their rows.
 //!
-//! A digest covers the causal contexts of a tag's rows, without the entries of the coordinator's own
-//! actor. The coordinator has all of its own writes, and those on their way to a replica must not
-//! count as a difference.
+//! A digest covers the causal contexts of a tag's rows, without the entries of the coordinator's
+//! own actor. The coordinator has all of its own writes, and those on their way to a replica must
+//! not count as a difference.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

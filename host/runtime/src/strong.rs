@@ -47,7 +47,7 @@ struct State {
     identity: Option<Identity>,
     is_stopping: bool,
     is_unwell: bool,
-    /// The number of [suspensions](control::suspend) in force.
+    /// The number of [suspensions](control::suspend_if_alone) in force.
     suspensions: usize,
 }
 

@@ -202,6 +202,7 @@ impl HealthReport {
             ));
         }
         problems.extend(readiness::replica_problem(&self.runtime.replica_state));
+        problems.extend(readiness::handover_problem(&self.runtime));
         for (service, why) in self.rollouts.missing_services() {
             let text = format!("this node cannot run {service}: {why}");
             let hint =

@@ -353,7 +353,7 @@ impl Vnode {
                 .map_err(Failure::from),
         };
         match looked {
-            Ok(tag) => replies.looked.push(Looked { request, held, tag }),
+            Ok(tag) => replies.push_looked(Looked { request, held }, tag),
             Err(failure) => replies.fail(request.reply_to, &failure),
         }
     }

@@ -246,7 +246,8 @@ pub struct Request {
     pub now_ms: u64,
     /// Name of the command in the cluster.
     pub id: u64,
-    /// It runs through the typed interface, whatever others of its kind do.
+    /// It runs through the typed interface, whatever others of its kind do. Its quorum read, if it
+    /// has one, therefore covers its tag.
     pub alone: bool,
     /// As what the vnode serves it.
     pub role: Role,
@@ -414,6 +415,8 @@ pub struct Replies {
     pub written: Vec<Written>,
     /// Commands that may run when other replicas have been heard.
     pub looked: Vec<Looked>,
+    /// For each of those, the digest of its tag if it may read rows that it does not declare.
+    tags: Vec<Option<TagDigest>>,
     /// Commands whose writes the store here refused, and why. Another replica may take them.
     pub unstored: Vec<(Box<Request>, Failure)>,
     /// Encoded requests of a strong range's primary.
@@ -528,8 +531,6 @@ pub struct Looked {
     pub request: Box<Request>,
     /// What is held here under each of its keys.
     pub held: SmallVec<[Held; 1]>,
-    /// Set if the command may read rows that it does not declare.
-    pub tag: Option<TagDigest>,
 }
 
 /// One reply in `Replies`.
@@ -582,6 +583,19 @@ impl Replies {
     /// Adds an error.
     pub fn fail(&mut self, to: ReplyTo, failure: &Failure) {
         self.push(to, None, |out| failure.write(out));
+    }
+
+    /// Adds a command that waits for its read quorum.
+    pub(crate) fn push_looked(&mut self, looked: Looked, tag: Option<TagDigest>) {
+        self.tags.resize(self.looked.len(), None);
+        self.tags.push(tag);
+        self.looked.push(looked);
+    }
+
+    /// Removes the commands that wait for their read quorum, each with the digest of its tag.
+    pub fn take_looked(&mut self) -> impl Iterator<Item = (Looked, Option<TagDigest>)> {
+        self.tags.resize(self.looked.len(), None);
+        self.looked.drain(..).zip(self.tags.drain(..))
     }
 
     /// Whether there is nothing.

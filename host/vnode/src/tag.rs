@@ -66,26 +66,15 @@ impl Vnode {
             return Ok(None);
         }
         request.alone = true;
-        let (Some(hash), Some(replica)) = (self.tag_hash(request), self.replica()) else {
+        let Some(replica) = self.replica() else {
             return Ok(None);
         };
-        let actor = replica.actor();
+        let (hash, actor) = (request.hash, replica.actor());
         let digest = replica.tag_digest(hash, actor)?;
         Ok(Some(TagDigest {
             hash,
             actor,
             digest,
         }))
-    }
-
-    fn tag_hash(&self, request: &Request) -> Option<u64> {
-        let spec = self.guest_version.command(request.command)?;
-        let key = request
-            .words
-            .get(spec.key_positions(request.words.len()).next()?);
-        Some(match spec.keys.as_ref()?.prefix.as_bytes() {
-            [] => request.hash,
-            prefix => self.service.placement.hash_of(&[prefix, key].concat()),
-        })
     }
 }

@@ -2,7 +2,7 @@
 
 use tests::checkers::Verdict;
 use tests::resp::{Reply, line};
-use tests::{Cluster, Node, eventually, signal, up};
+use tests::{Cluster, Node, Starter, eventually, signal, up};
 
 use super::{Load, SMALL, deploy};
 
@@ -40,6 +40,25 @@ fn an_orderly_restart_fails_no_command_at_the_other_nodes() {
     }
     load.verdict().require();
     assert_eq!(load.calls.failures(), []);
+}
+
+#[test]
+fn a_node_that_returns_at_another_address_serves_from_its_banner_on() {
+    let cluster = Cluster::apart(1, SMALL);
+    let (seed, data) = (cluster.node(1).peer.to_string(), cluster.folder().join("b"));
+    let start = |flags: &[&str]| Starter::new(flags).named("b@test").data(&data).start();
+    let mut node = start(&["--join", &seed, "--auto-commit"]);
+    cluster.node(1).must(&["cluster", "wait"]);
+    let sets = Vec::from_iter((0..50).map(|n| line(&format!("SET k{n} v"))));
+    for _ in 0..3 {
+        assert!(node.terminate().status.success());
+        eventually("its peer to miss it", || {
+            (up(&cluster.node(1).json("/v1/cluster")).len() == 1).then_some(())
+        });
+        node = start(&[]);
+        assert_eq!(node.client().pipeline(&sets), vec![Reply::ok(); 50]);
+        node.await_ready();
+    }
 }
 
 #[test]

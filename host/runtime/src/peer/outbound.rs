@@ -236,10 +236,15 @@ impl OutboundLinks {
         }
     }
 
-    /// Whether commands for a node are sent to it.
-    pub(crate) fn reaches(&self, node: &NodeName) -> bool {
-        let link = self.links.get(node);
-        link.is_some_and(|link| link.broken_at.get().is_none())
+    /// Opens the link to a node. Returns whether it is open, so that commands reach the node.
+    pub(crate) fn connect(&mut self, node: &NodeName) -> bool {
+        let Some(link) = self.links.get(node) else {
+            return false;
+        };
+        if !link.pauses() && !link.running.replace(true) {
+            self.wanted.push(Rc::clone(link));
+        }
+        link.writer.borrow().is_some() && link.broken_at.get().is_none()
     }
 
     /// Has links made again that broke, though nobody waits for their nodes: they are not asked until then.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 use vnode_ring::{NodeName, View};
@@ -33,7 +34,7 @@ const RESUME_POLL: Duration = Duration::from_millis(50);
 /// What a node tells its peers. Variant order is wire format.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Stage {
-    /// It is back. True once the peer routes through it and its detours are answered.
+    /// It is back. True once the peer has links to it and its detours are answered.
     Returned,
     /// The peer must hold its commands. True once all earlier ones are answered.
     Stopping,
@@ -45,6 +46,8 @@ pub enum Stage {
 pub struct Handover {
     has_resumed: AtomicBool,
     has_stopped: AtomicBool,
+    /// The peer that keeps a node which has caught up from resuming, and since when some peer does.
+    blocked: Mutex<Option<(NodeName, Instant)>>,
 }
 
 impl Handover {
@@ -52,12 +55,25 @@ impl Handover {
         Handover {
             has_resumed: AtomicBool::new(!is_returning(first_view)),
             has_stopped: AtomicBool::new(false),
+            blocked: Mutex::default(),
         }
     }
 
     /// Whether the node coordinates its ranges itself.
     pub fn has_resumed(&self) -> bool {
         self.has_resumed.load(Ordering::Acquire)
+    }
+
+    /// The peer that keeps the node from resuming, if that has lasted for longer than `patience`.
+    pub fn blocked_by(&self, patience: Duration) -> Option<NodeName> {
+        let (peer, since) = self.blocked.lock().clone()?;
+        (since.elapsed() > patience).then_some(peer)
+    }
+
+    fn set_blocked_by(&self, peer: Option<&NodeName>) {
+        let mut blocked = self.blocked.lock();
+        let since = blocked.take().map_or_else(Instant::now, |(_, since)| since);
+        *blocked = peer.map(|peer| (peer.clone(), since));
     }
 
     /// Whether peers route around the node, and must not open new links to it.
@@ -69,7 +85,7 @@ impl Handover {
     pub(crate) fn first_duty(&self) -> Duty {
         match self.has_resumed() {
             true => Duty::Coordinating,
-            false => Duty::Deferring,
+            false => Duty::Returning,
         }
     }
 }
@@ -87,6 +103,10 @@ fn hold_for(runtime: &Runtime) -> Duration {
 /// Takes this node's ranges back from its stand-ins once that is safe.
 pub async fn resume(runtime: Arc<Runtime>) {
     let mut hold_for = hold_for(&runtime);
+    if !runtime.handover.has_resumed() {
+        drop(timeout(hold_for, await_links(&runtime)).await);
+        set_duty(&runtime, Duty::Deferring).await;
+    }
     while !runtime.handover.has_resumed() {
         if !runtime.replica_state.is_ready() || !peers_let_resume(&runtime).await {
             sleep(RESUME_POLL).await;
@@ -107,6 +127,20 @@ pub async fn resume(runtime: Arc<Runtime>) {
     }
 }
 
+/// Waits until every peer that is up has links to this node. A peer may see the node as up before
+/// it can connect, for example after a change of address.
+async fn await_links(runtime: &Runtime) {
+    loop {
+        let view = runtime.view();
+        let asked = peers_up(&view).map(|peer| tell(runtime, peer, Stage::Returned));
+        let answers = join_all(asked.collect()).await;
+        if answers.into_iter().all(|answer| answer == Ok(true)) {
+            return;
+        }
+        sleep(RESUME_POLL).await;
+    }
+}
+
 /// Whether every peer that is up routes through this node and has no hints for it.
 async fn peers_let_resume(runtime: &Runtime) -> bool {
     let view = runtime.view();
@@ -115,7 +149,10 @@ async fn peers_let_resume(runtime: &Runtime) -> bool {
             && lineage::has_hints(runtime, peer).await == Ok(false)
     };
     let answers = join_all(peers_up(&view).map(lets_resume).collect()).await;
-    answers.into_iter().all(|lets| lets)
+    let blocker = peers_up(&view).zip(answers).find(|(_, lets)| !lets);
+    let blocker = blocker.map(|(peer, _)| peer);
+    runtime.handover.set_blocked_by(blocker);
+    blocker.is_none()
 }
 
 async fn await_forwarded(runtime: &Runtime) {
@@ -149,7 +186,10 @@ pub async fn stop(runtime: &Runtime, drained: impl Future<Output = ()>) {
     let paused = join_all(peers_up(&view).map(pause).collect());
     let finished = async { tokio::join!(paused, drained) };
     if timeout(hold_for(runtime), finished).await.is_err() {
-        tracing::debug!("handing ranges over while commands are still running");
+        tracing::warn!(
+            "handing ranges over while commands are still running; in causal services, they may \
+             conflict with later ones"
+        );
     }
     runtime.handover.has_stopped.store(true, Ordering::Release);
     let told = peers_up(&view).map(|peer| tell(runtime, peer, Stage::Stopped));
@@ -169,9 +209,10 @@ pub async fn answer(runtime: &Runtime, peer: NodeName, stage: Stage) -> bool {
     let answers = runtime
         .scheduler
         .ask_executors(move |executor| match stage {
+            // A quarantined node opens no links and coordinates nothing.
+            Stage::Returned if executor.runtime.replica_state.is_quarantined() => true,
             Stage::Returned => {
-                executor.outbound.mend();
-                executor.outbound.reaches(&peer) && !executor.replicator.has_detours(&peer)
+                executor.outbound.connect(&peer) && !executor.replicator.has_detours(&peer)
             }
             Stage::Stopping => executor.outbound.mark_stopping(&peer, until),
             Stage::Stopped => {

@@ -144,7 +144,7 @@ impl Executor {
         }
         let is_command = matches!(request.work, Work::Command | Work::Look);
         if is_command && self.outbound.is_stopping(holder.node.into()) {
-            return self.hold_until(request, 0);
+            return self.hold_until_retried(request);
         }
         let epoch = self.view.map().epoch();
         let sent = self
@@ -295,6 +295,11 @@ impl Executor {
         };
         self.keep_hint(&request);
         self.replies.fail(request.reply_to, &failure);
+    }
+
+    /// Keeps a command until the next [`Executor::retry_held`].
+    pub(crate) fn hold_until_retried(&mut self, request: Box<Request>) {
+        self.hold_until(request, 0);
     }
 
     /// Keeps a command at least until the map is at `epoch`.

@@ -426,7 +426,7 @@ impl Executor {
             Replicator::on_write_committed(self, written);
         }
         if !replies.looked.is_empty() {
-            Replicator::on_keys_looked_up(self, std::mem::take(&mut replies.looked));
+            Replicator::on_keys_looked_up(self, replies.take_looked());
         }
         for (exchange, message) in replies.to_followers.drain(..) {
             self.send_to_follower(exchange, message);

@@ -277,8 +277,12 @@ fn warn_of_lost_sets(view: &View, proposals: &[Proposal]) {
 /// Keeps strong commands from running on this node until it is dropped.
 pub struct Suspension(Arc<Runtime>);
 
-/// Takes the node out of the protocol as a restart does, and waits for the running commands.
-pub async fn suspend(runtime: &Arc<Runtime>) -> Suspension {
+/// Takes a lone node out of the protocol as a restart does, and waits for the running commands.
+/// A node with peers cannot join another cluster, so it goes on.
+pub async fn suspend_if_alone(runtime: &Arc<Runtime>) -> Option<Suspension> {
+    if runtime.view().nodes().len() > 1 {
+        return None;
+    }
     update(runtime, |state| {
         (state.identity, state.suspensions) = (None, state.suspensions + 1);
     });
@@ -290,7 +294,7 @@ pub async fn suspend(runtime: &Arc<Runtime>) -> Suspension {
             drop(super::retire_in_place(runtime, cell).await);
         }
     }
-    suspension
+    Some(suspension)
 }
 
 impl Drop for Suspension {

@@ -104,7 +104,7 @@ impl Vnodes for Coordinator {
     }
 
     async fn suspend_for_join(&self) -> impl Send {
-        strong::control::suspend(&self.runtime).await
+        strong::control::suspend_if_alone(&self.runtime).await
     }
 
     fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool {

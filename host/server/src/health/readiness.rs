@@ -1,10 +1,15 @@
 //! Whether a node should get clients, and whether an operator may stop the next one.
 
+use std::time::Duration;
+
 use vnode_runtime::Runtime;
 use vnode_runtime::replication::state::ReplicaState;
 use vnode_store::Health;
 
 use crate::health::Problem;
+
+/// A node that restarts often is seen as up only after several seconds, which is no problem.
+const HANDOVER_PATIENCE: Duration = Duration::from_secs(15);
 
 /// The checks of `/readyz` by name, each with whether it passes.
 pub(crate) fn checks(runtime: &Runtime) -> Vec<(&'static str, bool)> {
@@ -58,5 +63,15 @@ pub(crate) fn replica_problem(state: &ReplicaState) -> Option<Problem> {
         code,
         text,
         state.obstacle().unwrap_or_else(wait),
+    ))
+}
+
+/// What status says while a node that has caught up cannot take its ranges back.
+pub(crate) fn handover_problem(runtime: &Runtime) -> Option<Problem> {
+    let peer = runtime.handover.blocked_by(HANDOVER_PATIENCE)?;
+    Some(Problem::new(
+        "handover_pending",
+        format!("{peer} still routes around this node, which forwards its commands meanwhile"),
+        format!("check that {peer} can reach this node's peer address; see `host status` there"),
     ))
 }

@@ -117,10 +117,7 @@ async fn join(node: &Shared, address: String) -> Result<ChangeOutcome, Problem> 
     }
     let peer = peer_address(&address).await;
     // Rows of strong services stay behind, so none may appear after the check.
-    let suspension = match node.runtime().view().nodes().len() {
-        1 => Some(strong::control::suspend(node.runtime()).await),
-        _ => None,
-    };
+    let suspension = strong::control::suspend_if_alone(node.runtime()).await;
     let (cluster, has_rows) = (Arc::clone(&node.cluster), node.has_rows());
     let joined = uncancellable(async move {
         let _suspension = suspension;

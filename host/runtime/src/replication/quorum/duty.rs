@@ -16,6 +16,9 @@ pub(crate) enum Duty {
     /// It runs them.
     #[default]
     Coordinating,
+    /// Like `Deferring`, but peers may have no link to this node yet. It holds the commands whose
+    /// quorum would need one.
+    Returning,
     /// It forwards them to the replica that stood in while the node was down.
     Deferring,
     /// It holds them until those that it has forwarded are answered.
@@ -45,18 +48,19 @@ impl Replicator {
     }
 }
 
-/// Whether a command's quorum needs a fallback for a node that has just stopped.
-fn awaits_fallback(port: &impl Port, request: &Request) -> bool {
+/// Whether a command's quorum needs one of the replicas that `is_away` selects.
+fn needs_any(port: &impl Port, request: &Request, is_away: impl Fn(&Holder) -> bool) -> bool {
     let wanted = &request.consistency;
     let holders = port.view().holders(request.range, wanted.n.into());
-    let has_stopped = |holder: &&Holder| port.is_stopping(holder) && port.is_link_broken(holder);
-    let stopped = holders.iter().filter(has_stopped).count();
-    stopped > 0 && holders.len() - stopped < wanted.r.max(wanted.w).into()
+    let away = holders.iter().filter(|holder| is_away(holder)).count();
+    away > 0 && holders.len() - away < wanted.r.max(wanted.w).into()
 }
 
 /// Forwards or holds a command during a handover. Returns it if it is to run here.
 pub(super) fn divert(port: &mut impl Port, mut request: Box<Request>) -> Option<Box<Request>> {
-    if awaits_fallback(port, &request) {
+    let has_stopped = |holder: &Holder| port.is_stopping(holder) && port.is_link_broken(holder);
+    if needs_any(port, &request, has_stopped) {
+        // Fallbacks take its place as soon as it is seen as down.
         port.hold(request);
         return None;
     }
@@ -67,7 +71,8 @@ pub(super) fn divert(port: &mut impl Port, mut request: Box<Request>) -> Option<
     let Some(stand_in) = failover::next_remote_primary(port, &request) else {
         return Some(request);
     };
-    if duty == Duty::Resuming {
+    let is_unlinked = |holder: &Holder| port.view().is_here(holder) || port.is_link_broken(holder);
+    if duty == Duty::Resuming || duty == Duty::Returning && needs_any(port, &request, is_unlinked) {
         port.hold(request);
     } else {
         let me = port.view().me().clone();

@@ -32,24 +32,28 @@ const COMMANDS_PER_FETCH: usize = 32;
 impl Replicator {
     /// Fetches the commands' keys from the other replicas. Consecutive commands with the same
     /// replicas and options share a fetch.
-    pub(crate) fn on_keys_looked_up(port: &mut impl Port, commands: Vec<Looked>) {
+    pub(crate) fn on_keys_looked_up(
+        port: &mut impl Port,
+        commands: impl IntoIterator<Item = (Looked, Option<TagDigest>)>,
+    ) {
         let group_of = |Looked { request, .. }: &Looked| {
             let vnode = (request.service, request.partition, request.range);
             (vnode, request.consistency, request.trace.is_some())
         };
-        let mut group: Vec<Looked> = Vec::new();
-        for command in commands {
+        let (mut group, mut tags) = (Vec::new(), Vec::new());
+        for (command, tag) in commands {
             let differs = |first: &Looked| group_of(first) != group_of(&command);
             if group.len() >= COMMANDS_PER_FETCH || group.first().is_some_and(differs) {
-                fetch(port, std::mem::take(&mut group));
+                fetch(port, std::mem::take(&mut group), std::mem::take(&mut tags));
             }
             group.push(command);
+            tags.extend(tag.filter(|tag| !tags.contains(tag)));
         }
-        fetch(port, group);
+        fetch(port, group, tags);
     }
 }
 
-fn fetch(port: &mut impl Port, commands: Vec<Looked>) {
+fn fetch(port: &mut impl Port, commands: Vec<Looked>, tags: Vec<TagDigest>) {
     let Some(first) = commands.first().map(|looked| &looked.request) else {
         return;
     };
@@ -62,8 +66,6 @@ fn fetch(port: &mut impl Port, commands: Vec<Looked>) {
     }
     let local = commands.iter().flat_map(|one| one.held.iter().copied());
     let local: Vec<Held> = local.collect();
-    let mut tags: Vec<TagDigest> = commands.iter().filter_map(|one| one.tag).collect();
-    tags.dedup();
     let fetch = Request {
         work: Work::Fetch,
         words: fetch_args(port, &commands, &tags),

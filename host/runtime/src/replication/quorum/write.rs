@@ -35,10 +35,10 @@ impl Replicator {
     pub(crate) fn on_command(port: &mut impl Port, request: Box<Request>) {
         match request.work {
             Work::Command => {}
-            // It has waited for a conversion that was cancelled.
             Work::Once | Work::Claim => {
-                let failure = Failure::Usage("an idempotency token needs a strong service".into());
-                return port.queue_failure(request.reply_to, &failure);
+                let why = "an idempotency token needs a strong service, and the conversion of this \
+                           one was cancelled; convert it again, or send the command without a token";
+                return port.queue_failure(request.reply_to, &Failure::Usage(why.into()));
             }
             _ => return port.run_locally(request),
         }

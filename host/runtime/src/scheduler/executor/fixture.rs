@@ -168,7 +168,6 @@ pub(crate) fn not_found(request: Box<Request>) -> Looked {
     Looked {
         request,
         held,
-        tag: None,
     }
 }
 

@@ -83,7 +83,7 @@ impl Port for Executor {
     }
 
     fn hold(&mut self, request: Box<Request>) {
-        self.hold_until(request, 0);
+        self.hold_until_retried(request);
     }
 
     fn reply(&mut self, to: ReplyTo, reply: &[u8]) {

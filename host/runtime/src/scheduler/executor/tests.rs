@@ -217,7 +217,7 @@ fn commands_that_are_heard_together_have_the_time_of_the_last_one() {
         ..*first
     });
     node.look(0, move |executor| {
-        Replicator::on_keys_looked_up(executor, [first, last].map(not_found).into());
+        Replicator::on_keys_looked_up(executor, [first, last].map(|one| (not_found(one), None)));
         executor.refuse_overdue();
     });
     assert_eq!(answer.blocking_recv().expect("an answer"), b":1\r\n");

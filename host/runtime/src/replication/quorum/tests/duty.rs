@@ -61,3 +61,13 @@ fn a_command_for_a_stopping_stand_in_is_held_as_this_nodes_own() {
     set(&mut port, Duty::Deferring);
     assert_eq!(port.held[0].partition, port.holders[0].partition);
 }
+
+#[test]
+fn a_returning_node_holds_only_commands_whose_quorum_needs_it() {
+    let mut port = TestPort::new();
+    set(&mut port, Duty::Returning);
+    port.take_sent(1);
+    port.broken_links.push(port.holders[2]);
+    set(&mut port, Duty::Returning);
+    assert_eq!((port.sent.len(), port.held.len()), (0, 1));
+}

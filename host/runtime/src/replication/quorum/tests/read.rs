@@ -61,11 +61,7 @@ fn get(port: &mut TestPort, version: Option<u64>) {
     let held = [held].into();
     Replicator::on_keys_looked_up(
         port,
-        vec![Looked {
-            request,
-            held,
-            tag: None,
-        }],
+        [(Looked { request, held }, None)],
     );
     Replicator::process_answers(port);
 }
@@ -139,11 +135,7 @@ fn a_read_that_predates_a_resize_is_routed_again() {
     let held = [Held { hash: 0, digest: 0 }].into();
     Replicator::on_keys_looked_up(
         &mut port,
-        vec![Looked {
-            request,
-            held,
-            tag: None,
-        }],
+        [(Looked { request, held }, None)],
     );
     assert_eq!(port.retried.len(), 1);
     assert!(port.sent.is_empty() && port.replicator.is_idle());
@@ -277,9 +269,8 @@ fn get_with_tag(port: &mut TestPort, theirs: &[u64]) {
     let looked = Looked {
         request: port.command(GET),
         held: [Held { hash: 5, digest: 0 }].into(),
-        tag: Some(TAG),
     };
-    Replicator::on_keys_looked_up(port, vec![looked]);
+    Replicator::on_keys_looked_up(port, [(looked, Some(TAG))]);
     Replicator::process_answers(port);
     port.take_sent(2);
     let digests = theirs.iter().flat_map(|digest| digest.to_le_bytes());
