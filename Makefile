@@ -2,7 +2,7 @@
 # `make dist` builds the packages; see host/docs/installing.md.
 
 CARGO  ?= cargo
-GUESTS := kv ping counter wallet
+GUESTS := kv ping counter wallet limiter
 WASM   := wasm32-wasip2
 PURE   := wasm32-unknown-unknown
 OUT    := target/guests

@@ -47,7 +47,7 @@ fn answer<T: Vnode>(instance: &mut Option<Instance<T>>, frames: Vec<u8>) -> Opti
         }
 
         let keys = reader.u16()?;
-        frame::open(&buffer, spec.writes(), |frame| {
+        frame::open(&buffer, now_ms, spec.writes(), |frame| {
             let mut positions = spec.key_positions(words.len());
             for _ in 0..keys {
                 let key = frame::place_of(words.get(positions.next()?)?, &buffer)?;

@@ -169,6 +169,10 @@ impl<E: Export> service::Guest for E {
             Consistency::Strong => service::Consistency::Strong,
         }
     }
+
+    fn yielding_commands() -> Vec<String> {
+        E::Vnode::YIELDS.iter().map(|&name| name.into()).collect()
+    }
 }
 
 impl<E: Export> batch::Guest for E {

@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::ops::Range;
 use std::rc::Rc;
 
+use crate::store::Lifetime;
 use crate::{Bytes, Error, Reply, Result, resp};
 
 thread_local! {
@@ -23,6 +24,7 @@ pub(crate) struct Frame {
     slots: Vec<Slot>,
     /// The values put that do not lie in the buffer, one after another.
     written: Vec<u8>,
+    now_ms: u64,
     may_write: bool,
     deferred: bool,
 }
@@ -31,6 +33,8 @@ struct Slot {
     key: Range<usize>,
     value: Value,
     effect: Effect,
+    /// Of the value that the effect puts.
+    lifetime: Lifetime,
 }
 
 /// What the host sent for a key.
@@ -65,12 +69,18 @@ pub(crate) fn with<R>(f: impl FnOnce(&mut Frame) -> R) -> Option<R> {
 }
 
 /// Opens a frame for one command; its keys follow with [`Frame::add`].
-pub(crate) fn open<R>(buffer: &Rc<Vec<u8>>, may_write: bool, f: impl FnOnce(&mut Frame) -> R) -> R {
+pub(crate) fn open<R>(
+    buffer: &Rc<Vec<u8>>,
+    now_ms: u64,
+    may_write: bool,
+    f: impl FnOnce(&mut Frame) -> R,
+) -> R {
     FRAME.with_borrow_mut(|frame| {
         frame.buffer = Some(Rc::clone(buffer));
         frame.slots.clear();
         frame.written.clear();
         frame.written.shrink_to(WRITTEN_BYTES_KEPT);
+        frame.now_ms = now_ms;
         frame.may_write = may_write;
         frame.deferred = false;
         f(frame)
@@ -108,6 +118,7 @@ impl Frame {
             buffer: None,
             slots: Vec::new(),
             written: Vec::new(),
+            now_ms: 0,
             may_write: false,
             deferred: false,
         }
@@ -120,6 +131,7 @@ impl Frame {
             key,
             value,
             effect: Effect::None,
+            lifetime: Lifetime::Unchanged,
         });
     }
 
@@ -145,13 +157,14 @@ impl Frame {
     }
 
     #[inline]
-    pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
+    pub(crate) fn put(&mut self, key: &[u8], value: &[u8], lifetime: Lifetime) -> Result<()> {
         let at = self.find_to_write(key)?;
         let sent = self
             .buffer
             .as_ref()
             .and_then(|buffer| place_of(value, buffer));
         let effect = match sent {
+            _ if matches!(lifetime, Lifetime::Until(ms) if ms <= self.now_ms) => Effect::Delete,
             Some(range) => Effect::Pass(range),
             None => {
                 let start = self.written.len();
@@ -160,6 +173,11 @@ impl Frame {
             }
         };
         if let Some(slot) = self.slots.get_mut(at) {
+            slot.lifetime = match (lifetime, &slot.effect) {
+                (Lifetime::Unchanged, Effect::Delete) => Lifetime::Unlimited,
+                (Lifetime::Unchanged, _) => slot.lifetime,
+                _ => lifetime,
+            };
             slot.effect = effect;
         }
         Ok(())
@@ -235,7 +253,15 @@ impl Frame {
             };
             let value = value.unwrap_or_default();
             let [a, b, c, d] = length(value.len());
-            answers.extend_from_slice(&[low, high, 1, a, b, c, d]);
+            match slot.lifetime {
+                Lifetime::Unlimited => answers.extend_from_slice(&[low, high, 1, a, b, c, d]),
+                Lifetime::Until(deadline_ms) => {
+                    answers.extend_from_slice(&[low, high, 2]);
+                    answers.extend_from_slice(&deadline_ms.to_le_bytes());
+                    answers.extend_from_slice(&[a, b, c, d]);
+                }
+                Lifetime::Unchanged => answers.extend_from_slice(&[low, high, 3, a, b, c, d]),
+            }
             answers.extend_from_slice(value);
         }
     }

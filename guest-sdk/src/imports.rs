@@ -1,7 +1,7 @@
 //! The store of a guest at work: the host's.
 
-use crate::bindings::vnode::host::store as host;
-use crate::store::{Object, Projection, Row, Scan};
+use crate::bindings::vnode::host::{expiry, ranges, store as host};
+use crate::store::{Lifetime, Object, Projection, Row, Scan};
 use crate::{Error, Result};
 
 pub(crate) fn get(key: &[u8]) -> Result<Option<Vec<u8>>> {
@@ -16,19 +16,41 @@ pub(crate) fn delete(key: &[u8]) -> Result<bool> {
     host::delete(key).map_err(Error::from)
 }
 
-pub(crate) fn scan(cursor: Option<&[u8]>, limit: u32, projection: Projection) -> Result<Scan> {
-    let projection = match projection {
-        Projection::Keys => host::Projection::Keys,
-        Projection::Rows => host::Projection::Rows,
+pub(crate) fn put_for(key: &[u8], value: &[u8], lifetime: Lifetime) -> Result<()> {
+    let lifetime = match lifetime {
+        Lifetime::Unlimited => expiry::Lifetime::Unlimited,
+        Lifetime::Until(deadline_ms) => expiry::Lifetime::Until(deadline_ms),
+        Lifetime::Unchanged => expiry::Lifetime::Unchanged,
     };
-    let page = host::scan(cursor, limit, projection).map_err(Error::from)?;
-    let rows = page.rows.into_iter();
+    expiry::put(key, value, lifetime).map_err(Error::from)
+}
+
+pub(crate) fn deadline(key: &[u8]) -> Result<Option<u64>> {
+    expiry::deadline(key).map_err(Error::from)
+}
+
+pub(crate) fn scan(cursor: Option<&[u8]>, limit: u32, projection: Projection) -> Result<Scan> {
+    let page = host::scan(cursor, limit, lower(projection)).map_err(Error::from)?;
     Ok(Scan {
-        rows: rows
-            .map(|host::Row { key, value }| Row { key, value })
-            .collect(),
+        rows: raise(page.rows),
         next: page.next,
     })
+}
+
+pub(crate) fn read_range(
+    keys: &ranges::Range,
+    limit: u32,
+    projection: Projection,
+) -> Result<(Vec<Row>, Option<ranges::Range>)> {
+    let page = ranges::read(keys, limit, lower(projection)).map_err(Error::from)?;
+    Ok((raise(page.rows), page.rest))
+}
+
+pub(crate) fn delete_range(
+    keys: &ranges::Range,
+    limit: u32,
+) -> Result<(u32, Option<ranges::Range>)> {
+    ranges::delete(keys, limit).map_err(Error::from)
 }
 
 pub(crate) fn count() -> Result<u64> {
@@ -42,4 +64,16 @@ pub(crate) fn get_object(key: &[u8]) -> Result<Object> {
 
 pub(crate) fn put_object(key: &[u8], value: &[u8], context: &[u8]) -> Result<Vec<u8>> {
     host::put_object(key, value, context).map_err(Error::from)
+}
+
+fn lower(projection: Projection) -> host::Projection {
+    match projection {
+        Projection::Keys => host::Projection::Keys,
+        Projection::Rows => host::Projection::Rows,
+    }
+}
+
+fn raise(rows: Vec<host::Row>) -> Vec<Row> {
+    let raise = |host::Row { key, value }| Row { key, value };
+    rows.into_iter().map(raise).collect()
 }

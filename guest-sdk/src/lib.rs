@@ -2,7 +2,9 @@
 //!
 //! Where to read on: [`Vnode`] is what a guest implements, [`store`] what it remembers with, [`Command`] and [`Reply`]
 //! what goes in and out, [`CommandSpec`] what it declares, [`testing`] how it is tested without a host.
+//! [`commands!`] derives those declarations from function signatures.
 
+pub mod args;
 #[doc(hidden)]
 pub mod batch;
 mod bytes;
@@ -15,11 +17,16 @@ mod error;
 mod frame;
 #[cfg(target_family = "wasm")]
 mod imports;
+#[cfg(any(feature = "json", test))]
+pub mod json;
 pub mod log;
 #[cfg(not(target_family = "wasm"))]
 mod memory;
+mod range;
 mod reply;
 mod resp;
+#[doc(hidden)]
+pub mod signature;
 mod spec;
 pub mod store;
 #[cfg(not(target_family = "wasm"))]
@@ -60,7 +67,9 @@ pub mod prelude {
 pub mod bindings {
     wit_bindgen::generate!({
         path: "wit",
-        world: "guest-batch",
+        inline: "package vnode:sdk; world full { include vnode:host/guest-batch@0.1.0; include vnode:host/guest-store@0.1.0; }",
+        world: "vnode:sdk/full",
+        generate_all,
         pub_export_macro: true,
         export_macro_name: "export_vnode",
         default_bindings_module: "guest_sdk::bindings",

@@ -12,10 +12,12 @@
 use crate::bytes::integer;
 use crate::{Bytes, Error, Result, frame};
 
+pub use crate::range::Range;
+
 #[cfg(target_family = "wasm")]
-use crate::imports as rows;
+pub(crate) use crate::imports as rows;
 #[cfg(not(target_family = "wasm"))]
-use crate::memory as rows;
+pub(crate) use crate::memory as rows;
 
 /// One key and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +55,18 @@ pub struct Object {
     pub values: Vec<Vec<u8>>,
 }
 
+/// How long a value lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lifetime {
+    /// Until it is replaced or deleted.
+    Unlimited,
+    /// Until this deadline, in milliseconds since 1970 like [`now_ms`](crate::Context::now_ms). One
+    /// that has passed deletes the key.
+    Until(u64),
+    /// As long as the value that it replaces; unlimited if there is none.
+    Unchanged,
+}
+
 /// The value of `key`, or none. Of concurrent versions it is what [`MERGE`](crate::Vnode::MERGE) makes of them.
 pub fn get(key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
     let key = key.as_ref();
@@ -67,13 +81,28 @@ pub fn get_int(key: impl AsRef<[u8]>) -> Result<i64> {
     get(key)?.map_or(Ok(0), |value| integer(&value))
 }
 
-/// Stores `value` under `key`, replacing every version that this vnode can see.
+/// Stores `value` under `key` without a deadline, replacing every version that this vnode can see.
 pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
     let (key, value) = (key.as_ref(), value.as_ref());
-    match frame::with(|frame| frame.put(key, value)) {
+    match frame::with(|frame| frame.put(key, value, Lifetime::Unlimited)) {
         Some(answer) => answer,
         None => rows::put(key, value),
     }
+}
+
+/// [`put`] with a lifetime. From its deadline on the key has no value, and the host frees its space.
+pub fn put_for(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lifetime: Lifetime) -> Result<()> {
+    let (key, value) = (key.as_ref(), value.as_ref());
+    match frame::with(|frame| frame.put(key, value, lifetime)) {
+        Some(answer) => answer,
+        None => rows::put_for(key, value, lifetime),
+    }
+}
+
+/// When `key` expires, in milliseconds since 1970; none if it has no value, or one that lasts.
+pub fn deadline(key: impl AsRef<[u8]>) -> Result<Option<u64>> {
+    beyond_frame()?;
+    rows::deadline(key.as_ref())
 }
 
 /// Removes `key`; says whether it had a value.
@@ -95,7 +124,8 @@ pub fn scan(cursor: Option<&[u8]>, limit: u32, projection: Projection) -> Result
     rows::scan(cursor, limit, projection)
 }
 
-/// Number of rows; in a coverage command, of the asked part of the ring.
+/// Number of rows; in a coverage command, of the asked part of the ring. Expired rows may count until
+/// the host has freed them.
 pub fn count() -> Result<u64> {
     beyond_frame()?;
     rows::count()
@@ -120,7 +150,7 @@ pub fn put_object(
 }
 
 /// Defers the command when it runs in the batch door, where only the values of its declared keys are at hand.
-fn beyond_frame() -> Result<(), Error> {
+pub(crate) fn beyond_frame() -> Result<(), Error> {
     match frame::with(frame::Frame::defer) {
         Some(deferred) => Err(deferred),
         None => Ok(()),

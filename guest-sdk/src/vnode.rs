@@ -39,6 +39,10 @@ pub trait Vnode: Default {
     /// that reads a value and then decides what to write needs [`Consistency::Strong`].
     const CONSISTENCY: Consistency = Consistency::Causal;
 
+    /// The commands that leave their short names to any other service that has them, whichever was
+    /// deployed first. They still answer as `SERVICE.COMMAND`.
+    const YIELDS: &'static [&'static str] = &[];
+
     /// What becomes of versions that were written without knowing of each other. A causal vnode
     /// with a command that writes must choose.
     const MERGE: Merge = Merge::Nothing;

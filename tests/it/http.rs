@@ -128,7 +128,7 @@ fn services_list_their_commands_and_count_their_calls() {
     let node = Node::in_memory();
     let mut client = node.client();
     client.run("SET k v");
-    client.run("SET k v EX 1");
+    client.run("SET k v NX");
     let services = node.json("/v1/services");
     let services = services["services"].as_array().unwrap();
     let names: Vec<_> = services
@@ -373,7 +373,7 @@ fn metrics_are_prometheus_text_and_count_what_happened() {
     for _ in 0..7 {
         client.run("SET k v");
     }
-    client.run("SET k v EX 1");
+    client.run("SET k v NX");
     let answer = node.request("GET", "/metrics", None);
     assert!(answer.kind.starts_with("text/plain"), "{}", answer.kind);
     let (samples, kinds) = parse(&answer.body);

@@ -148,7 +148,7 @@ fn wrong_calls_are_refused_in_the_words_of_redis() {
         ("MGET", arity("mget")),
         ("VPUT a 1", arity("vput")),
         ("KEYS a b", arity("keys")),
-        ("SET a 1 EX 10", "ERR syntax error".into()),
+        ("SET a 1 EX", "ERR syntax error".into()),
         ("SET a 1 NX", "ERR syntax error".into()),
         ("SCAN", arity("scan")),
         ("SCAN x", "ERR invalid cursor".into()),

@@ -4,11 +4,13 @@
 //! test passes because keys happened to come sorted.
 
 mod object;
+mod range;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use crate::store::{Object, Projection, Row, Scan};
+pub(crate) use self::range::{delete_range, read_range};
+use crate::store::{Lifetime, Object, Projection, Row, Scan};
 use crate::{Error, Merge, Result};
 
 /// The host's default limits.
@@ -30,6 +32,8 @@ pub(crate) struct Memory {
     actor: u64,
     merge: Merge,
     access: Access,
+    /// The time by which deadlines are tested.
+    pub(crate) now_ms: u64,
     /// What the rows of the running command were before it.
     undo: Vec<(Place, Option<object::Object>)>,
 }
@@ -66,19 +70,38 @@ pub(crate) fn get(key: &[u8]) -> Result<Option<Vec<u8>>> {
 }
 
 pub(crate) fn put(key: &[u8], value: &[u8]) -> Result<()> {
+    put_for(key, value, Lifetime::Unlimited)
+}
+
+pub(crate) fn put_for(key: &[u8], value: &[u8], lifetime: Lifetime) -> Result<()> {
+    let deadline_ms = match lifetime {
+        Lifetime::Unlimited => None,
+        Lifetime::Until(ms) if ROWS.with_borrow(|memory| ms <= memory.now_ms) => {
+            return delete(key).map(drop);
+        }
+        Lifetime::Until(ms) => Some(ms),
+        Lifetime::Unchanged => deadline(key)?,
+    };
     ROWS.with_borrow_mut(|memory| {
         memory.write(key, value, |object, actor| {
-            object.put(actor, stamp(), Some(value));
+            object.put(actor, stamp(), Some(value), deadline_ms);
         })
+    })
+}
+
+pub(crate) fn deadline(key: &[u8]) -> Result<Option<u64>> {
+    ROWS.with_borrow(|memory| {
+        memory.reach(key)?;
+        Ok(memory.life(&place(key)).flatten())
     })
 }
 
 pub(crate) fn delete(key: &[u8]) -> Result<bool> {
     ROWS.with_borrow_mut(|memory| {
+        let had = memory.life(&place(key)).is_some();
         memory.write(key, &[], |object, actor| {
-            let had = object.is_live();
             if had {
-                object.put(actor, stamp(), None);
+                object.put(actor, stamp(), None, None);
             }
             had
         })
@@ -120,6 +143,7 @@ impl Memory {
             actor,
             merge,
             access: Access::to_all(true),
+            now_ms: 1_700_000_000_000,
             undo: Vec::new(),
         }
     }
@@ -161,6 +185,7 @@ impl Memory {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.life(&place(key))?;
         let values = self.object(key).values;
         match self.merge {
             Merge::Custom(join) if values.len() > 1 => Some(join(key, &values)),
@@ -172,15 +197,18 @@ impl Memory {
         let object = self.rows.get(&place(key));
         object.map_or_else(Object::default, |object| Object {
             context: object.context(),
-            values: object.values().cloned().collect(),
+            values: object.values(self.now_ms).cloned().collect(),
         })
     }
 
+    /// `None` if there is no value, and otherwise its deadline.
+    fn life(&self, place: &Place) -> Option<Option<u64>> {
+        let merges = matches!(self.merge, Merge::Custom(_));
+        self.rows.get(place)?.life(self.now_ms, merges)
+    }
+
     fn live(&self) -> impl Iterator<Item = &Place> {
-        self.rows
-            .iter()
-            .filter(|(_, object)| object.is_live())
-            .map(|(place, _)| place)
+        self.rows.keys().filter(|place| self.life(place).is_some())
     }
 
     /// Refuses a key that most likely lies in another partition than those of the command.
@@ -195,6 +223,13 @@ impl Memory {
         )))
     }
 
+    fn check_writable(&self) -> Result<()> {
+        match self.access.writes {
+            true => Ok(()),
+            false => Err("this command is declared to read, so it may not write".into()),
+        }
+    }
+
     fn write<R>(
         &mut self,
         key: &[u8],
@@ -207,9 +242,7 @@ impl Memory {
                 format!("a key may have {KEY_BYTES_MAX} bytes and a value {VALUE_BYTES_MAX}"),
             ));
         }
-        if !self.access.writes {
-            return Err("this command is declared to read, so it may not write".into());
-        }
+        self.check_writable()?;
         self.reach(key)?;
         let place = place(key);
         self.undo
@@ -256,16 +289,18 @@ impl Memory {
 
 /// The key's position on the ring; keys with the same tag share it.
 pub(crate) fn hash(key: &[u8]) -> u64 {
-    let tagged = key.iter().position(|byte| *byte == b'{').and_then(|open| {
-        let rest = key.get(open + 1..)?;
-        let close = rest.iter().position(|byte| *byte == b'}')?;
-        rest.get(..close).filter(|tag| !tag.is_empty())
-    });
     let fnv = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    tagged
+    tag(key)
         .unwrap_or(key)
         .iter()
         .fold(0xcbf2_9ce4_8422_2325, fnv)
+}
+
+fn tag(key: &[u8]) -> Option<&[u8]> {
+    let open = key.iter().position(|byte| *byte == b'{')?;
+    let rest = key.get(open + 1..)?;
+    let close = rest.iter().position(|byte| *byte == b'}')?;
+    rest.get(..close).filter(|tag| !tag.is_empty())
 }
 
 fn place(key: &[u8]) -> Place {

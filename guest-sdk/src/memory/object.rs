@@ -28,18 +28,34 @@ struct Version {
     stamp: u64,
     /// None is a deletion.
     value: Option<Vec<u8>>,
+    deadline_ms: Option<u64>,
+}
+
+impl Version {
+    fn has_expired(&self, now_ms: u64) -> bool {
+        self.deadline_ms.is_some_and(|deadline| deadline <= now_ms)
+    }
 }
 
 impl Object {
-    /// The values, latest first.
-    pub(super) fn values(&self) -> impl Iterator<Item = &Vec<u8>> {
-        self.versions
+    /// The values that have not expired, latest first.
+    pub(super) fn values(&self, now_ms: u64) -> impl Iterator<Item = &Vec<u8>> {
+        let unexpired = self
+            .versions
             .iter()
-            .filter_map(|version| version.value.as_ref())
+            .filter(move |one| !one.has_expired(now_ms));
+        unexpired.filter_map(|version| version.value.as_ref())
     }
 
-    pub(super) fn is_live(&self) -> bool {
-        self.values().next().is_some()
+    /// `None` if the key has no value, and otherwise its deadline. If siblings are merged, it lasts
+    /// as long as any of them. If not, the latest decides.
+    pub(super) fn life(&self, now_ms: u64, merges: bool) -> Option<Option<u64>> {
+        let mut written = self.versions.iter().filter(|one| one.value.is_some());
+        let decisive = match merges {
+            true => written.max_by_key(|one| one.deadline_ms.unwrap_or(u64::MAX)),
+            false => written.next(),
+        };
+        Some(decisive.filter(|one| !one.has_expired(now_ms))?.deadline_ms)
     }
 
     /// Covers every version here; empty for a key never written.
@@ -51,9 +67,15 @@ impl Object {
     }
 
     /// Replaces every version with a value, or with a deletion.
-    pub(super) fn put(&mut self, actor: u64, stamp: u64, value: Option<&[u8]>) {
+    pub(super) fn put(
+        &mut self,
+        actor: u64,
+        stamp: u64,
+        value: Option<&[u8]>,
+        deadline_ms: Option<u64>,
+    ) {
         self.versions.clear();
-        self.insert(actor, stamp, value);
+        self.insert(actor, stamp, value, deadline_ms);
     }
 
     /// Replaces the versions that `context` covers. Returns a context that covers those and the new one, and nothing beside it.
@@ -68,7 +90,7 @@ impl Object {
         let stays = |dot| !covers(&seen, dot) && Some(dot) != own;
         self.versions.retain(|version| stays(version.dot));
         join(&mut self.clock, &seen);
-        let dot = self.insert(actor, stamp, Some(value));
+        let dot = self.insert(actor, stamp, Some(value), None);
         Ok(encode(&seen, Some(dot)))
     }
 
@@ -92,12 +114,26 @@ impl Object {
         self.versions.truncate(1);
     }
 
-    fn insert(&mut self, actor: u64, stamp: u64, value: Option<&[u8]>) -> Dot {
+    fn insert(
+        &mut self,
+        actor: u64,
+        stamp: u64,
+        value: Option<&[u8]>,
+        deadline_ms: Option<u64>,
+    ) -> Dot {
         let count = self.clock.entry(actor).or_default();
         *count += 1;
         let dot = (actor, *count);
         let value = value.map(<[u8]>::to_vec);
-        self.versions.insert(0, Version { dot, stamp, value });
+        self.versions.insert(
+            0,
+            Version {
+                dot,
+                stamp,
+                value,
+                deadline_ms,
+            },
+        );
         dot
     }
 }

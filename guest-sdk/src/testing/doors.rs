@@ -2,16 +2,17 @@
 
 use crate::bindings::vnode::host::types::{self, Node};
 use crate::spec::CommandSpec;
+use crate::store::Lifetime;
 use crate::{Error, Format, Reply, Result, Vnode};
+
+/// The position of a declared key, and its new value or none.
+type Effect = (usize, Option<(Vec<u8>, Lifetime)>);
 
 /// What came back for one frame.
 #[derive(Debug, PartialEq)]
 pub(super) enum Answer {
     /// The declared keys that change, each with its new value or none, and the reply.
-    Done {
-        effects: Vec<(usize, Option<Vec<u8>>)>,
-        reply: Reply,
-    },
+    Done { effects: Vec<Effect>, reply: Reply },
     /// The command goes through the typed door.
     Deferred,
 }
@@ -158,13 +159,16 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn effect(&mut self) -> Option<(usize, Option<Vec<u8>>)> {
+    fn effect(&mut self) -> Option<Effect> {
         let key = usize::from(self.u16()?);
-        match self.take(1)? {
-            [0] => Some((key, None)),
-            [1] => Some((key, Some(self.bytes()?.to_vec()))),
-            _ => None,
-        }
+        let lifetime = match self.take(1)? {
+            [0] => return Some((key, None)),
+            [1] => Lifetime::Unlimited,
+            [2] => Lifetime::Until(u64::from_le_bytes(*self.take(8)?.first_chunk()?)),
+            [3] => Lifetime::Unchanged,
+            _ => return None,
+        };
+        Some((key, Some((self.bytes()?.to_vec(), lifetime))))
     }
 
     /// One RESP3 value.
@@ -272,7 +276,7 @@ mod tests {
         let mut whole = vec![0, 1, 0, 0, 0, 1, 1, 0, 0, 0, b'v', 5, 0, 0, 0];
         whole.extend(b"+OK\r\n");
         let done = Answer::Done {
-            effects: vec![(0, Some(b"v".to_vec()))],
+            effects: vec![(0, Some((b"v".to_vec(), Lifetime::Unlimited)))],
             reply: Reply::ok(),
         };
         assert_eq!(answer(&whole), Ok(done));

@@ -32,9 +32,11 @@
 //! ```
 
 mod doors;
+mod split;
 mod words;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::bindings::vnode::host::types;
 use crate::door::{self, Instance};
@@ -63,7 +65,6 @@ pub struct TestVnode<T> {
     instance: Option<Instance<T>>,
     memory: Memory,
     door: Door,
-    now_ms: u64,
     calls: u64,
 }
 
@@ -90,7 +91,6 @@ impl<T: Vnode> TestVnode<T> {
             identity,
             instance: None,
             door: Door::default(),
-            now_ms: 1_700_000_000_000,
             calls: 0,
         }
     }
@@ -102,7 +102,8 @@ impl<T: Vnode> TestVnode<T> {
     }
 
     /// Sends a command as a client would; `"GET a"` and `["GET", "a"]` are the same. A coverage command is answered
-    /// from all its pages.
+    /// from all its pages. A command that aggregates several keys runs once for each, so the failure
+    /// of one does not undo the others.
     pub fn call(&mut self, words: impl Words) -> Result<Reply> {
         let words = words.words();
         let spec = Self::spec(&words)?;
@@ -115,13 +116,22 @@ impl<T: Vnode> TestVnode<T> {
                 spec.name.to_ascii_lowercase()
             )));
         }
+        let calls = split::calls(spec, &words).ok_or_else(|| wrong_arity(spec))?;
+        let replies: Vec<_> = calls
+            .iter()
+            .map(|words| self.call_once(spec, words))
+            .collect();
+        split::join(spec.aggregate, replies.into_iter().collect::<Result<_>>()?)
+    }
+
+    fn call_once(&mut self, spec: &CommandSpec, words: &[Vec<u8>]) -> Result<Reply> {
         if self.door == Door::Batch
-            && let Some(reply) = self.call_batch(spec, &words)
+            && let Some(reply) = self.call_batch(spec, words)
         {
             return reply;
         }
-        let command = self.command(spec, &words);
-        let reply = self.transact(access(spec, &words), |instance| {
+        let command = self.command(spec, words);
+        let reply = self.transact(access(spec, words), |instance| {
             door::handle(instance, &command)
         })?;
         doors::raise(reply)
@@ -141,7 +151,13 @@ impl<T: Vnode> TestVnode<T> {
 
     /// Sets the clock, in milliseconds since 1970.
     pub fn set_now(&mut self, now_ms: u64) {
-        self.now_ms = now_ms;
+        self.memory.now_ms = now_ms;
+    }
+
+    /// Moves the clock forward, so that rows expire. It stands still otherwise.
+    pub fn advance(&mut self, time: Duration) {
+        let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        self.set_now(self.memory.now_ms.saturating_add(ms));
     }
 
     /// The stored value of a key, as `store::get` answers it.
@@ -174,10 +190,7 @@ impl<T: Vnode> TestVnode<T> {
             .find(|spec| spec.name.eq_ignore_ascii_case(short));
         let spec = spec.ok_or_else(|| Error::err(format!("unknown command '{name}'")))?;
         if !spec.takes(words.len()) {
-            let name = spec.name.to_ascii_lowercase();
-            return Err(Error::err(format!(
-                "wrong number of arguments for '{name}' command"
-            )));
+            return Err(wrong_arity(spec));
         }
         Ok(spec)
     }
@@ -188,7 +201,7 @@ impl<T: Vnode> TestVnode<T> {
             name: spec.name.to_owned(),
             args: words.iter().skip(1).cloned().collect(),
             context: types::Context {
-                now_ms: self.now_ms,
+                now_ms: self.memory.now_ms,
                 seed: seed(self.calls),
                 request_id: self.calls,
                 partition: self.identity.partition,
@@ -218,7 +231,7 @@ impl<T: Vnode> TestVnode<T> {
                     .and_then(|position| words.get(*position))
                     .ok_or("no such key")?;
                 match value {
-                    Some(value) => crate::memory::put(key, &value)?,
+                    Some((value, lifetime)) => crate::memory::put_for(key, &value, lifetime)?,
                     None => crate::memory::delete(key).map(drop)?,
                 }
             }
@@ -302,6 +315,11 @@ impl<T: Vnode> TestVnode<T> {
         }
         Ok(())
     }
+}
+
+fn wrong_arity(spec: &CommandSpec) -> Error {
+    let name = spec.name.to_ascii_lowercase();
+    Error::err(format!("wrong number of arguments for '{name}' command"))
 }
 
 /// Whether all keys of a command lie at one place. Others share a partition only by chance.

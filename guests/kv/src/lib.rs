@@ -3,6 +3,7 @@
 //! A plain write replaces what its coordinator sees. Writes that truly did not know of each other stay side by side:
 //! GET answers the latest, VGET all of them with the causal context that VPUT takes back.
 
+mod expiry;
 mod glob;
 mod hex;
 mod scan;
@@ -16,6 +17,8 @@ pub struct Kv;
 guest_sdk::export!(Kv);
 
 const SOME_KEYS: &str = "key [key ...]";
+const SET_SYNTAX: &str = "key value [EX seconds | PX milliseconds | KEEPTTL]";
+const MSET_SYNTAX: &str = "key value [key value ...]";
 const SCAN_SYNTAX: &str = "cursor [MATCH pattern] [COUNT count]";
 
 impl Vnode for Kv {
@@ -23,8 +26,7 @@ impl Vnode for Kv {
     const MERGE: Merge = Merge::Siblings;
     const COMMANDS: &'static [CommandSpec] = &[
         read("GET").arity(2).key(1).syntax("key").summary("Get a value"),
-        // More words than three are refused as Redis refuses options, not as a wrong number.
-        write("SET").arity(-3).key(1).blind().syntax("key value").summary("Set a value"),
+        write("SET").arity(-3).key(1).blind().syntax(SET_SYNTAX).summary("Set a value"),
         write("PUT").arity(3).key(1).blind().syntax("key value").summary("Set a value"),
         write("DEL").arity(-2).keys(1, -1, 1).sum().syntax(SOME_KEYS).summary("Delete keys"),
         write("DELETE").arity(2).key(1).syntax("key").summary("Delete a key and get its value"),
@@ -37,18 +39,30 @@ impl Vnode for Kv {
         coverage("DBSIZE").arity(1).sum().summary("Count all keys"),
         coverage("SCAN").arity(-2).cursor().syntax(SCAN_SYNTAX).summary("List keys by pages"),
         coverage_write("CLEAR").arity(1).all_ok().summary("Delete all keys"),
+        write("SETEX").arity(4).key(1).blind().syntax("key seconds value").summary("SET with EX"),
+        write("EXPIRE").arity(3).key(1).syntax("key seconds").summary("Set a time to live"),
+        write("PEXPIRE").arity(3).key(1).syntax("key milliseconds").summary("Set a time to live"),
+        read("TTL").arity(2).key(1).syntax("key").summary("Get the seconds left"),
+        read("PTTL").arity(2).key(1).syntax("key").summary("Get the milliseconds left"),
+        write("PERSIST").arity(2).key(1).syntax("key").summary("Remove the time to live"),
+        write("MSET").arity(-3).keys(1, -1, 2).blind().all_ok().syntax(MSET_SYNTAX).summary("Set"),
+        write("UNLINK").arity(-2).keys(1, -1, 1).sum().syntax(SOME_KEYS).summary("Delete keys"),
+    ];
+    // The kv of host 0.1.0 does not have these, so another service may rely on their names.
+    const YIELDS: &'static [&'static str] = &[
+        "SETEX", "EXPIRE", "PEXPIRE", "TTL", "PTTL", "PERSIST", "MSET", "UNLINK",
     ];
 
     fn handle(&mut self, command: &Command) -> Result<Reply> {
         let key = command.bytes(1)?;
         match command.name() {
             "GET" => Ok(store::get(key)?.into()),
-            "SET" if command.words() > 3 => Err(Error::syntax()),
-            "SET" | "PUT" => {
+            "SET" if command.words() > 3 => expiry::set(command),
+            "SET" | "PUT" | "MSET" => {
                 store::put(key, command.bytes(2)?)?;
                 Ok(Reply::ok())
             }
-            "DEL" => count(command, |key| store::delete(key)),
+            "DEL" | "UNLINK" => count(command, |key| store::delete(key)),
             "DELETE" => {
                 let old = store::get(key)?;
                 store::delete(key)?;
@@ -69,6 +83,12 @@ impl Vnode for Kv {
                 let context = store::put_object(key, command.bytes(2)?, context)?;
                 Ok(hex::encode(&context).into())
             }
+            "SETEX" => expiry::setex(command),
+            "EXPIRE" => expiry::expire(command, expiry::SECOND),
+            "PEXPIRE" => expiry::expire(command, 1),
+            "TTL" => expiry::time_left(command, expiry::SECOND),
+            "PTTL" => expiry::time_left(command, 1),
+            "PERSIST" => expiry::persist(key),
             _ => command.unknown(),
         }
     }

@@ -50,7 +50,8 @@ fn any_bytes_are_a_value() -> Result<()> {
 fn options_of_redis_are_refused_and_not_ignored() {
     let mut kv = TestVnode::<Kv>::new();
     for line in [
-        "SET a 1 EX 10",
+        "SET a 1 EX",
+        "SET a 1 EX 10 PX 10",
         "SET a 1 NX",
         "SCAN 0 COUNT",
         "SCAN 0 COUNT 0",

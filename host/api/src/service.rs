@@ -93,6 +93,8 @@ pub struct ServiceLimits {
     pub command_budget_ms: Option<u64>,
     /// Memory of one instance.
     pub memory_bytes: Option<u64>,
+    /// How long deleted and expired keys leave a tombstone, in milliseconds.
+    pub tombstone_grace_ms: Option<u64>,
 }
 
 /// Settings to change: the body of a `PATCH`, and the query of a deploy.
@@ -144,6 +146,11 @@ pub struct ServiceChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub memory_bytes: Option<u64>,
+    /// How long deleted and expired keys leave a tombstone, in milliseconds; 0 returns to the
+    /// node's setting.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub tombstone_grace_ms: Option<u64>,
     /// Configuration to set, each as `KEY=VALUE`. A query repeats the parameter.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub set: Vec<String>,

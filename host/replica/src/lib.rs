@@ -9,6 +9,7 @@
 //! - `read` answers their queries: digests, pages of rows, tombstones and tree leaves.
 //! - `trees` keeps the hash trees for anti-entropy, and `changes` tracks writes during a resize.
 //! - `tags` has the digests by which a quorum read covers all rows of a tag.
+//! - `expiry` frees the rows whose deadlines have passed.
 //! - `surplus` detects rows of ranges that the partition does not replicate.
 //! - `log`, `overwrite`, `memo` and `internal` serve strong services: positions, copying without
 //!   merging, replies for safe retries, and the rows that hold those.
@@ -17,6 +18,7 @@
 mod changes;
 pub mod cursor;
 mod error;
+mod expiry;
 mod gaps;
 mod id;
 mod internal;
@@ -35,6 +37,7 @@ mod trees;
 mod writer;
 
 pub use self::error::ReplicaError;
+pub use self::expiry::ExpirySchedule;
 pub use self::gaps::Gaps;
 pub use self::id::{ReplicaId, position};
 pub use self::internal::is_internal;

@@ -94,6 +94,11 @@ impl Replica {
         }
     }
 
+    /// Whether [`take_written`](Self::take_written) has any.
+    pub fn has_written(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| !log.written.is_empty())
+    }
+
     /// The commits of commands since the last call.
     pub fn take_written(&mut self) -> impl Iterator<Item = strong::Batch> {
         self.log.iter_mut().flat_map(|log| log.written.drain(..))

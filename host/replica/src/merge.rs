@@ -1,7 +1,7 @@
 //! Stages the changes that other replicas ask for: merges and conditional removals.
 
 use vnode_protocol::descriptor::MergePolicy;
-use vnode_ring::{Merged, ObjectRef, merge_encoded};
+use vnode_ring::{Life, Merged, ObjectRef, merge_encoded};
 use vnode_store::{Liveness, RowKey};
 
 use crate::{Replica, ReplicaError};
@@ -12,8 +12,9 @@ pub struct SchemasSeen<'a>(ObjectRef<'a>);
 impl SchemasSeen<'_> {
     /// The oldest schema, or `None` if the object is a tombstone.
     pub fn oldest(&self) -> Option<u32> {
-        let live = self.0.versions().filter(|version| version.value.is_some());
-        live.map(|version| version.schema).min()
+        let contents = self.0.versions().map(|version| version.content());
+        let live = contents.filter(|content| content.value.is_some());
+        live.map(|content| content.schema).min()
     }
 }
 
@@ -81,8 +82,10 @@ impl Replica {
     pub fn reap(&mut self, row: RowKey<'_>, digest: u64) -> Result<(), ReplicaError> {
         if let Some(object) = self.store.get(row)? {
             let object = ObjectRef::parse(object)?;
-            if object.is_deleted() && object.digest() == digest {
-                self.staged.remove(row, false)?;
+            // This replica may not have emptied an expired value yet.
+            let is_mortal = !matches!(object.life(0, true), Life::Until(None));
+            if is_mortal && object.digest() == digest {
+                self.staged.remove(row, object.is_live())?;
             }
         }
         Ok(())

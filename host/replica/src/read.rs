@@ -76,7 +76,7 @@ impl Replica {
         Ok((rows, next))
     }
 
-    /// A page of the tombstones in `range` whose newest delete is older than `before_ms`.
+    /// A page of the tombstones in `range` whose last value was deleted or expired before `before_ms`.
     pub fn tombstones(
         &mut self,
         range: PartitionId,
@@ -95,8 +95,7 @@ impl Replica {
             next = cursor::encode(row.hash, row.key);
             // An unreadable object does not count as a tombstone.
             if let Ok(object) = ObjectRef::parse(object)
-                && object.is_deleted()
-                && object.hlc().millis() < before_ms
+                && object.dead_since_ms().is_some_and(|ms| ms < before_ms)
             {
                 found.insert(next.clone(), object.digest());
             }

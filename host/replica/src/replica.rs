@@ -7,6 +7,7 @@ use vnode_store::{Batch, Commit, Liveness, Mark, Page, RowKey, Scan, Store, Stor
 
 use crate::ReplicaError;
 use crate::changes::ChangeTracker;
+use crate::expiry::Expiry;
 use crate::log::Log;
 use crate::memo::Sweep;
 use crate::tags::TagDigests;
@@ -42,6 +43,7 @@ pub struct Replica {
     /// Set in strong mode.
     pub(crate) log: Option<Log>,
     pub(crate) sweep: Sweep,
+    pub(crate) expiry: Expiry,
 }
 
 impl Replica {
@@ -70,6 +72,7 @@ impl Replica {
             surplus: false,
             log: None,
             sweep: Sweep::default(),
+            expiry: Expiry::default(),
         };
         replica.check_surplus();
         Ok(replica)
@@ -113,6 +116,23 @@ impl Replica {
     /// Visits one page of rows in ring order.
     pub fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
         self.store.scan(scan, visit)
+    }
+
+    /// Visits the rows that have the hash of `before` and a lower key, highest first.
+    pub fn scan_back(
+        &mut self,
+        before: RowKey<'_>,
+        visit: &mut Visit<'_>,
+    ) -> Result<Page, StoreError> {
+        self.store.scan_back(before, visit)
+    }
+
+    /// The object that a row will have after the next commit.
+    pub fn get_staged(&mut self, row: RowKey<'_>) -> Result<Option<&[u8]>, StoreError> {
+        match self.staged.changes().filter(|one| one.row == row).last() {
+            Some(change) => Ok(change.object),
+            None => self.store.get(row),
+        }
     }
 
     /// The number of live rows in `range`, if it is known without a scan.
@@ -225,7 +245,7 @@ impl Replica {
     /// Applies the staged changes atomically. Returns `None` if there are none, or in a dry run.
     pub fn commit(&mut self) -> Result<Option<Commit>, StoreError> {
         match self.log.is_some() && !self.staged.is_empty() {
-            true => self.commit_to_log(),
+            true => self.remove_expired().and_then(|()| self.commit_to_log()),
             false => self.commit_locally(),
         }
     }
@@ -252,6 +272,7 @@ impl Replica {
         self.trees.update(&self.staged, self.store.as_mut())?;
         self.tags.update(&self.staged, self.store.as_mut())?;
         self.changes.record_batch(&self.staged);
+        self.expiry.note_batch(self.partition, &self.staged);
         self.store.apply(&self.staged)
     }
 

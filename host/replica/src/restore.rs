@@ -29,17 +29,18 @@ impl Replica {
         let latest = current.map(|object| object.hlc()).unwrap_or_default();
         let mut object = current.map(|object| object.to_object()).unwrap_or_default();
         let earlier = earlier.map(Object::decode).transpose()?.unwrap_or_default();
-        let versions = earlier.live_versions();
-        let mut values: Vec<_> = versions
-            .map(|one| (one.schema, one.value.clone()))
-            .collect();
-        let after = !values.is_empty();
-        if !after {
+        // An emptied version is restored too, because it hides older siblings.
+        let mut versions = earlier.versions().to_vec();
+        versions.retain(|one| one.value.is_some());
+        versions.sort_by_key(|one| (one.hlc, one.dot));
+        let mut values = Vec::from_iter(versions.into_iter().map(|one| (one.schema, one.value)));
+        let after = !earlier.is_deleted();
+        if values.is_empty() {
             values.push((FIRST_SCHEMA, None));
         }
         let seen = object.context().clone();
         // Oldest first, so that the same sibling is the latest again.
-        for value in values.into_iter().rev() {
+        for value in values {
             let (dot, hlc) = (self.next_dot()?, self.tick(Some(latest), now_ms));
             object.put(&seen, dot, hlc, value)?;
         }

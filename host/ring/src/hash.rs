@@ -67,6 +67,12 @@ impl HashId {
         }
     }
 
+    /// Whether all keys that start with `prefix` have its hash.
+    #[must_use]
+    pub fn keeps_together(self, prefix: &[u8]) -> bool {
+        self == HashId::V1 && hash_tag(prefix).len() < prefix.len()
+    }
+
     fn name(self) -> &'static str {
         match self {
             HashId::V1 => "v1",

@@ -52,8 +52,9 @@ pub use map::resize::{Resize, ResizeError, ResizeEvent, ResizeStage};
 pub use map::{ClusterId, ClusterMap, MapError, MapEvent, NotClusterId, Transfer};
 pub use member::{Addresses, Card, GuestCard, Member, MemberStatus, WEIGHT};
 pub use object::{
-    Actor, CONTEXT_ACTORS_MAX, ClientContext, Context, Dot, FIRST_SCHEMA, Hlc, Merged, Object,
-    ObjectError, ObjectRef, VERSIONS_MAX, Version, VersionRef, encode_successor, merge_encoded,
+    Actor, CONTEXT_ACTORS_MAX, ClientContext, Content, Context, Dot, FIRST_SCHEMA, Hlc, Life,
+    Merged, Object, ObjectError, ObjectRef, VERSIONS_MAX, Version, VersionRef, encode_successor,
+    merge_encoded,
 };
 pub use preflist::{Replica, ReplicaKind, preflist, preflist_from, primaries};
 pub use quorum::{Answer, Collector, Outcome, Quorum, QuorumError, Requirement, Shortage};

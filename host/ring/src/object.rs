@@ -9,13 +9,16 @@ mod clock;
 mod codec;
 mod context;
 mod encoded;
+mod expiry;
 mod merging;
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 
 pub use self::clock::Hlc;
 pub use self::context::{Actor, CONTEXT_ACTORS_MAX, ClientContext, Context, Dot};
 pub use self::encoded::{ObjectRef, VersionRef, encode_successor};
+pub use self::expiry::{Content, Life};
 pub use self::merging::{Merged, merge_encoded};
 
 /// The most siblings an object may have after a client's write.
@@ -127,6 +130,10 @@ impl Version {
             schema: self.schema,
             value: self.value.as_deref(),
         }
+    }
+
+    fn has_value(&self) -> bool {
+        self.as_ref().content().value.is_some()
     }
 
     /// What siblings are ordered by: later stamps win, equal stamps are told apart by the dot.
@@ -248,15 +255,15 @@ impl Object {
         self.context.join(&other.context);
     }
 
-    /// The live values, latest first.
+    /// The live values, latest first. Expired ones count until they are emptied.
     pub fn live(&self) -> impl Iterator<Item = &[u8]> {
         let live = self.live_versions();
-        live.filter_map(|version| version.value.as_deref())
+        live.filter_map(|version| version.as_ref().content().value)
     }
 
     /// The versions that have a value, latest first.
     pub fn live_versions(&self) -> impl Iterator<Item = &Version> {
-        let mut live: Vec<&Version> = self.versions.iter().filter(|v| v.value.is_some()).collect();
+        let mut live: Vec<&Version> = self.versions.iter().filter(|v| v.has_value()).collect();
         live.sort_unstable_by_key(|version| std::cmp::Reverse(version.age()));
         live.into_iter()
     }
@@ -264,7 +271,7 @@ impl Object {
     /// Whether no live value is left (or there never was one).
     #[must_use]
     pub fn is_deleted(&self) -> bool {
-        self.versions.iter().all(|version| version.value.is_none())
+        !self.versions.iter().any(Version::has_value)
     }
 
     /// Drops all siblings but the latest, be it a value or a tombstone.
@@ -295,10 +302,16 @@ impl Object {
     #[must_use]
     pub fn map_values(mut self, mut map: impl FnMut(u32, Vec<u8>) -> (u32, Vec<u8>)) -> Object {
         for version in &mut self.versions {
-            if let Some(value) = version.value.take() {
-                let (schema, value) = map(version.schema, value);
-                version.schema = schema;
-                version.value = Some(value);
+            let content = version.as_ref().content();
+            if let Some(value) = content.value {
+                let (schema, value) = map(content.schema, value.to_vec());
+                let mapped = Content {
+                    schema,
+                    value: Some(&value),
+                    deadline_ms: content.deadline_ms,
+                };
+                let (schema, value) = mapped.encode();
+                (version.schema, version.value) = (schema, value.map(Cow::into_owned));
             }
         }
         self

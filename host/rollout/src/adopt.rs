@@ -104,6 +104,7 @@ fn differs(flags: &Settings, settings: &Settings) -> bool {
 
 fn adoption(service: &Service) -> Adoption {
     let (guest, settings) = (&service.base_version().guest, service.settings());
+    let names = service.commands().into_iter().map(|spec| spec.name);
     Adoption {
         generation: service.generation(),
         pinned: service
@@ -112,11 +113,7 @@ fn adoption(service: &Service) -> Adoption {
         deployment: Deployment {
             name: service.name().to_owned(),
             release: guest.release(),
-            commands: service
-                .commands()
-                .into_iter()
-                .map(|spec| spec.name)
-                .collect(),
+            commands: names.filter(|name| !guest.yields(name)).collect(),
             settings,
         },
     }

@@ -85,7 +85,7 @@ impl RolloutManager {
         let deployment = Deployment {
             name: name.to_owned(),
             release: guest.release(),
-            commands: guest.command_names(),
+            commands: guest.claimed_names(),
             settings: settings.map_err(ServiceError::Setting)?,
         };
         if let Some(entry) = known.filter(|entry| entry.state == State::Serving)
@@ -176,7 +176,7 @@ impl RolloutManager {
         (terms, guarded): (Terms, bool),
     ) -> Result<(), DeployError> {
         self.adopt().await?;
-        let (to, commands) = (guest.release(), guest.command_names());
+        let (to, commands) = (guest.release(), guest.claimed_names());
         let (view, name) = (self.runtime.view(), service.name().to_owned());
         let guarded = guarded && self.cannot_guard(&from, &to).is_none();
         let by = view.me().clone();
@@ -270,6 +270,13 @@ impl RolloutManager {
                 asked.memory_bytes,
                 memory_min,
                 node.memory_bytes_max as u64,
+            ),
+            (
+                "tombstone_grace",
+                "ms",
+                asked.tombstone_grace_ms,
+                1,
+                ms(self.runtime.limits.tombstone_grace),
             ),
         ];
         for (setting, unit, value, least, most) in ranges {

@@ -14,6 +14,7 @@ pub mod blocking;
 pub mod client;
 pub mod clock;
 mod compat;
+pub mod expiry;
 mod limits;
 pub mod peer;
 pub mod registry;

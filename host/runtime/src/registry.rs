@@ -171,6 +171,11 @@ pub fn install(
 /// newer map is published meanwhile.
 pub fn refresh_commands(runtime: &Runtime, map: &ClusterMap) {
     let services: Vec<_> = runtime.registry.all().cloned().collect();
+    for service in &services {
+        // The cluster adopts services once every member has a feature level that knows deadlines.
+        let is_adopted = map.services().get(service.name()).is_some();
+        service.schemas.allow_deadlines(is_adopted);
+    }
     *runtime.registry.command_table.write() = Arc::new(CommandTable::new(&services, map));
     runtime.router.republish();
 }

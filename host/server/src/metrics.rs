@@ -404,6 +404,12 @@ impl NodeCollector {
                 &self.coordinator.runtime.repairs.reaped_tombstones(),
                 None,
             )?;
+        let help = "Expired rows that this node has emptied or removed";
+        let services = self.coordinator.runtime.registry.all();
+        let expired: u64 = services.map(|one| one.expiry.expired_rows()).sum();
+        encoder
+            .encode_descriptor("expired_rows", help, None, MetricType::Counter)?
+            .encode_counter::<NoLabelSet, _, u64>(&expired, None)?;
         let help = "Panics of background tasks, each followed by a restart of the task";
         let panics = self.coordinator.health.supervisor.panic_count();
         encoder

@@ -99,6 +99,9 @@ pub struct ServiceSettings {
     /// Memory limit of one instance, such as 64MiB; 0 returns to the node's limit
     #[arg(long, value_name = "SIZE")]
     memory_per_vnode: Option<ByteSize>,
+    /// How long deleted and expired keys leave a tombstone; 0s returns to the node's setting
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    tombstone_grace: Option<Duration>,
 }
 
 impl ServiceSettings {
@@ -118,6 +121,7 @@ impl ServiceSettings {
             request_timeout_ms: self.request_timeout.map(limit),
             command_budget_ms: self.command_budget.map(limit),
             memory_bytes: self.memory_per_vnode.map(|size| size.as_u64()),
+            tombstone_grace_ms: self.tombstone_grace.map(limit),
             set: self.set.clone(),
             unset: self.unset.clone(),
         }

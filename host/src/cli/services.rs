@@ -127,6 +127,9 @@ pub(super) fn settings_text(service: &Service) -> String {
         limits
             .memory_bytes
             .map(|bytes| format!("memory_per_vnode={}", size(bytes))),
+        limits
+            .tombstone_grace_ms
+            .map(|ms| format!("tombstone_grace={ms}ms")),
     ];
     line("limits", limits.into_iter().flatten().collect());
     for (key, value) in &service.config {

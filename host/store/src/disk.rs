@@ -22,8 +22,9 @@ use super::catalog::{Catalog, Lease, Place};
 use super::engine::DiskSettings;
 use super::flush::{Flush, Slots};
 use super::journal::Journal;
+use super::layers;
 use super::overlay::Overlay;
-use super::tables::{self, Tables};
+use super::tables::Tables;
 use super::{Ahead, Batch, Commit, Dot, Page, RowKey, Scan, Stats, Store, StoreError, Visit};
 
 /// What the stores, the sync thread and the flush thread of one engine share.
@@ -235,46 +236,46 @@ impl Store for DiskStore {
 
     fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
         let mut overlay = self.slot.lock();
-        let mut active = overlay.active.range(scan.from).peekable();
         let frozen = overlay.frozen().into_iter();
-        let mut frozen = frozen.flat_map(|rows| rows.range(scan.from)).peekable();
-        let mut cursor = overlay.in_tables.then(|| {
-            self.shared
-                .tables
-                .range(self.place, scan.from, scan.to_hash)
-        });
+        let tables = &self.shared.tables;
         let mut limits = scan.limits();
-        let mut table = next_row(&mut cursor)?;
-        loop {
-            let stored = table
-                .as_ref()
-                .and_then(|(key, object)| Some((tables::decode_key(key)?, Some(&**object))));
-            let heads = [active.peek().copied(), frozen.peek().copied(), stored];
-            // The first of equal rows is the newest: `min_by` keeps it.
-            let newest = heads
-                .into_iter()
-                .flatten()
-                .min_by(|(a, _), (b, _)| a.cmp(b));
-            let Some((row, object)) = newest else {
-                if limits.first && scan.is_whole() {
-                    overlay.found_empty();
-                }
-                return Ok(Page::Last);
-            };
-            if row.hash > scan.to_hash {
-                return Ok(Page::Last);
-            }
-            if let Some(object) = object
-                && (!limits.take(row, object) || visit(row, object) == ControlFlow::Break(()))
-            {
-                return Ok(Page::More);
-            }
-            active.next_if(|(other, _)| *other == row);
-            frozen.next_if(|(other, _)| *other == row);
-            if stored.is_some_and(|(other, _)| other == row) {
-                table = next_row(&mut cursor)?;
-            }
+        let stopped = layers::visit(
+            overlay.active.range(scan.from),
+            frozen.flat_map(|rows| rows.range(scan.from)),
+            overlay
+                .in_tables
+                .then(|| tables.range(self.place, scan.from, scan.to_hash)),
+            |one, other| one.cmp(&other),
+            |row, object| match object {
+                _ if row.hash > scan.to_hash => ControlFlow::Break(Page::Last),
+                Some(object) if !limits.take(row, object) => ControlFlow::Break(Page::More),
+                Some(object) => visit(row, object).map_break(|()| Page::More),
+                None => ControlFlow::Continue(()),
+            },
+        )?;
+        if stopped.is_none() && limits.first && scan.is_whole() {
+            overlay.found_empty();
         }
+        Ok(stopped.unwrap_or(Page::Last))
+    }
+
+    fn scan_back(&mut self, before: RowKey<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
+        let overlay = self.slot.lock();
+        let frozen = overlay.frozen().into_iter();
+        let tables = &self.shared.tables;
+        let stopped = layers::visit(
+            overlay.active.range_back(before),
+            frozen.flat_map(|rows| rows.range_back(before)),
+            overlay
+                .in_tables
+                .then(|| tables.range_back(self.place, before)),
+            |one, other| other.cmp(&one),
+            |row, object| match object {
+                Some(object) => visit(row, object).map_break(|()| Page::More),
+                None => ControlFlow::Continue(()),
+            },
+        )?;
+        Ok(stopped.unwrap_or(Page::Last))
     }
 
     fn next_dot(&mut self) -> Result<Dot, StoreError> {
@@ -337,14 +338,5 @@ impl Drop for DiskStore {
     fn drop(&mut self) {
         self.shared.open.fetch_sub(1, Ordering::Relaxed);
         self.slot.taken.store(false, Ordering::Release);
-    }
-}
-
-type TableRow = (fjall::Slice, fjall::Slice);
-
-fn next_row(cursor: &mut Option<tables::Cursor<'_>>) -> Result<Option<TableRow>, StoreError> {
-    match cursor {
-        Some(cursor) => cursor.next(),
-        None => Ok(None),
     }
 }

@@ -22,6 +22,7 @@ mod engine;
 mod error;
 mod flush;
 mod journal;
+mod layers;
 mod manifest;
 mod memory;
 mod overlay;
@@ -152,6 +153,15 @@ pub enum Page {
     Last,
 }
 
+impl Page {
+    fn after(visited: ControlFlow<()>) -> Page {
+        match visited {
+            ControlFlow::Break(()) => Page::More,
+            ControlFlow::Continue(()) => Page::Last,
+        }
+    }
+}
+
 /// How near it is that a row is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ahead {
@@ -187,6 +197,28 @@ pub trait Store: Send {
 
     /// Visits one page of a range in order. Rows written between two pages appear if they come after the position.
     fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError>;
+
+    /// Visits the rows that have the hash of `before` and a lower key, highest first, until the
+    /// visitor stops. The default reads them all first.
+    fn scan_back(&mut self, before: RowKey<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
+        let (hash, mut rows) = (before.hash, Vec::new());
+        let scan = Scan {
+            from: Bound::Included(RowKey { hash, key: b"" }),
+            to_hash: hash,
+            max_rows: usize::MAX,
+            max_bytes: usize::MAX,
+        };
+        self.scan(&scan, &mut |row, object| {
+            if row >= before {
+                return ControlFlow::Break(());
+            }
+            rows.push((row.key.to_vec(), object.to_vec()));
+            ControlFlow::Continue(())
+        })?;
+        let mut rows = rows.iter().rev();
+        let visited = rows.try_for_each(|(key, object)| visit(RowKey { hash, key }, object));
+        Ok(Page::after(visited))
+    }
 
     /// A new name for a write. Once in a million calls this waits for the disk, since a name must not come back after
     /// a crash.

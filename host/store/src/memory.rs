@@ -106,6 +106,12 @@ impl Store for MemoryStore {
         Ok(Page::Last)
     }
 
+    fn scan_back(&mut self, before: RowKey<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
+        let mut rows = self.rows.range_back(before);
+        let visited = rows.try_for_each(|(row, object)| visit(row, object.unwrap_or_default()));
+        Ok(Page::after(visited))
+    }
+
     fn next_dot(&mut self) -> Result<Dot, StoreError> {
         self.dot.seq += 1;
         Ok(self.dot)

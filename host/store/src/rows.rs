@@ -270,6 +270,21 @@ impl Rows {
         }
     }
 
+    /// The rows that have the hash of `before` and a lower key, highest first.
+    pub(super) fn range_back(
+        &self,
+        before: RowKey<'_>,
+    ) -> impl Iterator<Item = (RowKey<'_>, Option<&[u8]>)> + use<'_> {
+        let (hash, (chunk, Ok(at) | Err(at))) = (before.hash, self.find(before));
+        let earlier = self.chunks.iter().take(chunk).rev().map(Vec::as_slice);
+        let own = self.chunks.get(chunk).and_then(|rows| rows.get(..at));
+        own.into_iter()
+            .chain(earlier)
+            .flat_map(|rows| rows.iter().rev())
+            .take_while(move |row| row.hash == hash)
+            .map(|row| (row.key(), row.parts().1))
+    }
+
     /// First hash of a chunk, and one that none of its rows passes.
     fn bounds(&self, chunk: usize) -> (u64, u64) {
         let from = self.firsts.get(chunk).copied().unwrap_or(0);

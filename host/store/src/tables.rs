@@ -225,6 +225,21 @@ impl Tables {
             Some(hash) => key(RowKey { hash, key: &[] }),
             None => after(place).to_vec(),
         };
+        self.cursor(from, to)
+    }
+
+    /// The rows of a partition that have the hash of `before` and a lower key, highest first.
+    pub(super) fn range_back(&self, place: Place, before: RowKey<'_>) -> Cursor<'_> {
+        let (mut from, mut to) = (Vec::new(), Vec::new());
+        encode_key(place, RowKey { key: &[], ..before }, &mut from);
+        encode_key(place, before, &mut to);
+        Cursor {
+            is_reversed: true,
+            ..self.cursor(Bound::Included(from), to)
+        }
+    }
+
+    fn cursor(&self, from: Bound<Vec<u8>>, to: Vec<u8>) -> Cursor<'_> {
         let empty = matches!(&from, Bound::Included(key) | Bound::Excluded(key) if *key >= to);
         let open = self.read();
         let iter = match &*open {
@@ -234,6 +249,7 @@ impl Tables {
         Cursor {
             tables: self,
             iter,
+            is_reversed: false,
             done: empty,
             _open: open,
         }
@@ -371,6 +387,7 @@ fn open_files_max() -> usize {
 pub(super) struct Cursor<'t> {
     tables: &'t Tables,
     iter: Option<fjall::Iter>,
+    is_reversed: bool,
     /// The range is empty whatever there is.
     done: bool,
     /// Keeps the tables open while they are read.
@@ -382,7 +399,11 @@ impl Cursor<'_> {
     pub(super) fn next(&mut self) -> Result<Option<(fjall::Slice, fjall::Slice)>, StoreError> {
         match &mut self.iter {
             Some(iter) => contain("read rows from", &self.tables.path, || {
-                iter.next().map(fjall::Guard::into_inner).transpose()
+                let row = match self.is_reversed {
+                    true => iter.next_back(),
+                    false => iter.next(),
+                };
+                row.map(fjall::Guard::into_inner).transpose()
             }),
             None if self.done => Ok(None),
             None => Err(self.tables.not_open()),

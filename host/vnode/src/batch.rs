@@ -315,6 +315,7 @@ pub(super) fn write_frame(
     frames: &mut FrameWriter,
     request: &Request,
 ) -> Result<bool, Failure> {
+    state.set_time(request.now_ms);
     let mut whole = true;
     let start = frames.bytes().len();
     frames.command(
@@ -393,18 +394,19 @@ fn stage_effects(
         }
     }
     let mut last: SmallVec<[_; 2]> = effects
-        .filter_map(|effect| Some((key_of(&effect)?, effect)))
+        .with_lifetimes()
+        .filter_map(|(effect, lifetime)| Some((key_of(&effect)?, effect, lifetime)))
         .collect();
     if last.len() > 1 {
         // The sort is stable, so of equal keys the first from behind is the last one.
-        last.sort_by_key(|(key, _)| *key);
+        last.sort_by_key(|(key, ..)| *key);
         last.reverse();
-        last.dedup_by_key(|(key, _)| *key);
+        last.dedup_by_key(|(key, ..)| *key);
     }
     let before = state.staged();
-    for (key, effect) in &last {
+    for (key, effect, lifetime) in &last {
         let hash = request.hash_of(effect.key, key, state.placement());
-        if let Err(refusal) = state.stage(hash, key, effect.value) {
+        if let Err(refusal) = state.stage_for(RowKey { hash, key }, effect.value, *lifetime) {
             state.unstage(before);
             return match refusal.is_overrun() {
                 true => Err(GuestError::Deadline),
@@ -414,7 +416,7 @@ fn stage_effects(
     }
     if replaces {
         let mut before = before;
-        for (key, effect) in last {
+        for (key, effect, _) in last {
             let hash = request.hash_of(effect.key, key, state.placement());
             before = state.forget_staged(RowKey { hash, key }, before);
         }

@@ -24,6 +24,7 @@ pub mod call;
 mod cleanup;
 pub mod comparison;
 mod compat;
+mod expiry;
 pub mod failure;
 mod figures;
 #[cfg(test)]
@@ -154,8 +155,10 @@ impl Vnode {
     pub fn resting(
         service: Arc<Service>,
         guest_version: Arc<GuestVersion>,
-        state: VnodeState,
+        mut state: VnodeState,
     ) -> Vnode {
+        let schedule = Arc::clone(&service.expiry);
+        state.replica_mut().schedule_expiry_in(schedule);
         Vnode {
             service,
             guest_version,

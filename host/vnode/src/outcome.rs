@@ -7,7 +7,8 @@ use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_ring::rollout::guard::Distance;
 use vnode_ring::rollout::shadow::{Difference, Side};
-use vnode_wasm::{Answer, VnodeState, sanitize_refusal};
+use vnode_store::RowKey;
+use vnode_wasm::{Answer, Lifetime, Lifetimes, VnodeState, sanitize_refusal};
 
 use super::request::Request;
 
@@ -29,6 +30,8 @@ pub(super) struct Outcome {
     pub(super) reply: Reply,
     /// The keys that it writes, with the values that are there then; none if the key is deleted.
     pub(super) effects: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
+    /// How long those values last, where that is limited.
+    pub(super) lifetimes: Lifetimes,
 }
 
 impl Outcome {
@@ -43,6 +46,7 @@ impl Outcome {
         let mut outcome = Outcome {
             reply: Ok(Vec::new()),
             effects: BTreeMap::new(),
+            lifetimes: Lifetimes::new(),
         };
         match answer {
             Answer::Deferred => {}
@@ -53,10 +57,17 @@ impl Outcome {
             Answer::Ok { effects, reply } => {
                 outcome.reply = Ok(reply.to_vec());
                 let words = request.words.len();
-                for effect in *effects {
+                for (effect, lifetime) in effects.with_lifetimes() {
                     let position = spec.key_positions(words).nth(effect.key);
                     let key = position.map_or(b"".as_slice(), |at| request.words.get(at));
-                    let value = vnode.as_stored(key, effect.value).ok()?;
+                    let has_passed =
+                        matches!(lifetime, Lifetime::Until(ms) if ms <= request.now_ms);
+                    let value = effect.value.filter(|_| !has_passed);
+                    let value = vnode.as_stored(key, value).ok()?;
+                    match value.is_none() || lifetime == Lifetime::Unlimited {
+                        true => outcome.lifetimes.remove(key),
+                        false => outcome.lifetimes.insert(key.to_vec(), lifetime),
+                    };
                     outcome
                         .effects
                         .insert(key.to_vec(), value.into_iter().collect());
@@ -67,12 +78,20 @@ impl Outcome {
     }
 
     /// Without the deletions of what is not there: they do nothing, and the typed interface does
-    /// not even mention them.
+    /// not even mention them. Unchanged lifetimes become deadlines, as in the typed interface.
     pub(super) fn on_rows_of(mut self, vnode: &mut VnodeState) -> Outcome {
         self.effects.retain(|key, values| {
             let hash = vnode.placement().hash_of(key);
             let there = vnode.read_committed(hash, key, &mut Vec::new());
             !values.is_empty() || there.unwrap_or(true)
+        });
+        self.lifetimes.retain(|key, lifetime| {
+            if *lifetime == Lifetime::Unchanged {
+                let hash = vnode.placement().hash_of(key);
+                let deadline = vnode.deadline_of(RowKey { hash, key }).ok().flatten();
+                *lifetime = deadline.map_or(Lifetime::Unlimited, Lifetime::Until);
+            }
+            *lifetime != Lifetime::Unlimited
         });
         self
     }
@@ -91,6 +110,9 @@ impl Outcome {
 
     /// How far another outcome is from this one.
     pub(super) fn distance(&self, other: &Outcome) -> Distance {
+        if self.lifetimes != other.lifetimes {
+            return Distance::Different;
+        }
         if same_reply(&self.reply, &other.reply) && self.effects == other.effects {
             return Distance::Same;
         }
@@ -136,15 +158,19 @@ impl Outcome {
                 reply_text(&shadow.reply),
             );
         }
-        if self.effects != shadow.effects {
-            let keys = self.effects.keys().chain(shadow.effects.keys());
-            let other = |key: &&Vec<u8>| self.effects.get(*key) != shadow.effects.get(*key);
-            if let Some(key) = keys.into_iter().find(other) {
-                let of = |outcome: &Outcome| effect_text(key, outcome.effects.get(key));
-                differ(Side::Effects, of(self), of(shadow));
-            }
+        let mut keys = self.effects.keys().chain(shadow.effects.keys());
+        if let Some(key) = keys.find(|key| self.effect(key) != shadow.effect(key)) {
+            let of = |outcome: &Outcome| {
+                let (values, lifetime) = outcome.effect(key);
+                effect_text(key, values) + &lifetime_text(lifetime)
+            };
+            differ(Side::Effects, of(self), of(shadow));
         }
         found
+    }
+
+    fn effect(&self, key: &[u8]) -> (Option<&Vec<Vec<u8>>>, Option<Lifetime>) {
+        (self.effects.get(key), self.lifetimes.get(key).copied())
     }
 }
 
@@ -194,6 +220,14 @@ fn effect_text(key: &[u8], values: Option<&Vec<Vec<u8>>>) -> String {
             let values: Vec<String> = values.iter().map(|value| escaped(value)).collect();
             format!("{} = {}", shown(key), values.join(", "))
         }
+    }
+}
+
+fn lifetime_text(lifetime: Option<Lifetime>) -> String {
+    match lifetime {
+        Some(Lifetime::Until(deadline_ms)) => format!(" until {deadline_ms} ms"),
+        Some(Lifetime::Unchanged) => " with its deadline kept".into(),
+        Some(Lifetime::Unlimited) | None => String::new(),
     }
 }
 
@@ -267,11 +301,17 @@ mod tests {
         let writing = |value: &str| Outcome {
             reply: reply("+OK\r\n"),
             effects: BTreeMap::from([(b"k".to_vec(), vec![value.as_bytes().to_vec()])]),
+            lifetimes: Lifetimes::new(),
         };
         let distance = |value| writing("a=1,b=2").distance(&writing(value));
         assert_eq!(distance("a=1,b=2"), Distance::Same);
         assert_eq!(distance("b=2,a=1"), Distance::Reordered);
         assert_eq!(distance("b=3,a=1"), Distance::Different);
+        let mut expiring = writing("a");
+        expiring.lifetimes.insert(b"k".to_vec(), Lifetime::Until(5));
+        assert_eq!(writing("a").distance(&expiring), Distance::Different);
+        let found = writing("a").differences_at(&expiring, "SET", b"k");
+        assert_eq!(found[0].shadow, "k = a until 5 ms");
     }
 
     #[test]

@@ -15,7 +15,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use vnode_config::Replication;
 use vnode_protocol::descriptor::CommandSpec;
-use vnode_replica::Gaps;
+use vnode_replica::{ExpirySchedule, Gaps};
 use vnode_ring::HashId;
 use vnode_ring::service::{Entry, Mode, Settings, storage_name};
 use vnode_wasm::{Guest, Placement, Schemas};
@@ -40,6 +40,8 @@ pub struct Service {
     pub traffic: Traffic,
     /// Its replicas on this node that may lack rows.
     pub gaps: Gaps,
+    /// When its partitions on this node have expired rows to free.
+    pub expiry: Arc<ExpirySchedule>,
     /// Used while it is strong.
     pub coordination: Coordination,
     generation: u32,
@@ -135,6 +137,7 @@ impl Service {
             replication: settings::replication(&known.settings),
             schemas: Arc::default(),
             gaps: Gaps::default(),
+            expiry: Arc::default(),
             coordination: Coordination::default(),
             mode: AtomicU8::new(known.settings.mode as u8),
             traffic: Traffic::new(first.guest.limits().value_bytes_max),

@@ -15,7 +15,9 @@ use tokio::time::Instant;
 use vnode_ring::PartitionId;
 use vnode_ring::rollout::shadow::{Pace, Patience};
 use vnode_store::Commit;
-use vnode_wasm::{Answer, Done, FrameWriter, GuestError, Instance, Scope, VnodeState, answers};
+use vnode_wasm::{
+    Answer, Done, FrameWriter, GuestError, Instance, Lifetimes, Scope, VnodeState, answers,
+};
 
 use super::batch::write_frame;
 use super::comparison::{Comparison, Failed, Standing, Verdict};
@@ -117,14 +119,18 @@ impl Vnode {
             }
             Err(_) => return,
         };
-        let effects = match wrote {
-            true => running.state().left(),
-            false => Ok(Vec::new()),
+        let (effects, lifetimes) = match wrote {
+            true => (
+                running.state().left(),
+                running.state().committed_lifetimes(),
+            ),
+            false => (Ok(Vec::new()), Lifetimes::new()),
         };
         let Ok(effects) = effects else { return };
         let outcome = Outcome {
             reply,
             effects: effects.into_iter().collect(),
+            lifetimes,
         };
         let Some(spec) = self.guest_version.command(request.command) else {
             return;
@@ -318,6 +324,8 @@ impl Shadow {
                 }),
             ) = (was, dry_run)
             {
+                // The shadow's own writes must not decide what the running version found.
+                instance.state().roll_back();
                 let was = was.on_rows_of(instance.state());
                 verdicts.push(Verdict {
                     command: spec.name.clone(),
@@ -467,6 +475,10 @@ fn one(
     };
     Ok(effects.ok().map(|effects| DryRun {
         outcome: Outcome {
+            lifetimes: match reply.is_ok() {
+                true => instance.state().pending_lifetimes(),
+                false => Lifetimes::new(),
+            },
             reply,
             effects: effects.into_iter().collect(),
         },

@@ -4,7 +4,7 @@
 
 use vnode_ring::PartitionId;
 
-use super::GuestError;
+use super::{GuestError, Lifetime};
 
 /// Memory that an empty writer keeps. There is one for each executor and each shadow.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
@@ -145,15 +145,24 @@ impl<'a> Iterator for Effects<'a> {
     type Item = Effect<'a>;
 
     fn next(&mut self) -> Option<Effect<'a>> {
+        Some(self.next_with_lifetime()?.0)
+    }
+}
+
+impl<'a> Effects<'a> {
+    /// Each effect with the lifetime of its value.
+    pub fn with_lifetimes(mut self) -> impl Iterator<Item = (Effect<'a>, Lifetime)> {
+        std::iter::from_fn(move || self.next_with_lifetime())
+    }
+
+    fn next_with_lifetime(&mut self) -> Option<(Effect<'a>, Lifetime)> {
         self.count = self.count.checked_sub(1)?;
         let mut reader = Reader { bytes: self.bytes };
         let effect = reader.effect().ok()?;
         self.bytes = reader.bytes;
         Some(effect)
     }
-}
 
-impl Effects<'_> {
     /// Whether the frame wrote nothing.
     pub fn is_empty(&self) -> bool {
         self.count == 0
@@ -209,14 +218,23 @@ impl<'a> Reader<'a> {
         self.take(u32::from_le_bytes(*bytes) as usize)
     }
 
-    fn effect(&mut self) -> Result<Effect<'a>, Malformed> {
+    fn u64(&mut self) -> Result<u64, Malformed> {
+        let (bytes, rest) = self.bytes.split_first_chunk().ok_or(Malformed)?;
+        self.bytes = rest;
+        Ok(u64::from_le_bytes(*bytes))
+    }
+
+    fn effect(&mut self) -> Result<(Effect<'a>, Lifetime), Malformed> {
         let key = usize::from(self.u16()?);
-        let value = match self.byte()? {
-            0 => None,
-            1 => Some(self.counted()?),
+        let lifetime = match self.byte()? {
+            0 => return Ok((Effect { key, value: None }, Lifetime::Unlimited)),
+            1 => Lifetime::Unlimited,
+            2 => Lifetime::Until(self.u64()?),
+            3 => Lifetime::Unchanged,
             _ => return Err(Malformed),
         };
-        Ok(Effect { key, value })
+        let value = Some(self.counted()?);
+        Ok((Effect { key, value }, lifetime))
     }
 
     fn answer(&mut self) -> Result<Answer<'a>, Malformed> {

@@ -33,7 +33,10 @@ pub mod interface {
     pub(super) const LIFECYCLE: &str = "vnode:host/lifecycle@0.1.0";
     pub(super) const MIGRATION: &str = "vnode:host/migration@0.1.0";
     pub(super) const SERVICE: &str = "vnode:host/service@0.1.0";
-    pub(super) const OFFERED: [&str; 3] = [
+    pub(super) const EXPIRY: &str = "vnode:host/expiry@0.1.";
+    pub(super) const OFFERED: [&str; 5] = [
+        EXPIRY,
+        "vnode:host/ranges@0.1.",
         "vnode:host/types@0.1.",
         "vnode:host/store@0.1.",
         "vnode:host/log@0.1.",
@@ -64,7 +67,7 @@ pub enum LoadError {
     Invalid(String),
     /// It imports what no guest may have.
     #[error(
-        "it imports {import:?}, which this host does not offer; a guest may import vnode:host/store, vnode:host/log, wasi:config/store and what the standard library needs"
+        "it imports {import:?}, which this host does not offer; a guest may import vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, wasi:config/store and what the standard library needs"
     )]
     Import {
         /// The import.
@@ -118,17 +121,24 @@ pub struct Guest {
     config: Arc<BTreeMap<String, String>>,
     engine: Engine,
     pre: InstancePre<VnodeState>,
-    indices: bindings::GuestIndices,
-    scratch: bindings::GuestPre<Scratch>,
+    indices: bindings::GuestStoreIndices,
+    scratch: bindings::GuestStorePre<Scratch>,
     batch: Option<optional_exports::BatchExportIndices>,
     lifecycle: Option<optional_exports::LifecycleExportIndices>,
     migration: Option<Migration>,
-    is_strong: bool,
+    declared: Declared,
     digest: String,
     bytes: usize,
     imports: Vec<String>,
     exports: Vec<String>,
     descriptor: Arc<Descriptor>,
+}
+
+/// What a guest says through the `service` interface.
+#[derive(Clone, Default)]
+struct Declared {
+    is_strong: bool,
+    yielding: BTreeSet<String>,
 }
 
 impl Guest {
@@ -159,9 +169,9 @@ impl Guest {
         check_exports(&exports)?;
 
         let pre = link::<VnodeState>(engine, &component, imports::add_to_linker)?;
-        let indices = bindings::GuestIndices::new(&pre).map_err(types)?;
+        let indices = bindings::GuestStoreIndices::new(&pre).map_err(types)?;
         let scratch = link::<Scratch>(engine, &component, imports::add_scratch_to_linker)?;
-        let scratch = bindings::GuestPre::new(scratch).map_err(types)?;
+        let scratch = bindings::GuestStorePre::new(scratch).map_err(types)?;
         let descriptor = describe(engine, &scratch)?;
         descriptor.check()?;
         let has = |interface: &str| exports.iter().any(|name| name == interface);
@@ -176,10 +186,12 @@ impl Guest {
         let migration = has(interface::MIGRATION)
             .then(|| Migration::probe(engine, &scratch, &descriptor))
             .transpose()?;
-        let is_strong = has(interface::SERVICE) && declares_strong(engine, &scratch)?;
+        let declared = has(interface::SERVICE)
+            .then(|| declarations(engine, &scratch))
+            .transpose()?;
         Ok(Guest {
             origin: None,
-            is_strong,
+            declared: declared.unwrap_or_default(),
             limits: Arc::clone(engine.limits()),
             config: Arc::default(),
             engine: engine.clone(),
@@ -240,10 +252,10 @@ impl Guest {
         }
     }
 
-    /// The names of its commands.
-    pub fn command_names(&self) -> BTreeSet<String> {
-        let commands = self.descriptor.commands.iter();
-        commands.map(|spec| spec.name.clone()).collect()
+    /// The short command names that a service of it claims.
+    pub fn claimed_names(&self) -> BTreeSet<String> {
+        let names = self.descriptor.commands.iter().map(|spec| &spec.name);
+        names.filter(|name| !self.yields(name)).cloned().collect()
     }
 
     pub(super) fn config(&self) -> &BTreeMap<String, String> {
@@ -282,7 +294,18 @@ impl Guest {
 
     /// Whether it declares that a service of it is to be strong.
     pub fn is_strong(&self) -> bool {
-        self.is_strong
+        self.declared.is_strong
+    }
+
+    /// Whether a command leaves its short name to any other service that has it.
+    pub fn yields(&self, command: &str) -> bool {
+        self.declared.yielding.contains(command)
+    }
+
+    /// Whether it can give rows a deadline.
+    pub fn uses_expiry(&self) -> bool {
+        let mut imports = self.imports.iter();
+        imports.any(|name| name.starts_with(interface::EXPIRY))
     }
 
     /// Whether it has the batch interface.
@@ -310,7 +333,7 @@ impl Guest {
         self.migration.as_ref()
     }
 
-    pub(super) fn scratch(&self) -> &bindings::GuestPre<Scratch> {
+    pub(super) fn scratch(&self) -> &bindings::GuestStorePre<Scratch> {
         &self.scratch
     }
 
@@ -482,18 +505,24 @@ fn link<T: wasi::Stderr + 'static>(
     linker.instantiate_pre(component).map_err(types)
 }
 
-fn declares_strong(engine: &Engine, pre: &bindings::GuestPre<Scratch>) -> Result<bool, LoadError> {
+fn declarations(
+    engine: &Engine,
+    pre: &bindings::GuestStorePre<Scratch>,
+) -> Result<Declared, LoadError> {
     let indices = optional_exports::ServiceExportIndices::new(pre.instance_pre()).map_err(types)?;
     let mut scratch = Scratch::store(engine, engine.limits().command_budget);
     let mut call = || {
         let instance = pre.instance_pre().instantiate(&mut scratch)?;
         let exports = indices.load(&mut scratch, &instance)?;
-        exports
-            .vnode_host_service()
-            .call_default_consistency(&mut scratch)
+        let service = exports.vnode_host_service();
+        let consistency = service.call_default_consistency(&mut scratch)?;
+        wasmtime::Result::<_>::Ok(Declared {
+            is_strong: consistency == optional_exports::Consistency::Strong,
+            yielding: BTreeSet::from_iter(service.call_yielding_commands(&mut scratch)?),
+        })
     };
     match call() {
-        Ok(declared) => Ok(declared == optional_exports::Consistency::Strong),
+        Ok(declared) => Ok(declared),
         Err(error) => {
             let said = scratch.into_data().into_said();
             Err(LoadError::Describe(GuestError::from_wasmtime(&error, said)))
@@ -501,7 +530,10 @@ fn declares_strong(engine: &Engine, pre: &bindings::GuestPre<Scratch>) -> Result
     }
 }
 
-fn describe(engine: &Engine, pre: &bindings::GuestPre<Scratch>) -> Result<Descriptor, LoadError> {
+fn describe(
+    engine: &Engine,
+    pre: &bindings::GuestStorePre<Scratch>,
+) -> Result<Descriptor, LoadError> {
     let mut scratch = Scratch::store(engine, engine.limits().command_budget);
     let call = |scratch: &mut Store<Scratch>| {
         let guest = pre.instantiate(&mut *scratch)?;

@@ -1,5 +1,8 @@
 //! What a guest may ask of its host while it runs: `store` and `log` of the contract, and memory.
 
+mod expiry;
+mod ranges;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -13,7 +16,7 @@ use super::bindings::vnode::host::store::{Error, Object, Page, Projection, Row};
 use super::engine::{Engine, Limits};
 use super::refusal::Refusal;
 use super::siblings::SiblingsTooBig;
-use super::state::VnodeState;
+use super::state::{Lifetime, VnodeState};
 use super::wasi::Stderr;
 
 /// Bytes of one line in the log.
@@ -25,6 +28,8 @@ const PAGE_ROWS_MAX: u32 = 10_000;
 
 pub(super) fn add_to_linker(linker: &mut Linker<VnodeState>) -> wasmtime::Result<()> {
     contract::log::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
+    contract::expiry::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
+    contract::ranges::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::store::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)
 }
 
@@ -76,11 +81,11 @@ impl contract::store::Host for VnodeState {
     }
 
     fn put(&mut self, key: Vec<u8>, value: Vec<u8>) -> Answer<()> {
-        self.answer(|state| state.put(&key, Some(&value)).map(drop))
+        self.answer(|state| state.put(&key, Some(&value), Lifetime::Unlimited).map(drop))
     }
 
     fn delete(&mut self, key: Vec<u8>) -> Answer<bool> {
-        self.answer(|state| state.put(&key, None))
+        self.answer(|state| state.put(&key, None, Lifetime::Unlimited))
     }
 
     fn scan(

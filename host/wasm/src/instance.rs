@@ -84,7 +84,7 @@ pub struct Instance {
 
 /// The exports of one instance.
 pub(super) struct Bound {
-    pub(super) vnode: bindings::Guest,
+    pub(super) vnode: bindings::GuestStore,
     pub(super) batch: Option<optional_exports::BatchExport>,
     /// The batch interface may be given the commands of any vnode.
     pub(super) serves_any: bool,

@@ -30,7 +30,7 @@ impl Migration {
     /// Asks a guest what it can.
     pub(super) fn probe(
         engine: &Engine,
-        pre: &bindings::GuestPre<Scratch>,
+        pre: &bindings::GuestStorePre<Scratch>,
         descriptor: &Descriptor,
     ) -> Result<Migration, LoadError> {
         let indices =

@@ -46,6 +46,17 @@ pub enum Refusal {
         /// Where the key belongs.
         there: PartitionId,
     },
+    /// The keys of a range would not be stored together.
+    #[error(
+        "the prefix {prefix:?} of a range must contain a whole {{tag}}, and the cluster must not use --hash etf-sha1"
+    )]
+    NoTag {
+        /// The prefix.
+        prefix: String,
+    },
+    /// Some member may not be able to read a deadline.
+    #[error("expiry needs host 0.1.1 on every member; `host cluster status` shows their versions")]
+    ExpiryUnavailable,
     /// The descriptor says that the command does not write.
     #[error("this command was declared as one that does not write")]
     ReadOnly,

@@ -4,12 +4,11 @@ use std::iter::Peekable;
 use std::ops::{Bound, ControlFlow};
 
 use vnode_replica::{Replica, cursor};
-use vnode_ring::ObjectRef;
+use vnode_ring::Life;
 use vnode_store::{Page, RowKey, Scan};
 
 use super::refusal::Refusal;
 use super::state::Write;
-use super::values::Values;
 
 /// Bytes of a page, keys and values together.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
@@ -18,24 +17,27 @@ const PAGE_BYTES_MAX: usize = 1024 * 1024;
 const TAG_ROWS_MAX: usize = 1000;
 
 /// Walks over the live rows of one page.
-pub(super) struct Rows<'a, W: Iterator<Item = (&'a Vec<u8>, &'a Write)>, V> {
-    /// What makes values of rows; none where keys alone are wanted.
-    pub(super) values: Option<&'a mut Values>,
+pub(super) struct Rows<'a, W: Iterator<Item = (&'a Vec<u8>, &'a Write)>, R, V> {
+    /// Says what a reader sees of a key's object, and appends its value if values are wanted.
+    pub(super) read: R,
     /// The command's own writes after the start of the page, in order.
     pub(super) written: Peekable<W>,
     /// Position of the last row of the store that was seen.
     pub(super) reached: Vec<u8>,
     /// Room for a value.
     pub(super) value: Vec<u8>,
+    /// The cursors of the rows that had expired.
+    pub(super) expired: Vec<Vec<u8>>,
     /// A row that could not be read.
     pub(super) failed: Option<Refusal>,
     /// Gets key and value of each live row.
     pub(super) visit: V,
 }
 
-impl<'a, W, V> Rows<'a, W, V>
+impl<'a, W, R, V> Rows<'a, W, R, V>
 where
     W: Iterator<Item = (&'a Vec<u8>, &'a Write)>,
+    R: FnMut(&[u8], &[u8], &mut Vec<u8>) -> Result<Life, Refusal>,
     V: FnMut(&[u8], &[u8]),
 {
     /// Visits up to `limit` rows with hashes up to `last`, and up to [`TAG_ROWS_MAX`] more that share the hash of the last one.
@@ -67,7 +69,7 @@ where
             .written
             .next_if(|(at, _)| next.as_ref().is_none_or(|next| *at < next))
         {
-            if self.emit(cursor::row(at).key, &write.object).is_break() {
+            if self.emit(cursor::row(at), &write.object).is_break() {
                 break;
             }
         }
@@ -101,26 +103,23 @@ where
         self.reached.extend_from_slice(&row.hash.to_be_bytes());
         self.reached.extend_from_slice(row.key);
         while let Some((at, write)) = self.written.next_if(|(at, _)| **at < self.reached) {
-            self.emit(cursor::row(at).key, &write.object)?;
+            self.emit(cursor::row(at), &write.object)?;
         }
         match self.written.next_if(|(at, _)| **at == self.reached) {
-            Some((_, write)) => self.emit(row.key, &write.object),
-            None => self.emit(row.key, object),
+            Some((_, write)) => self.emit(row, &write.object),
+            None => self.emit(row, object),
         }
     }
 
-    fn emit(&mut self, key: &[u8], object: &[u8]) -> ControlFlow<()> {
-        if vnode_replica::is_internal(key, object) {
+    fn emit(&mut self, row: RowKey<'_>, object: &[u8]) -> ControlFlow<()> {
+        if vnode_replica::is_internal(row.key, object) {
             return ControlFlow::Continue(());
         }
         self.value.clear();
-        let live = match &mut self.values {
-            Some(values) => values.read(key, object, &mut self.value),
-            None => is_live(object),
-        };
-        match live {
-            Ok(true) => (self.visit)(key, &self.value),
-            Ok(false) => {}
+        match (self.read)(row.key, object, &mut self.value) {
+            Ok(Life::Until(_)) => (self.visit)(row.key, &self.value),
+            Ok(Life::Expired) => self.expired.push(cursor::encode(row.hash, row.key)),
+            Ok(Life::Absent) => {}
             Err(error) => {
                 self.failed = Some(error);
                 return ControlFlow::Break(());
@@ -128,10 +127,6 @@ where
         }
         ControlFlow::Continue(())
     }
-}
-
-fn is_live(object: &[u8]) -> Result<bool, Refusal> {
-    Ok(ObjectRef::parse(object)?.is_live())
 }
 
 #[cfg(test)]
@@ -172,7 +167,8 @@ mod tests {
         while let Some(reached) = next {
             let mut keys = Vec::new();
             let mut rows = Rows {
-                values: None,
+                read: |_: &[u8], _: &[u8], _: &mut Vec<u8>| Ok(Life::Until(None)),
+                expired: Vec::new(),
                 written: written.iter().peekable(),
                 reached,
                 value: Vec::new(),

@@ -3,9 +3,12 @@
 //! The state outlives the guest's instances: a trap discards the guest's memory and keeps this.
 //! Nothing reaches the store before [`VnodeState::commit`]. The typed interface buffers its writes
 //! in [`transaction`], while the batch interface stages them directly in the replica. [`dry_run`]
-//! lets a second guest run on the same rows without changing them.
+//! lets a second guest run on the same rows without changing them. [`expiry`] has deadlines, and
+//! [`range`] ordered reads within a tag.
 
 mod dry_run;
+mod expiry;
+mod range;
 mod transaction;
 
 use std::collections::BTreeMap;
@@ -23,9 +26,11 @@ use super::random::Random;
 use super::refusal::Refusal;
 use super::values::Values;
 
+pub(crate) use self::range::KeyRange;
 pub(crate) use self::transaction::Write;
 
 pub use self::dry_run::Written;
+pub use self::expiry::{Lifetime, Lifetimes};
 
 /// Where keys of one service live. The same on every node of a cluster.
 #[derive(Clone, Debug)]
@@ -273,21 +278,36 @@ impl VnodeState {
         key: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<bool, Refusal> {
-        match self.replica.get(RowKey { hash, key })? {
-            None => Ok(false),
-            Some(object) => self.values.read(key, object, out),
-        }
+        let row = RowKey { hash, key };
+        let Some(object) = self.replica.get(row)? else {
+            return Ok(false);
+        };
+        let life = self.values.read(key, object, self.scope.now_ms, out)?;
+        self.observe(row, life)
     }
 
     /// Stages one write of the batch interface; `None` deletes the key.
     pub fn stage(&mut self, hash: u64, key: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
-        let (schema, value) = self.values.stored(key, value)?;
+        self.stage_for(RowKey { hash, key }, value, Lifetime::Unlimited)
+    }
+
+    /// The same with a lifetime.
+    pub fn stage_for(
+        &mut self,
+        row: RowKey<'_>,
+        value: Option<&[u8]>,
+        lifetime: Lifetime,
+    ) -> Result<(), Refusal> {
+        let (schema, value) = self.encode_write(row, value, lifetime)?;
+        if value.is_none() && self.has_expired(row)? {
+            return Ok(());
+        }
         let update = Update {
             value: value.as_deref(),
             schema,
             now_ms: self.scope.now_ms,
         };
-        Ok(self.replica.stage(RowKey { hash, key }, update)?)
+        Ok(self.replica.stage(row, update)?)
     }
 
     /// Stages the merge of a row with another replica's object under the guest's merge policy, and

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode_protocol::descriptor::MergePolicy;
 use vnode_replica::SchemasSeen;
-use vnode_ring::{Object, ObjectRef, VersionRef};
+use vnode_ring::{Content, Life, Object, ObjectRef};
 use vnode_store::{Batch, Changes};
 
 use super::GuestError;
@@ -32,6 +32,8 @@ pub struct Schemas {
     ceiling: AtomicU32,
     /// Whether a value of an older one than its vnode writes came from another replica.
     older: AtomicBool,
+    /// Whether every member can read values with a deadline.
+    deadlines: AtomicBool,
 }
 
 impl Default for Schemas {
@@ -40,6 +42,7 @@ impl Default for Schemas {
         Schemas {
             ceiling: AtomicU32::new(u32::MAX),
             older: AtomicBool::new(false),
+            deadlines: AtomicBool::new(true),
         }
     }
 }
@@ -48,6 +51,11 @@ impl Schemas {
     /// What is stored from now on is in no newer schema.
     pub fn set_ceiling(&self, schema: u32) {
         self.ceiling.store(schema, Ordering::Relaxed);
+    }
+
+    /// Sets whether values may be stored with a deadline.
+    pub fn allow_deadlines(&self, allowed: bool) {
+        self.deadlines.store(allowed, Ordering::Relaxed);
     }
 
     fn ceiling(&self) -> u32 {
@@ -61,7 +69,7 @@ impl Schemas {
 }
 
 /// What is stored of a value that a guest writes, and its schema; no value is a deletion.
-type Stored<'a> = (u32, Option<Cow<'a, [u8]>>);
+pub(super) type Stored<'a> = (u32, Option<Cow<'a, [u8]>>);
 
 /// Values between a guest and the store.
 pub struct Values {
@@ -92,6 +100,7 @@ impl Values {
         let schema = self.guest.descriptor().schema_writes;
         let schemas = Schemas::default();
         schemas.set_ceiling(self.schemas.ceiling().min(schema));
+        schemas.allow_deadlines(self.allows_deadlines());
         Values::new(guest, Arc::new(schemas))
     }
 
@@ -150,23 +159,39 @@ impl Values {
         }
     }
 
-    /// Appends the one value that readers of an encoded object see; false when it is deleted.
+    pub(super) fn allows_deadlines(&self) -> bool {
+        self.schemas.deadlines.load(Ordering::Relaxed)
+    }
+
+    /// What readers see of an encoded object at `now_ms`.
+    pub(super) fn life(&self, object: &[u8], now_ms: u64) -> Result<Life, Refusal> {
+        Ok(ObjectRef::parse(object)?.life(now_ms, self.joins()))
+    }
+
+    /// The same, and appends the one value that they see, if any.
     pub(super) fn read(
         &mut self,
         key: &[u8],
         object: &[u8],
+        now_ms: u64,
         out: &mut Vec<u8>,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<Life, Refusal> {
         let object = ObjectRef::parse(object)?;
-        if let Some(version) = object.single() {
-            let value = self.readable(key, version)?;
-            out.extend_from_slice(value.as_deref().unwrap_or_default());
-            return Ok(value.is_some());
+        if let Some(content) = object.single().map(|version| version.content()) {
+            if content.has_expired(now_ms) {
+                return Ok(Life::Expired);
+            }
+            let Some(value) = self.readable(key, content)? else {
+                return Ok(Life::Absent);
+            };
+            out.extend_from_slice(&value);
+            return Ok(Life::Until(content.deadline_ms));
         }
-        let values = self.read_all(key, &object.to_object())?;
-        if values.is_empty() {
-            return Ok(false);
+        let life = object.life(now_ms, self.joins());
+        if !matches!(life, Life::Until(_)) {
+            return Ok(life);
         }
+        let values = self.read_all(key, &object.to_object(), now_ms)?;
         let left = match self.joins() {
             true => self.left().map_err(Refusal::Join)?,
             false => Duration::ZERO,
@@ -174,18 +199,20 @@ impl Values {
         let values: Vec<&[u8]> = values.iter().map(Vec::as_slice).collect();
         let joined = self.guest.join(key, &values, left);
         out.extend_from_slice(&joined.map_err(Refusal::Join)?);
-        Ok(true)
+        Ok(life)
     }
 
-    /// The live values of an object, latest first.
+    /// The values of an object that have not expired, latest first.
     pub(super) fn read_all(
         &mut self,
         key: &[u8],
         object: &Object,
+        now_ms: u64,
     ) -> Result<Vec<Vec<u8>>, Refusal> {
         let mut values = Vec::new();
-        for version in object.live_versions() {
-            let value = self.readable(key, version.as_ref())?;
+        let contents = object.live_versions().map(|one| one.as_ref().content());
+        for content in contents.filter(|content| !content.has_expired(now_ms)) {
+            let value = self.readable(key, content)?;
             values.extend(value.map(Cow::into_owned));
         }
         Ok(values)
@@ -195,7 +222,7 @@ impl Values {
     fn readable<'a>(
         &mut self,
         key: &[u8],
-        version: VersionRef<'a>,
+        version: Content<'a>,
     ) -> Result<Option<Cow<'a, [u8]>>, Refusal> {
         let own = self.guest.descriptor().schema_writes;
         let Some(value) = version.value else {
@@ -318,7 +345,7 @@ impl Values {
             let object = object.map(ObjectRef::parse).transpose()?;
             let Some(object) = object else { continue };
             let mut differs = false;
-            for version in object.versions() {
+            for version in object.versions().map(|version| version.content()) {
                 let Some(value) = version.value.filter(|_| version.schema != own) else {
                     continue;
                 };

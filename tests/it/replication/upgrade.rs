@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
+use tests::resp::Reply;
 use tests::{Cluster, Node, arg, eventually, finish, host, root, text};
 
 use super::healing::judge;
@@ -143,6 +144,11 @@ fn three_nodes_are_upgraded_one_by_one_under_load() {
     judge(&cluster, &history);
     assert_eq!(cluster.node(1).json("/v1/cluster")["cluster"], id);
 
+    let mut client = cluster.node(1).client();
+    eventually("expiry to be available", || {
+        (client.run("SET expiring v EX 100") == Reply::ok()).then_some(())
+    });
+
     let join = ["--join", &cluster.node(1).peer.to_string()];
     let said = refusal_of_released("old@test", &cluster.folder().join("old"), &join);
     assert!(said.contains("requires feature level 2"), "{said}");
@@ -172,4 +178,13 @@ fn nodes_of_both_versions_join_a_mixed_cluster_under_load() {
     });
     judge(&cluster, &history);
     assert_eq!(level(cluster.node(3)), 1);
+
+    // The released host could not read a deadline, so the newer kv must not store one yet.
+    let mut client = cluster.node(3).client();
+    let replies = Vec::from_iter((0..50).map(|n| client.run(&format!("SET e{n} v EX 100"))));
+    assert!(
+        replies.iter().all(|reply| reply.is_error("ERR")),
+        "{replies:?}"
+    );
+    assert!(format!("{replies:?}").contains("expiry needs host 0.1.1"));
 }

@@ -11,7 +11,7 @@ const CLUSTER: u64 = 7;
 const START: Position = Position { term: 1, number: 0 };
 
 /// An empty replica that may commit in term 1.
-fn primary() -> Replica {
+pub(super) fn primary() -> Replica {
     let mut replica = replica();
     replica.open_log(CLUSTER).unwrap();
     assert_eq!(

@@ -86,7 +86,7 @@ impl<'a> ObjectRef<'a> {
     #[must_use]
     pub fn is_deleted(&self) -> bool {
         let mut versions = self.versions;
-        versions.all(|version| version.value.is_none())
+        versions.all(|version| version.content().value.is_none())
     }
 
     /// Whether there is a live value.

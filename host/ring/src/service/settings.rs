@@ -60,6 +60,8 @@ pub struct Limits {
     pub command_budget_ms: Option<u64>,
     /// Memory of one instance.
     pub memory_bytes: Option<u64>,
+    /// How long deleted and expired keys leave a tombstone.
+    pub tombstone_grace_ms: Option<u64>,
 }
 
 /// A change to some of the [`Settings`]. `None` leaves a setting as it is.
@@ -114,6 +116,7 @@ impl Settings {
                 request_timeout_ms: limit(new.request_timeout_ms, old.request_timeout_ms),
                 command_budget_ms: limit(new.command_budget_ms, old.command_budget_ms),
                 memory_bytes: limit(new.memory_bytes, old.memory_bytes),
+                tombstone_grace_ms: limit(new.tombstone_grace_ms, old.tombstone_grace_ms),
             },
             config,
             mode: change.mode.unwrap_or(self.mode),

@@ -59,15 +59,34 @@ impl CommandTable {
                 && offer.is_some_and(|offer| offer.of(number(target)).is_some())
         };
         let owners = map.services().short_names();
+        let owning: BTreeSet<&str> = owners.values().copied().collect();
+        let (mut yielded, mut claimed) = (BTreeSet::new(), BTreeSet::new());
+        for (service, offer) in services.iter().zip(&offers).filter(|(one, _)| serves(one)) {
+            for guest in offer.versions().map(|version| &version.guest) {
+                for name in guest.descriptor().commands.iter().map(|one| &*one.name) {
+                    match guest.yields(name) {
+                        true => yielded.insert((service.name(), name)),
+                        false => claimed.insert(name),
+                    };
+                }
+            }
+        }
         let may_shorten = |service: &Descriptor, spec: &CommandSpec| {
-            match owners.get(spec.name.as_str()) {
-                Some(owner) => *owner == service.name,
-                // Until the cluster has adopted services, the first to have a name gets it.
-                None => map.services().get(&service.name).is_none(),
+            let (service, name) = (service.name.as_str(), spec.name.as_str());
+            // Until the cluster has adopted services, the first to have a name gets it.
+            let is_unadopted = map.services().get(service).is_none();
+            match owners.get(name) {
+                Some(owner) => *owner == service,
+                // A second service of one guest has no short names, and inherits none of these.
+                None if yielded.contains(&(service, name)) => {
+                    !claimed.contains(name) && (is_unadopted || owning.contains(service))
+                }
+                None => is_unadopted,
             }
         };
+        let catalog = Catalog::naming(described.collect(), offered, may_shorten);
         CommandTable {
-            catalog: Catalog::naming(described.collect(), offered, may_shorten),
+            catalog,
             offers,
             size,
         }
@@ -187,9 +206,14 @@ impl Offer {
 
     /// The version that says what a command is.
     fn of(&self, command: u16) -> Option<&Arc<GuestVersion>> {
+        self.versions()
+            .find(|guest_version| guest_version.position(command).is_some())
+    }
+
+    /// The version in force, and then the one on its way.
+    fn versions(&self) -> impl Iterator<Item = &Arc<GuestVersion>> {
         let next = self.next.as_ref().map(|next| &next.guest_version);
-        let mut guest_versions = std::iter::once(&self.guest_version).chain(next);
-        guest_versions.find(|guest_version| guest_version.position(command).is_some())
+        std::iter::once(&self.guest_version).chain(next)
     }
 
     /// The service with its commands under their numbers. Those that no version at hand has keep their places and are never found.

@@ -4,7 +4,7 @@
 //! is left who could: riak_kv removes it from each replica after three seconds on its own, and lost keys that were written again
 //! meanwhile (riak_kv 679, "doomstones"). Here the owner of a range's first partition asks everybody, and only goes on if
 //!
-//! - the delete is older than `tombstone_grace`, so that nothing of the time before is still under way,
+//! - the delete or deadline is older than the service's `tombstone_grace`, so that nothing of the time before is still under way,
 //! - all members of the cluster are up and no partition is moving,
 //! - every replica holds exactly this tombstone, and no other vnode of any member holds anything under the key: no hint, and
 //!   nothing that was written with a larger n,
@@ -12,9 +12,11 @@
 //!
 //! A replica on which the removal fails gives the tombstone back to the others, by a read or by anti-entropy, and it goes the next time.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::replica::{Fetched, fetched, listed};
@@ -32,6 +34,8 @@ use crate::{Runtime, join_all};
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 /// Longest time between two looks at the same range.
 const PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
+/// How soon a change of a service's grace period is noticed.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// Tombstones that are asked about at once.
 const AT_ONCE: usize = 512;
 /// Tombstones that share one checkpoint at most, which bounds the memory of a pass.
@@ -39,38 +43,54 @@ const PER_CHECKPOINT: usize = 16 * 1024;
 
 /// Removes the tombstones of this node's ranges when they are old enough, for as long as the node runs.
 pub async fn reap(runtime: Arc<Runtime>) {
-    let grace = runtime.limits.tombstone_grace;
-    let pause = (grace / 24).clamp(PAUSE_MIN, PAUSE_MAX);
+    // When the last pass over each service ended, by its index.
+    let mut passed: BTreeMap<u16, Instant> = BTreeMap::new();
     loop {
-        tokio::time::sleep(pause).await;
-        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
-        let pass = Pass {
-            runtime: &runtime,
-            view: runtime.view(),
-            before_ms: runtime.clock.now_ms().saturating_sub(grace_ms),
-            agreed: Vec::new(),
-        };
-        pass.run().await;
+        let most = runtime.limits.tombstone_grace;
+        tokio::time::sleep(pause(most).min(CHECK_EVERY)).await;
+        for service in runtime.causal_services() {
+            let own = service.settings().limits.tombstone_grace_ms;
+            let grace = own.map_or(most, |ms| most.min(Duration::from_millis(ms)));
+            let last = passed.entry(service.index).or_insert_with(Instant::now);
+            if last.elapsed() < pause(grace) {
+                continue;
+            }
+            let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+            let pass = Pass {
+                runtime: &runtime,
+                service,
+                view: runtime.view(),
+                before_ms: runtime.clock.now_ms().saturating_sub(grace_ms),
+                agreed: Vec::new(),
+            };
+            pass.run().await;
+            *last = Instant::now();
+        }
     }
 }
 
-/// One pass over this node's ranges.
+/// The time between two passes over a service with this grace period.
+fn pause(grace: Duration) -> Duration {
+    (grace / 24).clamp(PAUSE_MIN, PAUSE_MAX)
+}
+
+/// One pass over this node's ranges of a service.
 struct Pass<'a> {
     runtime: &'a Runtime,
+    service: &'a Arc<Service>,
     /// The cluster in which `agreed` was established.
     view: Arc<View>,
     before_ms: u64,
-    /// Tombstones that may go after the next checkpoint, with their services and ranges.
-    agreed: Vec<(&'a Arc<Service>, PartitionId, Digests)>,
+    /// Tombstones that may go after the next checkpoint, with their ranges.
+    agreed: Vec<(PartitionId, Digests)>,
 }
 
-impl<'a> Pass<'a> {
+impl Pass<'_> {
     async fn run(mut self) {
-        for service in self.runtime.causal_services() {
-            for range in self.runtime.ring_size().partitions() {
-                if let Err(error) = self.collect(service, range).await {
-                    tracing::debug!(service = service.name(), %range, %error, "tombstones stay for now");
-                }
+        for range in self.runtime.ring_size().partitions() {
+            if let Err(error) = self.collect(range).await {
+                let service = self.service.name();
+                tracing::debug!(service, %range, %error, "tombstones stay for now");
             }
         }
         if let Err(error) = self.remove().await {
@@ -79,11 +99,8 @@ impl<'a> Pass<'a> {
     }
 
     /// Collects the tombstones of one range, if this node is the one to remove them.
-    async fn collect(
-        &mut self,
-        service: &'a Arc<Service>,
-        range: PartitionId,
-    ) -> Result<(), Failure> {
+    async fn collect(&mut self, range: PartitionId) -> Result<(), Failure> {
+        let service = self.service;
         let mut place = Vec::new();
         loop {
             self.follow_cluster();
@@ -101,9 +118,9 @@ impl<'a> Pass<'a> {
                     Some(at) => found.split_off(&at),
                     None => Digests::new(),
                 };
-                let agreed = self.agree(service, range, &found).await?;
+                let agreed = self.agree(range, &found).await?;
                 if !agreed.is_empty() {
-                    self.agreed.push((service, range, agreed));
+                    self.agreed.push((range, agreed));
                 }
                 found = later;
             }
@@ -132,12 +149,8 @@ impl<'a> Pass<'a> {
     }
 
     /// Those of these tombstones that all replicas hold and nobody else.
-    async fn agree(
-        &self,
-        service: &Arc<Service>,
-        range: PartitionId,
-        keys: &Digests,
-    ) -> Result<Digests, Failure> {
+    async fn agree(&self, range: PartitionId, keys: &Digests) -> Result<Digests, Failure> {
+        let service = self.service;
         let (replicas, others) = everybody(&self.view, range, service.n());
         let everybody = replicas.iter().chain(&others);
         let words = words(keys);
@@ -171,7 +184,8 @@ impl<'a> Pass<'a> {
         lineage::fence(runtime, &self.view, self.before_ms)
             .await
             .map_err(Failure::Unanswered)?;
-        for (service, range, keys) in agreed {
+        let service = self.service;
+        for (range, keys) in agreed {
             let (replicas, _) = everybody(&self.view, range, service.n());
             let words = words(&keys);
             let reaped = replicas.iter().map(|to| {

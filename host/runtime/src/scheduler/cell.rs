@@ -245,6 +245,11 @@ impl VnodeCell {
         self.vnode.is_none()
     }
 
+    /// Whether a swap or a resize has the vnode to itself.
+    pub(crate) fn is_reserved(&self) -> bool {
+        self.held || self.filling || self.closed
+    }
+
     /// The vnode, out of turn.
     pub(crate) fn take_away(&mut self) -> Option<Box<Vnode>> {
         self.vnode.take()
@@ -293,7 +298,7 @@ impl VnodeCell {
 
     /// The vnode, if it is here, and what waits for it, if anything does.
     pub(crate) fn take(&mut self) -> Option<(Box<Vnode>, Errand)> {
-        if self.held || self.filling || self.closed {
+        if self.is_reserved() {
             return None;
         }
         if let Some(exempt) = self.exempt() {

@@ -258,6 +258,7 @@ fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
             request_timeout_ms: asked.request_timeout_ms,
             command_budget_ms: asked.command_budget_ms,
             memory_bytes: asked.memory_bytes,
+            tombstone_grace_ms: asked.tombstone_grace_ms,
         },
         config: unset.chain(set).collect::<Result<_, _>>()?,
     })

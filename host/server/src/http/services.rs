@@ -122,6 +122,7 @@ pub(super) fn describe(node: &Shared, service: &Service) -> api::Service {
             request_timeout_ms: settings.limits.request_timeout_ms,
             command_budget_ms: settings.limits.command_budget_ms,
             memory_bytes: settings.limits.memory_bytes,
+            tombstone_grace_ms: settings.limits.tombstone_grace_ms,
         },
         consistency: match settings.mode {
             Mode::Causal => api::Consistency::Causal,

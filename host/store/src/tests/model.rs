@@ -125,6 +125,7 @@ fn run(mut subject: Subject, steps: Vec<Step>) -> Result<(), TestCaseError> {
                 } else {
                     Bound::Included
                 };
+                check_scan_back(&mut **store, &model, from, max_rows)?;
                 check_scan(
                     &mut **store,
                     &model,
@@ -176,6 +177,27 @@ fn apply(store: &mut dyn Store, model: &mut Model, changes: Vec<(u64, u8, Option
         }
     }
     store.apply(&batch).unwrap();
+}
+
+fn check_scan_back(
+    store: &mut dyn Store,
+    model: &Model,
+    (hash, name): (u64, u8),
+    max_rows: usize,
+) -> Result<(), TestCaseError> {
+    let mut seen = Vec::new();
+    let page = store.scan_back(key(hash, &[name]), &mut |row, object| {
+        if seen.len() == max_rows {
+            return ControlFlow::Break(());
+        }
+        seen.push((row.key.to_vec(), object.to_vec()));
+        ControlFlow::Continue(())
+    });
+    let below = model.range((hash, Vec::new())..(hash, vec![name])).rev();
+    let mut below = below.map(|(id, object)| (id.1.clone(), object.clone()));
+    prop_assert_eq!(seen, Vec::from_iter(below.by_ref().take(max_rows)));
+    prop_assert_eq!(page.unwrap() == Page::More, below.next().is_some());
+    Ok(())
 }
 
 fn check_scan<'a>(

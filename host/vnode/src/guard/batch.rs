@@ -141,8 +141,8 @@ impl Vnode {
         let new = Outcome::of_answer(candidate.state(), spec, request, new);
         let (mut old, mut new) = old.zip(new).ok_or_else(rerun)?;
         let shared = call.parts.len() > 1;
-        if old.effects.keys().ne(new.effects.keys()) {
-            // Deleting an absent key is no effect, which only the command's own vnode can tell.
+        if old.effects.keys().ne(new.effects.keys()) || old.lifetimes != new.lifetimes {
+            // Only the command's own vnode knows which keys are absent, and their deadlines.
             if shared {
                 return Err(rerun());
             }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use vnode_protocol::resp::write;
 use vnode_ring::rollout::guard::Distance;
 use vnode_store::RowKey;
-use vnode_wasm::{CoveragePage, Done, GuestError, Instance, Prepared, VnodeState};
+use vnode_wasm::{CoveragePage, Done, GuestError, Instance, Lifetimes, Prepared, VnodeState};
 
 use super::candidate::Mismatch;
 use super::{Guard, Role, undo};
@@ -223,6 +223,10 @@ fn attempt(
         Err(refusal) => (Err(refusal.clone()), Ok(Vec::new()), None),
     };
     let outcome = effects.ok().map(|effects| Outcome {
+        lifetimes: match reply.is_ok() {
+            true => instance.state().pending_lifetimes(),
+            false => Lifetimes::new(),
+        },
         reply,
         effects: effects.into_iter().collect(),
     });

@@ -60,15 +60,26 @@ impl Vnode {
         let (Some(strong), Some(state)) = (&mut self.strong, self.guest.state()) else {
             return;
         };
-        let written = state.replica_mut().take_written();
-        let wrote = written.map(|batch| strong.machine.wrote(batch)).count() > 0;
-        let deadline = terms.arrived + terms.within;
-        strong.machine.hold(Held {
+        let replica = state.replica_mut();
+        let wrote = replica.has_written();
+        replica.roll_back();
+        // A reply may rely on the expiry of a row, so it waits for that row's removal too.
+        let removed = replica.remove_expired();
+        replica
+            .take_written()
+            .for_each(|batch| strong.machine.wrote(batch));
+        let held = Held {
             replies: replies.take_since(terms.earlier),
             wrote,
             terms,
-            deadline,
-        });
+            deadline: terms.arrived + terms.within,
+        };
+        let partition = self.partition;
+        match removed {
+            Ok(()) => strong.machine.hold(held),
+            Err(_) if wrote => held.fail(&Failure::Unconfirmed { partition }, replies),
+            Err(error) => held.fail(&Failure::of_store(&error, partition), replies),
+        }
         self.advance(replies);
     }
 }

@@ -55,10 +55,11 @@ impl VnodeState {
         row: RowKey<'_>,
         out: &mut Vec<u8>,
     ) -> Result<bool, Refusal> {
-        match owner.replica.get(row)? {
-            None => Ok(false),
-            Some(object) => self.values.read(row.key, object, out),
-        }
+        let Some(object) = owner.replica.get(row)? else {
+            return Ok(false);
+        };
+        let life = self.values.read(row.key, object, owner.scope.now_ms, out)?;
+        owner.observe(row, life)
     }
 
     /// The keys that the last command of the typed interface has written and not committed.

@@ -8,10 +8,10 @@ use std::ops::Bound;
 
 use vnode_protocol::descriptor::MergePolicy;
 use vnode_replica::{Update, cursor};
-use vnode_ring::{ClientContext, Context, Dot, Object};
+use vnode_ring::{ClientContext, Context, Dot, Life, Object};
 use vnode_store::{KEY_BYTES_MAX, Liveness, RowKey};
 
-use super::VnodeState;
+use super::{Lifetime, VnodeState};
 use crate::Refusal;
 use crate::scan::Rows;
 use crate::siblings::{self, SiblingsTooBig};
@@ -37,18 +37,29 @@ impl VnodeState {
             Some(write) => Some(write.object.as_slice()),
             None => self.replica.get(row)?,
         };
-        match object {
-            Some(object) if self.values.read(key, object, &mut value)? => Ok(Some(value)),
-            _ => Ok(None),
-        }
+        let Some(object) = object else {
+            return Ok(None);
+        };
+        let life = self
+            .values
+            .read(key, object, self.scope.now_ms, &mut value)?;
+        Ok(self.observe(row, life)?.then_some(value))
     }
 
     /// Replaces every version of `key` that this vnode has; `None` deletes the key. Returns whether
     /// it had a value.
-    pub(crate) fn put(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<bool, Refusal> {
+    pub(crate) fn put(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        lifetime: Lifetime,
+    ) -> Result<bool, Refusal> {
         self.check_sizes(key, value)?;
         let row = self.row(key)?;
-        let (schema, value) = self.values.stored(key, value)?;
+        let (schema, value) = self.encode_write(row, value, lifetime)?;
+        if value.is_none() && self.has_expired(row)? {
+            return Ok(false);
+        }
         let update = Update {
             value: value.as_deref(),
             schema,
@@ -67,7 +78,10 @@ impl VnodeState {
     pub(crate) fn get_object(&mut self, key: &[u8]) -> Result<(Context, Vec<Vec<u8>>), Refusal> {
         let object = self.object(key)?;
         self.sibling_bytes = self.sibling_bytes.max(siblings::bytes(&object));
-        let values = self.values.read_all(key, &object)?;
+        let values = self.values.read_all(key, &object, self.scope.now_ms)?;
+        if values.is_empty() && !object.is_deleted() {
+            self.observe(self.row(key)?, Life::Expired)?;
+        }
         Ok((object.context().clone(), values))
     }
 
@@ -133,14 +147,21 @@ impl VnodeState {
             .range::<[u8], _>((Bound::Excluded(from), Bound::Unbounded))
             .take_while(|(at, _)| cursor::row(at).hash <= last);
         let mut rows = Rows {
-            values: values.then_some(&mut self.values),
+            read: |key: &[u8], object: &[u8], out: &mut Vec<u8>| match values {
+                true => self.values.read(key, object, self.scope.now_ms, out),
+                false => self.values.life(object, self.scope.now_ms),
+            },
             written: written.peekable(),
             reached: from.to_vec(),
             value: Vec::new(),
+            expired: Vec::new(),
             failed: None,
             visit,
         };
         let next = rows.page(&mut self.replica, last, limit)?;
+        for at in &rows.expired {
+            self.replica.saw_expired(cursor::row(at))?;
+        }
         match rows.failed {
             Some(error) => Err(error),
             None => Ok(next),
@@ -167,7 +188,7 @@ impl VnodeState {
     }
 
     /// The row of `key`, which must lie in the command's range.
-    fn row<'a>(&self, key: &'a [u8]) -> Result<RowKey<'a>, Refusal> {
+    pub(super) fn row<'a>(&self, key: &'a [u8]) -> Result<RowKey<'a>, Refusal> {
         let hash = self.placement.hash_of(key);
         self.check_place(hash, key)?;
         Ok(RowKey { hash, key })

@@ -291,12 +291,32 @@ impl VnodeTable {
 
     /// Does something with a vnode out of turn, if it is here. Whoever asks has the cell looked at afterwards.
     pub fn with<T>(&self, number: usize, act: impl FnOnce(&mut Vnode) -> T) -> Option<T> {
-        let mut vnode = self.lock(number)?.take_away()?;
+        let vnode = self.lock(number)?.take_away()?;
+        Some(self.lend(number, vnode, act))
+    }
+
+    /// The same for background work, which must not touch a vnode during a swap or a resize.
+    pub(crate) fn with_unreserved<T>(
+        &self,
+        number: usize,
+        act: impl FnOnce(&mut Vnode) -> T,
+    ) -> Option<T> {
+        let cell = self.lock(number).filter(|cell| !cell.is_reserved());
+        let vnode = cell.and_then(|mut cell| cell.take_away())?;
+        Some(self.lend(number, vnode, act))
+    }
+
+    fn lend<T>(
+        &self,
+        number: usize,
+        mut vnode: Box<Vnode>,
+        act: impl FnOnce(&mut Vnode) -> T,
+    ) -> T {
         let done = act(&mut vnode);
         if let Some(mut cell) = self.lock(number) {
             cell.put_back(vnode);
         }
-        Some(done)
+        done
     }
 
     /// Takes a vnode away for good, if it is there, after its guest was told why.

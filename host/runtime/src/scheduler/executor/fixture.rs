@@ -165,10 +165,7 @@ pub(crate) fn socket_pair() -> (TcpStream, TcpStream) {
 pub(crate) fn not_found(request: Box<Request>) -> Looked {
     let hash = request.hash;
     let held = [Held { hash, digest: 0 }].into();
-    Looked {
-        request,
-        held,
-    }
+    Looked { request, held }
 }
 
 /// Compiled once for all tests.

@@ -59,10 +59,7 @@ fn get(port: &mut TestPort, version: Option<u64>) {
         digest: version.map_or(0, digest),
     };
     let held = [held].into();
-    Replicator::on_keys_looked_up(
-        port,
-        [(Looked { request, held }, None)],
-    );
+    Replicator::on_keys_looked_up(port, [(Looked { request, held }, None)]);
     Replicator::process_answers(port);
 }
 
@@ -133,10 +130,7 @@ fn a_read_that_predates_a_resize_is_routed_again() {
     let mut request = port.command(GET);
     request.range = PartitionId::from_id(100);
     let held = [Held { hash: 0, digest: 0 }].into();
-    Replicator::on_keys_looked_up(
-        &mut port,
-        [(Looked { request, held }, None)],
-    );
+    Replicator::on_keys_looked_up(&mut port, [(Looked { request, held }, None)]);
     assert_eq!(port.retried.len(), 1);
     assert!(port.sent.is_empty() && port.replicator.is_idle());
 }

@@ -1,0 +1,62 @@
+//! Ranges of keys in the native store. Each fits into one page.
+
+use super::{Memory, ROWS, place, tag};
+use crate::bindings::vnode::host::ranges::Range;
+use crate::store::{Projection, Row};
+use crate::{Error, Result};
+
+pub(crate) fn read_range(
+    range: &Range,
+    limit: u32,
+    projection: Projection,
+) -> Result<(Vec<Row>, Option<Range>)> {
+    ROWS.with_borrow(|memory| {
+        let row = |key: Vec<u8>| {
+            let value = (projection == Projection::Rows).then(|| memory.get(&key));
+            let value = value.flatten().unwrap_or_default();
+            Row { key, value }
+        };
+        Ok((
+            memory.keys(range, limit)?.into_iter().map(row).collect(),
+            None,
+        ))
+    })
+}
+
+pub(crate) fn delete_range(range: &Range, limit: u32) -> Result<(u32, Option<Range>)> {
+    ROWS.with_borrow(Memory::check_writable)?;
+    let mut count = 0;
+    for key in ROWS.with_borrow(|memory| memory.keys(range, limit))? {
+        count += u32::from(super::delete(&key)?);
+    }
+    Ok((count, None))
+}
+
+impl Memory {
+    fn keys(&self, range: &Range, limit: u32) -> Result<Vec<Vec<u8>>> {
+        let Range {
+            prefix,
+            start,
+            end,
+            reverse,
+        } = range;
+        if tag(prefix).is_none() {
+            let prefix = String::from_utf8_lossy(prefix);
+            let why = format!("the prefix {prefix:?} of a range must contain a whole {{tag}}");
+            return Err(Error::err(why));
+        }
+        self.reach(prefix)?;
+        let places = self.rows.range(place(prefix)..).map(|(place, _)| place);
+        let mut keys: Vec<_> = places
+            .take_while(|(_, key)| key.starts_with(prefix))
+            .filter(|place| self.life(place).is_some())
+            .map(|(_, key)| key)
+            .filter(|key| start.as_ref().is_none_or(|start| *key >= start))
+            .filter(|key| end.as_ref().is_none_or(|end| *key < end))
+            .collect();
+        if *reverse {
+            keys.reverse();
+        }
+        Ok(keys.into_iter().take(limit as usize).cloned().collect())
+    }
+}

@@ -1,0 +1,121 @@
+//! The rows of one `{tag}` in the order of their keys.
+
+use crate::Result;
+use crate::bindings::vnode::host::ranges as wit;
+use crate::store::{Projection, Row, beyond_frame, rows};
+
+/// Keys with one prefix, which must contain a whole `{tag}`. They compare byte by byte, so pad
+/// numbers with zeros or store them big-endian.
+///
+/// Reading costs one seek plus the rows that are passed, however many the tag has.
+///
+/// ```
+/// use guest_sdk::store::{self, Range};
+///
+/// for n in 1..=5 {
+///     store::put(format!("{{lobby}}message:{n:04}"), "hello")?;
+/// }
+/// let messages = Range::prefix("{lobby}message:");
+/// let newest = messages.clone().reverse().limit(2).keys()?;
+/// assert_eq!(newest, [b"{lobby}message:0005", b"{lobby}message:0004"]);
+/// assert_eq!(messages.below("{lobby}message:0004").delete()?, 3);
+/// # Ok::<(), guest_sdk::Error>(())
+/// ```
+#[derive(Clone, Debug)]
+#[must_use = "a range does nothing until it is read or deleted"]
+pub struct Range {
+    keys: wit::Range,
+    limit: u32,
+}
+
+impl Range {
+    /// All keys that start with `prefix`, lowest first.
+    pub fn prefix(prefix: impl AsRef<[u8]>) -> Range {
+        let keys = wit::Range {
+            prefix: prefix.as_ref().to_vec(),
+            start: None,
+            end: None,
+            reverse: false,
+        };
+        let limit = u32::MAX;
+        Range { keys, limit }
+    }
+
+    /// Only `key` and higher keys. Bounds are whole keys, prefix included.
+    pub fn at_least(mut self, key: impl AsRef<[u8]>) -> Range {
+        self.keys.start = Some(key.as_ref().to_vec());
+        self
+    }
+
+    /// Only keys higher than `key`.
+    pub fn above(self, key: impl AsRef<[u8]>) -> Range {
+        self.at_least([key.as_ref(), &[0]].concat())
+    }
+
+    /// Only keys lower than `key`.
+    pub fn below(mut self, key: impl AsRef<[u8]>) -> Range {
+        self.keys.end = Some(key.as_ref().to_vec());
+        self
+    }
+
+    /// Only `key` and lower keys.
+    pub fn at_most(self, key: impl AsRef<[u8]>) -> Range {
+        self.below([key.as_ref(), &[0]].concat())
+    }
+
+    /// Highest key first.
+    pub fn reverse(mut self) -> Range {
+        self.keys.reverse = true;
+        self
+    }
+
+    /// Only the first `rows` rows. Without a limit, all must fit into the command's time and memory.
+    pub fn limit(mut self, rows: u32) -> Range {
+        self.limit = rows;
+        self
+    }
+
+    /// The keys with their values.
+    pub fn rows(self) -> Result<Vec<Row>> {
+        self.read(Projection::Rows)
+    }
+
+    /// The keys alone.
+    pub fn keys(self) -> Result<Vec<Vec<u8>>> {
+        let rows = self.read(Projection::Keys)?;
+        Ok(rows.into_iter().map(|row| row.key).collect())
+    }
+
+    /// Deletes the rows, and returns how many there were.
+    pub fn delete(self) -> Result<u32> {
+        self.for_each_page(rows::delete_range)
+    }
+
+    fn read(self, projection: Projection) -> Result<Vec<Row>> {
+        let mut all = Vec::new();
+        self.for_each_page(|keys, limit| {
+            let (page, rest) = rows::read_range(keys, limit, projection)?;
+            let count = u32::try_from(page.len()).unwrap_or(limit);
+            all.extend(page);
+            Ok((count, rest))
+        })?;
+        Ok(all)
+    }
+
+    /// Calls `page` with what is left of the keys and of the limit. Returns the number of rows.
+    fn for_each_page(
+        self,
+        mut page: impl FnMut(&wit::Range, u32) -> Result<(u32, Option<wit::Range>)>,
+    ) -> Result<u32> {
+        beyond_frame()?;
+        let (mut keys, mut done) = (self.keys, 0);
+        loop {
+            let (count, rest) = page(&keys, self.limit - done)?;
+            done += count;
+            match rest {
+                Some(rest) if done < self.limit => keys = rest,
+                _ => return Ok(done),
+            }
+        }
+    }
+}

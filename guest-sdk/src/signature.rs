@@ -1,0 +1,227 @@
+//! Derives a [`CommandSpec`] from a function's signature, while the guest compiles.
+
+use crate::CommandSpec;
+use crate::args::Count;
+
+/// Defines commands as methods, and derives their names, arity, keys and syntax from the signatures.
+///
+/// Each method has a line of documentation, which becomes its summary, and then its kind:
+/// `#[read]`, `#[write]`, `#[each]` or `#[any]`. Options of [`CommandSpec`] follow in parentheses,
+/// as in `#[write(blind)]` and `#[read(sum)]`. [`args`](crate::args) lists the parameter types, and
+/// the result is anything that converts to a [`Reply`](crate::Reply).
+///
+/// The type gets the constant `SPECS` and the method `dispatch`:
+///
+/// ```
+/// use guest_sdk::args::Key;
+/// use guest_sdk::prelude::*;
+///
+/// #[derive(Default)]
+/// struct Scores;
+///
+/// guest_sdk::commands! {
+///     impl Scores {
+///         /// Add to a score
+///         #[write]
+///         fn add(&mut self, player: Key, points: Option<i64>) -> Result<i64> {
+///             let score = store::get_int(player)?.saturating_add(points.unwrap_or(1));
+///             store::put(player, score.to_string())?;
+///             Ok(score)
+///         }
+///     }
+/// }
+///
+/// impl Vnode for Scores {
+///     const NAME: &'static str = "scores";
+///     const CONSISTENCY: Consistency = Consistency::Strong;
+///     const COMMANDS: &'static [CommandSpec] = Self::SPECS;
+///
+///     fn handle(&mut self, command: &Command) -> Result<Reply> {
+///         self.dispatch(command)
+///     }
+/// }
+///
+/// let spec = write("ADD").arity(-2).key(1).syntax("player [points]").summary("Add to a score");
+/// assert_eq!(Scores::SPECS, [spec]);
+/// ```
+///
+/// A signature that a client could not fill is a compile error:
+///
+/// ```compile_fail
+/// # use guest_sdk::{args::Key, prelude::*};
+/// # struct Scores;
+/// guest_sdk::commands! {
+///     impl Scores {
+///         /// A required word after an optional one
+///         #[write]
+///         fn add(&mut self, _points: Option<i64>, _player: Key) -> Result<i64> { Ok(0) }
+///     }
+/// }
+/// ```
+#[macro_export]
+macro_rules! commands {
+    (impl $vnode:ty {$(
+        $(#[$($attribute:tt)*])+
+        fn $name:ident(&mut $this:ident $(, $arg:ident: $type:ty)* $(,)?) -> $result:ty $body:block
+    )+}) => {
+        impl $vnode {
+            /// The commands that `dispatch` handles.
+            pub(crate) const SPECS: &'static [$crate::CommandSpec] = &[$({
+                use $crate::args::Arg;
+                use $crate::signature::{Parameter, Text};
+
+                const PARAMETERS: &[Parameter] = &[$(Parameter {
+                    name: stringify!($arg),
+                    count: <$type as Arg<'_>>::COUNT,
+                    is_key: <$type as Arg<'_>>::IS_KEY,
+                }),*];
+                const NAME: &Text = &Text::name(stringify!($name));
+                const SYNTAX: &Text = &Text::syntax(PARAMETERS);
+                let spec = $crate::commands!(@spec NAME.as_str(); $([$($attribute)*])+);
+                $crate::signature::with_words(spec, PARAMETERS).syntax(SYNTAX.as_str())
+            }),+];
+
+            /// Parses a command's words and calls its method.
+            pub(crate) fn dispatch(&mut self, command: &$crate::Command) -> $crate::Result<$crate::Reply> {
+                let args = &mut $crate::args::Args::of(command);
+                $(if command.name().eq_ignore_ascii_case($crate::signature::unraw(stringify!($name))) {
+                    $(let $arg = $crate::args::Arg::take(args)?;)*
+                    args.finish()?;
+                    return self.$name($($arg),*).map(::std::convert::Into::into);
+                })+
+                command.unknown()
+            }
+
+            $(fn $name(&mut $this $(, $arg: $type)*) -> $result $body)+
+        }
+    };
+    (@spec $name:expr; [doc = $summary:literal] $($rest:tt)+) => {
+        $crate::commands!(@spec $name; $($rest)+).summary($summary.trim_ascii())
+    };
+    (@spec $name:expr; [$kind:ident $(($($option:ident),* $(,)?))?]) => {
+        $crate::$kind($name)$($(.$option())*)?
+    };
+    (@spec $($other:tt)*) => {
+        compile_error!("a command needs #[read], #[write], #[each] or #[any] after its documentation")
+    };
+}
+
+/// One parameter of a command's method.
+#[derive(Clone, Copy, Debug)]
+pub struct Parameter {
+    /// Its name.
+    pub name: &'static str,
+    /// How many words it takes.
+    pub count: Count,
+    /// Whether they are keys.
+    pub is_key: bool,
+}
+
+/// `spec` with the arity and the keys of these parameters.
+pub const fn with_words(mut spec: CommandSpec, mut parameters: &[Parameter]) -> CommandSpec {
+    let (mut position, mut required, mut previous) = (0_i32, 1, Count::One);
+    while let [parameter, rest @ ..] = parameters {
+        parameters = rest;
+        match (previous, parameter.count) {
+            (_, Count::Zero) => continue,
+            (_, count) => assert!(
+                matches!(
+                    (previous, count),
+                    (Count::One, _) | (Count::Optional, Count::Optional)
+                ),
+                "only an Option may follow an Option parameter, and nothing may follow a Vec"
+            ),
+        }
+        (position, previous) = (position + 1, parameter.count);
+        required += !matches!(previous, Count::Optional) as i32;
+        if parameter.is_key {
+            let first = match spec.keys {
+                Some(keys) => {
+                    assert!(
+                        keys.last + 1 == position,
+                        "the Key parameters must be adjacent"
+                    );
+                    keys.first
+                }
+                None => position.unsigned_abs(),
+            };
+            let last = if matches!(previous, Count::Many) {
+                -1
+            } else {
+                position
+            };
+            spec = spec.keys(first, last, 1);
+        }
+    }
+    spec.arity(if matches!(previous, Count::One) {
+        required
+    } else {
+        -required
+    })
+}
+
+/// An identifier without `r#`.
+pub const fn unraw(name: &str) -> &str {
+    match name.as_bytes() {
+        [b'r', b'#', ..] => name.split_at(2).1,
+        _ => name,
+    }
+}
+
+/// A short text that is built at compile time.
+#[derive(Debug)]
+pub struct Text {
+    bytes: [u8; 160],
+    len: usize,
+}
+
+impl Text {
+    const EMPTY: Text = Text {
+        bytes: [0; 160],
+        len: 0,
+    };
+
+    /// The name of the command of a method.
+    pub const fn name(method: &str) -> Text {
+        let mut text = Text::EMPTY.and(unraw(method));
+        text.bytes.make_ascii_uppercase();
+        text
+    }
+
+    /// The parameters as in Redis's documentation.
+    pub const fn syntax(mut parameters: &[Parameter]) -> Text {
+        let mut text = Text::EMPTY;
+        while let [parameter, rest @ ..] = parameters {
+            let (gap, name) = (if text.len > 0 { " " } else { "" }, unraw(parameter.name));
+            text = match parameter.count {
+                Count::Zero => text,
+                Count::One => text.and(gap).and(name),
+                Count::Optional => text.and(gap).and("[").and(name).and("]"),
+                Count::Many => text.and(gap).and(name).and(" [").and(name).and(" ...]"),
+            };
+            parameters = rest;
+        }
+        text
+    }
+
+    /// The text so far.
+    pub const fn as_str(&self) -> &str {
+        match str::from_utf8(self.bytes.split_at(self.len).0) {
+            Ok(text) => text,
+            Err(_) => "",
+        }
+    }
+
+    const fn and(mut self, more: &str) -> Text {
+        let free = self.bytes.split_at_mut(self.len).1;
+        assert!(
+            more.len() <= free.len(),
+            "a command's syntax has 160 bytes at most"
+        );
+        free.split_at_mut(more.len())
+            .0
+            .copy_from_slice(more.as_bytes());
+        self.len += more.len();
+        self
+    }
+}

@@ -1,0 +1,101 @@
+//! Commands derived from signatures, and the test kit's treatment of several keys.
+
+use guest_sdk::args::Key;
+use guest_sdk::prelude::*;
+use guest_sdk::store::Range;
+use guest_sdk::testing::TestVnode;
+
+#[derive(Default)]
+struct Notes;
+
+guest_sdk::commands! {
+    impl Notes {
+        /// Store a note
+        ///
+        /// This line is not in the summary.
+        #[write(blind)]
+        fn note(&mut self, book: Key, command: &Command, id: u32, text: Option<&str>) -> Result<bool> {
+            store::put(book.row(format!("{id:03}"))?, text.unwrap_or(command.name()))?;
+            Ok(true)
+        }
+
+        /// The notes between two ids, last first
+        #[read]
+        fn r#in(&mut self, book: Key, above: &str, most: &str) -> Result<Reply> {
+            let range = Range::prefix(book.row("")?).above(book.row(above)?);
+            let rows = range.at_most(book.row(most)?).reverse().rows()?;
+            Ok(Reply::array(rows.into_iter().map(|row| row.value)))
+        }
+
+        /// Mark keys, except `bad`
+        #[write(sum)]
+        fn mark(&mut self, weight: i64, key: Vec<Key>) -> Result<i64> {
+            match key[..] {
+                [Key(b"bad")] => Err("bad key".into()),
+                [key] => store::put(key, "marked").map(|()| weight),
+                _ => Err("the command was not split".into()),
+            }
+        }
+    }
+}
+
+impl Vnode for Notes {
+    const NAME: &'static str = "notes";
+    const CONSISTENCY: Consistency = Consistency::Strong;
+    const COMMANDS: &'static [CommandSpec] = Self::SPECS;
+
+    fn handle(&mut self, command: &Command) -> Result<Reply> {
+        self.dispatch(command)
+    }
+}
+
+#[test]
+fn a_signature_gives_the_declaration() {
+    let note = write("NOTE")
+        .arity(-3)
+        .key(1)
+        .blind()
+        .syntax("book id [text]");
+    let between = read("IN").arity(4).key(1).syntax("book above most");
+    let mark = write("MARK").arity(-3).keys(2, -1, 1).sum();
+    let expected = [
+        note.summary("Store a note"),
+        between.summary("The notes between two ids, last first"),
+        mark.syntax("weight key [key ...]")
+            .summary("Mark keys, except `bad`"),
+    ];
+    assert_eq!(Notes::SPECS, expected);
+}
+
+#[test]
+fn words_become_parameters_or_errors() -> Result<()> {
+    let mut notes = TestVnode::<Notes>::new();
+    for line in [
+        "NOTE b 1 one",
+        "NOTE b 2 two",
+        "NOTE b 3",
+        "NOTE b 4 four",
+        "NOTE c 2 other",
+    ] {
+        notes.call(line)?;
+    }
+    assert_eq!(notes.call("IN b 001 003")?, Reply::array(["NOTE", "two"]));
+    assert_eq!(notes.call("NOTE b -1"), Err(Error::not_an_integer()));
+    let too_many = Error::err("wrong number of arguments for 'note' command");
+    assert_eq!(notes.call("NOTE b 1 one more"), Err(too_many));
+    let no_tag = Error::err("the key must not be empty or contain braces");
+    assert_eq!(notes.call("NOTE {b} 1"), Err(no_tag));
+    Ok(())
+}
+
+#[test]
+fn each_key_of_an_aggregate_is_a_transaction_of_its_own() -> Result<()> {
+    let mut notes = TestVnode::<Notes>::new();
+    assert_eq!(notes.call("MARK 5 a b")?, Reply::int(10));
+    assert_eq!(notes.call("MARK 5 c bad d"), Err("bad key".into()));
+    assert_eq!(
+        Vec::from_iter(notes.rows().into_keys()),
+        [b"a", b"b", b"c", b"d"]
+    );
+    Ok(())
+}

@@ -1,0 +1,244 @@
+//! Values with a deadline, and what a reader sees of an object at a given time.
+//!
+//! A deadline is fixed for its dot, so merges and digests ignore it and never read a clock. It is
+//! stored in front of the value, under a schema number that is reserved for this:
+//!
+//! ```text
+//! deadline:u64  0:u8  schema:u32  value     (big-endian)
+//! deadline:u64  1:u8                        (emptied after the deadline)
+//! ```
+//!
+//! Of two forms of one write, a merge keeps the larger bytes: the emptied form, or else the later
+//! schema. An emptied version is its own tombstone, and still hides older siblings.
+
+use std::borrow::Cow;
+
+use super::{FIRST_SCHEMA, Object, ObjectRef, VersionRef};
+
+/// An arbitrary number, far from any that a guest would choose.
+const EXPIRING: u32 = 0xE791_7ED5;
+const FULL: u8 = 0;
+const EMPTIED: u8 = 1;
+
+/// What a version holds, with its deadline taken apart from its value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Content<'a> {
+    /// The schema of the value, as the guest numbers it.
+    pub schema: u32,
+    /// `None` for a tombstone and for an emptied version.
+    pub value: Option<&'a [u8]>,
+    /// When it expires, in milliseconds since 1970.
+    pub deadline_ms: Option<u64>,
+}
+
+/// What a reader sees of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Life {
+    /// It was deleted or never written.
+    Absent,
+    /// It has no value because a deadline has passed.
+    Expired,
+    /// It has a value, until this deadline if there is one.
+    Until(Option<u64>),
+}
+
+impl<'a> Content<'a> {
+    /// Whether its deadline has passed. An emptied version has expired by every clock.
+    #[inline]
+    #[must_use]
+    pub fn has_expired(&self, now_ms: u64) -> bool {
+        self.deadline_ms
+            .is_some_and(|deadline| deadline <= now_ms || self.value.is_none())
+    }
+
+    /// The schema and value of a version with this content.
+    #[inline]
+    #[must_use]
+    pub fn encode(&self) -> (u32, Option<Cow<'a, [u8]>>) {
+        let Some(deadline) = self.deadline_ms.map(u64::to_be_bytes) else {
+            return (self.schema, self.value.map(Cow::Borrowed));
+        };
+        let bytes = match self.value {
+            Some(value) => [&deadline, &[FULL][..], &self.schema.to_be_bytes(), value].concat(),
+            None => [&deadline, &[EMPTIED][..]].concat(),
+        };
+        (EXPIRING, Some(Cow::Owned(bytes)))
+    }
+
+    fn decode(bytes: &'a [u8]) -> Option<Content<'a>> {
+        let (deadline, rest) = bytes.split_first_chunk()?;
+        let (schema, value) = match rest.split_first()? {
+            (&FULL, rest) => {
+                let (schema, value) = rest.split_first_chunk()?;
+                (u32::from_be_bytes(*schema), Some(value))
+            }
+            (&EMPTIED, []) => (FIRST_SCHEMA, None),
+            _ => return None,
+        };
+        Some(Content {
+            schema,
+            value,
+            deadline_ms: Some(u64::from_be_bytes(*deadline)),
+        })
+    }
+}
+
+impl<'a> VersionRef<'a> {
+    /// Its value, schema and deadline.
+    #[inline]
+    #[must_use]
+    pub fn content(&self) -> Content<'a> {
+        let expiring = self.value.filter(|_| self.schema == EXPIRING);
+        expiring.and_then(Content::decode).unwrap_or(Content {
+            schema: self.schema,
+            value: self.value,
+            deadline_ms: None,
+        })
+    }
+}
+
+impl ObjectRef<'_> {
+    /// What a reader sees at `now_ms`. If it `merges` siblings, the key lasts as long as any of
+    /// them. Otherwise the latest one decides, so that an older one does not reappear.
+    #[must_use]
+    pub fn life(&self, now_ms: u64, merges: bool) -> Life {
+        let written = self.versions().filter(|version| version.value.is_some());
+        let decisive = match merges {
+            true => written.map(|version| version.content()).max_by_key(|one| {
+                (
+                    !one.has_expired(now_ms),
+                    one.deadline_ms.unwrap_or(u64::MAX),
+                )
+            }),
+            false => written
+                .max_by_key(|version| (version.hlc, version.dot))
+                .map(|version| version.content()),
+        };
+        match decisive {
+            None => Life::Absent,
+            Some(content) if content.has_expired(now_ms) => Life::Expired,
+            Some(content) => Life::Until(content.deadline_ms),
+        }
+    }
+
+    /// The deadlines of the values that have not been emptied.
+    #[inline]
+    pub fn deadlines(&self) -> impl Iterator<Item = u64> {
+        let contents = self.versions().map(|version| version.content());
+        contents.filter_map(|content| content.value.and(content.deadline_ms))
+    }
+
+    /// Since when the object has had no value, or `None` if it still stores one.
+    #[must_use]
+    pub fn dead_since_ms(&self) -> Option<u64> {
+        let deadlines = self.versions().filter_map(|one| one.content().deadline_ms);
+        self.is_deleted()
+            .then(|| deadlines.fold(self.hlc().millis(), u64::max))
+    }
+}
+
+impl Object {
+    /// Drops the bytes of the values that have expired by `now_ms`. The digest stays the same.
+    pub fn empty_expired(&mut self, now_ms: u64) {
+        for version in &mut self.versions {
+            let content = version.as_ref().content();
+            if content.has_expired(now_ms) {
+                let emptied = Content {
+                    value: None,
+                    ..content
+                };
+                version.value = emptied.encode().1.map(Cow::into_owned);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::super::{Actor, Context, Dot, Hlc};
+    use super::*;
+
+    /// Concurrent values with these deadlines, oldest first.
+    fn siblings(deadlines: &[Option<u64>]) -> Object {
+        let mut object = Object::default();
+        for (nth, deadline_ms) in (1..).zip(deadlines.iter().copied()) {
+            let content = Content {
+                schema: 7,
+                value: Some(b"v"),
+                deadline_ms,
+            };
+            let (schema, value) = content.encode();
+            let (actor, value) = (Actor(nth), value.map(Cow::into_owned));
+            let dot = Dot { actor, seq: 1 };
+            let written = object.put(&Context::default(), dot, Hlc(nth), (schema, value));
+            written.unwrap();
+        }
+        object
+    }
+
+    fn view<T>(object: &Object, look: impl FnOnce(ObjectRef<'_>) -> T) -> T {
+        let mut bytes = Vec::new();
+        object.encode(&mut bytes);
+        look(ObjectRef::parse(&bytes).unwrap())
+    }
+
+    #[test]
+    fn the_stored_forms_are_frozen() {
+        let mut object = siblings(&[Some(0x0102)]);
+        let stored = |object: &Object| {
+            let version = &object.versions()[0];
+            (version.schema, version.value.clone().unwrap())
+        };
+        let full = b"\0\0\0\0\0\0\x01\x02\0\0\0\0\x07v";
+        assert_eq!(stored(&object), (0xE791_7ED5, full.to_vec()));
+        object.empty_expired(0x0102);
+        let emptied = b"\0\0\0\0\0\0\x01\x02\x01";
+        assert_eq!(stored(&object), (0xE791_7ED5, emptied.to_vec()));
+        assert_eq!(view(&object, |one| one.dead_since_ms()), Some(0x0102));
+    }
+
+    #[test]
+    fn an_expired_value_hides_older_siblings_unless_they_are_merged() {
+        let object = siblings(&[None, Some(10)]);
+        let life = |now_ms, merges| view(&object, |object| object.life(now_ms, merges));
+        assert_eq!(life(9, false), Life::Until(Some(10)));
+        assert_eq!(life(10, false), Life::Expired);
+        assert_eq!(life(10, true), Life::Until(None));
+    }
+
+    #[test]
+    fn a_migration_keeps_the_deadline_and_wins_a_merge() {
+        let mut object = siblings(&[Some(10)]);
+        let migrated = object.clone().map_values(|schema, value| {
+            assert_eq!((schema, &value[..]), (7, &b"v"[..]));
+            (8, b"a".to_vec())
+        });
+        object.merge(migrated);
+        let content = object.versions()[0].as_ref().content();
+        assert_eq!((content.schema, content.deadline_ms), (8, Some(10)));
+    }
+
+    proptest! {
+        #[test]
+        fn emptying_changes_no_digest_and_no_later_read_and_survives_merges(
+            deadlines in prop::collection::vec(prop::option::of(0..9_u64), 0..4),
+            swept_ms in 0..9_u64,
+            later_ms in 0..9_u64,
+            merges: bool,
+        ) {
+            let full = siblings(&deadlines);
+            let mut emptied = full.clone();
+            emptied.empty_expired(swept_ms);
+            let seen = |one: ObjectRef<'_>| (one.digest(), one.life(swept_ms + later_ms, merges));
+            prop_assert_eq!(view(&emptied, seen), view(&full, seen));
+            let has_value = deadlines.iter().any(|one| one.is_none_or(|ms| ms > swept_ms));
+            prop_assert_eq!(emptied.is_deleted(), !has_value);
+            for (mut ours, theirs) in [(full.clone(), &emptied), (emptied.clone(), &full)] {
+                ours.merge(theirs.clone());
+                prop_assert_eq!(&ours, &emptied);
+            }
+        }
+    }
+}

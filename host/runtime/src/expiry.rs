@@ -1,0 +1,97 @@
+//! Frees expired rows in the background, whether or not anybody reads them.
+//!
+//! Each replica reports its earliest deadline to its service's schedule, and a due partition is
+//! scanned in steps. Deadlines are not indexed, so each partition is also scanned once after a start.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use vnode::request::Replies;
+use vnode::service::Service;
+use vnode_ring::PartitionId;
+use vnode_store::Page;
+
+use crate::blocking::run_blocking;
+use crate::{Runtime, strong};
+
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// A causal replica keeps a value for so long past its deadline, in case its own clock is ahead.
+const SKEW_MARGIN_MS: u64 = 5_000;
+/// The delay for a vnode that is busy, or that is not the primary of its strong range.
+const RETRY_AFTER_MS: u64 = 3_000;
+/// The pause after a step, as a multiple of its duration. Sweeps take a tenth of a core at most.
+const PAUSE_FACTOR: u32 = 9;
+
+/// Sweeps the partitions that are due, for as long as the node runs.
+pub async fn sweep(runtime: Arc<Runtime>) {
+    let mut surveyed = BTreeSet::new();
+    loop {
+        sleep(CHECK_EVERY).await;
+        for service in runtime.services() {
+            if !surveyed.contains(&service.index) && uses_expiry(&runtime, service) {
+                surveyed.insert(service.index);
+                for partition in runtime.ring_size().partitions() {
+                    service.expiry.add(partition, 0);
+                }
+            }
+            for partition in service.expiry.take_due(expired_by(&runtime, service)) {
+                sweep_partition(&runtime, service, partition).await;
+            }
+        }
+    }
+}
+
+fn uses_expiry(runtime: &Runtime, service: &Service) -> bool {
+    let commands = runtime.registry.command_table();
+    let version = commands.guest_version(service.index.into());
+    version.is_some_and(|version| version.guest.uses_expiry())
+}
+
+/// The latest deadline whose rows may be freed now.
+fn expired_by(runtime: &Runtime, service: &Service) -> u64 {
+    let margin = if service.is_strong() {
+        0
+    } else {
+        SKEW_MARGIN_MS
+    };
+    runtime.clock.now_ms().saturating_sub(margin)
+}
+
+async fn sweep_partition(runtime: &Arc<Runtime>, service: &Service, partition: PartitionId) {
+    let cell = runtime.scheduler.cell(service.index.into(), partition);
+    loop {
+        let (now_ms, shared) = (expired_by(runtime, service), Arc::clone(runtime));
+        let stepped = run_blocking(move || step(&shared, cell, now_ms)).await;
+        let (page, took) = stepped.unwrap_or_default();
+        sleep(took * PAUSE_FACTOR).await;
+        match page {
+            Some(Page::More) => {}
+            Some(Page::Last) => return,
+            None => {
+                let view = runtime.view();
+                if view.ring().size().contains(partition) || view.map().resize().is_some() {
+                    service.expiry.add(partition, now_ms + RETRY_AFTER_MS);
+                }
+                return;
+            }
+        }
+    }
+}
+
+/// Blocks.
+fn step(runtime: &Runtime, cell: usize, now_ms: u64) -> (Option<Page>, Duration) {
+    let (begun, mut replies) = (Instant::now(), Replies::default());
+    let cells = runtime.scheduler.cells();
+    let page = cells.with_unreserved(cell, |vnode| {
+        let page = vnode.sweep_expired(now_ms, &mut replies);
+        if !replies.is_empty() {
+            // Before the vnode is back, so that its next messages cannot overtake these.
+            strong::deliver(runtime, cell, replies);
+        }
+        page
+    });
+    runtime.scheduler.wake(cell);
+    (page.flatten(), begun.elapsed())
+}

@@ -1,0 +1,43 @@
+//! Merges the layers of a partition on disk into one ordered sequence of rows.
+
+use std::cmp::Ordering;
+use std::ops::ControlFlow;
+
+use super::tables::{self, Cursor};
+use super::{Page, RowKey, StoreError};
+
+/// A row of one layer. Without an object, it hides the same row in older layers.
+type Layered<'a> = (RowKey<'a>, Option<&'a [u8]>);
+
+/// Visits the newest form of each row of the active rows, the frozen rows and the tables, which all
+/// come in `order`. Returns what the visitor stopped with, or `None` once all layers have ended.
+pub(super) fn visit<'a>(
+    active: impl Iterator<Item = Layered<'a>>,
+    frozen: impl Iterator<Item = Layered<'a>>,
+    mut tables: Option<Cursor<'_>>,
+    order: impl Fn(RowKey<'_>, RowKey<'_>) -> Ordering,
+    mut visit: impl FnMut(RowKey<'_>, Option<&[u8]>) -> ControlFlow<Page>,
+) -> Result<Option<Page>, StoreError> {
+    let (mut active, mut frozen) = (active.peekable(), frozen.peekable());
+    let mut next_stored = || tables.as_mut().map_or(Ok(None), Cursor::next);
+    let mut table = next_stored()?;
+    loop {
+        let stored = table
+            .as_ref()
+            .and_then(|(key, object)| Some((tables::decode_key(key)?, Some(&**object))));
+        let heads = [active.peek().copied(), frozen.peek().copied(), stored];
+        // The first of equal rows is the newest: `min_by` keeps it.
+        let newest = heads.into_iter().flatten().min_by(|a, b| order(a.0, b.0));
+        let Some((row, object)) = newest else {
+            return Ok(None);
+        };
+        if let ControlFlow::Break(page) = visit(row, object) {
+            return Ok(Some(page));
+        }
+        active.next_if(|(other, _)| *other == row);
+        frozen.next_if(|(other, _)| *other == row);
+        if stored.is_some_and(|(other, _)| other == row) {
+            table = next_stored()?;
+        }
+    }
+}

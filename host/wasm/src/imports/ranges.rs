@@ -1,0 +1,43 @@
+//! The `ranges` interface of the contract.
+
+use super::contract::ranges::{self as wit, Page, Range};
+use super::{Answer, Projection, Row};
+use crate::Refusal;
+use crate::state::{KeyRange, VnodeState};
+
+impl wit::Host for VnodeState {
+    fn read(&mut self, range: Range, limit: u32, projection: Projection) -> Answer<Page> {
+        self.answer(|state| {
+            let (keys, values) = (range.check(state)?, projection == Projection::Rows);
+            let (rows, rest) = state.read_range(&keys, limit as usize, values)?;
+            let rows = rows.into_iter().map(|(key, value)| Row { key, value });
+            Ok(Page {
+                rows: rows.collect(),
+                rest: rest.map(|rest| range.narrowed(rest)),
+            })
+        })
+    }
+
+    fn delete(&mut self, range: Range, limit: u32) -> Answer<(u32, Option<Range>)> {
+        self.answer(|state| {
+            let (count, rest) = state.delete_range(&range.check(state)?, limit as usize)?;
+            let count = u32::try_from(count).unwrap_or(limit);
+            Ok((count, rest.map(|rest| range.narrowed(rest))))
+        })
+    }
+}
+
+impl Range {
+    fn check(&self, state: &VnodeState) -> Result<KeyRange, Refusal> {
+        let bounds = (self.start.as_deref(), self.end.as_deref());
+        state.key_range(&self.prefix, bounds, self.reverse)
+    }
+
+    fn narrowed(self, to: KeyRange) -> Range {
+        Range {
+            start: Some(to.start),
+            end: Some(to.end),
+            ..self
+        }
+    }
+}

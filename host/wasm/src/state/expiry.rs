@@ -1,0 +1,130 @@
+//! How long the values of a command last, and what its reads make of deadlines.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use vnode_replica::cursor;
+use vnode_ring::{Content, Life, ObjectRef};
+use vnode_store::{KEY_BYTES_MAX, RowKey};
+
+use super::VnodeState;
+use crate::Refusal;
+use crate::values::Stored;
+
+/// How long a written value lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lifetime {
+    /// Until it is replaced or deleted.
+    Unlimited,
+    /// Until this deadline, in milliseconds since 1970.
+    Until(u64),
+    /// As long as the value that it replaces.
+    Unchanged,
+}
+
+/// The lifetimes of the written keys that do not have an unlimited one.
+pub type Lifetimes = BTreeMap<Vec<u8>, Lifetime>;
+
+impl VnodeState {
+    /// Sets the time by which reads test deadlines, until the next command begins.
+    #[inline]
+    pub fn set_time(&mut self, now_ms: u64) {
+        self.scope.now_ms = now_ms;
+    }
+
+    /// The deadline of `key`, if it has a value that expires.
+    pub(crate) fn deadline(&mut self, key: &[u8]) -> Result<Option<u64>, Refusal> {
+        if key.len() > KEY_BYTES_MAX {
+            return Ok(None);
+        }
+        let row = self.row(key)?;
+        self.deadline_of(row)
+    }
+
+    /// The same for a row, with the writes that are not committed yet.
+    pub fn deadline_of(&mut self, row: RowKey<'_>) -> Result<Option<u64>, Refusal> {
+        Ok(match self.life(row)? {
+            Life::Until(deadline_ms) => deadline_ms,
+            Life::Absent | Life::Expired => None,
+        })
+    }
+
+    /// Whether a row's value has expired. Deleting it writes no tombstone, which could win against
+    /// a renewal on another replica.
+    pub(super) fn has_expired(&mut self, row: RowKey<'_>) -> Result<bool, Refusal> {
+        Ok(self.life(row)? == Life::Expired)
+    }
+
+    /// What the running command sees of a row, without reading its value.
+    fn life(&mut self, row: RowKey<'_>) -> Result<Life, Refusal> {
+        let object = match self.writes.get(&cursor::encode(row.hash, row.key)) {
+            Some(write) => Some(write.object.as_slice()),
+            None => self.replica.get_staged(row)?,
+        };
+        let life = match object {
+            Some(object) => self.values.life(object, self.scope.now_ms)?,
+            None => Life::Absent,
+        };
+        self.observe(row, life)?;
+        Ok(life)
+    }
+
+    /// Records what a read has found. Returns whether that is a value.
+    #[inline]
+    pub(super) fn observe(&mut self, row: RowKey<'_>, life: Life) -> Result<bool, Refusal> {
+        if life == Life::Expired {
+            self.replica.saw_expired(row)?;
+        }
+        Ok(matches!(life, Life::Until(_)))
+    }
+
+    /// The schema and bytes to store for a write; no bytes for a delete.
+    #[inline]
+    pub(super) fn encode_write<'a>(
+        &mut self,
+        row: RowKey<'_>,
+        value: Option<&'a [u8]>,
+        lifetime: Lifetime,
+    ) -> Result<Stored<'a>, Refusal> {
+        let deadline_ms = match lifetime {
+            Lifetime::Unlimited => None,
+            Lifetime::Until(_) if !self.values.allows_deadlines() => {
+                return Err(Refusal::ExpiryUnavailable);
+            }
+            Lifetime::Until(deadline_ms) => Some(deadline_ms),
+            Lifetime::Unchanged => self.deadline_of(row)?,
+        };
+        let value = value.filter(|_| deadline_ms.is_none_or(|ms| ms > self.scope.now_ms));
+        let (schema, value) = self.values.stored(row.key, value)?;
+        if deadline_ms.is_none() || value.is_none() {
+            return Ok((schema, value));
+        }
+        let content = Content {
+            schema,
+            value: value.as_deref(),
+            deadline_ms,
+        };
+        let (schema, value) = content.encode();
+        Ok((schema, value.map(|value| Cow::Owned(value.into_owned()))))
+    }
+
+    /// The deadlines among the [pending writes](Self::pending_writes).
+    pub fn pending_lifetimes(&self) -> Lifetimes {
+        let writes = self.writes.iter();
+        lifetimes(writes.map(|(at, write)| (cursor::row(at).key, write.object.as_slice())))
+    }
+
+    /// The deadlines among the writes of the last commit.
+    pub fn committed_lifetimes(&self) -> Lifetimes {
+        let changes = self.replica.committed().changes();
+        lifetimes(changes.filter_map(|change| Some((change.row.key, change.object?))))
+    }
+}
+
+fn lifetimes<'a>(rows: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Lifetimes {
+    let lifetime = |(key, object): (&[u8], &[u8])| {
+        let deadline_ms = ObjectRef::parse(object).ok()?.deadlines().max()?;
+        Some((key.to_vec(), Lifetime::Until(deadline_ms)))
+    };
+    rows.filter_map(lifetime).collect()
+}

@@ -1,0 +1,213 @@
+//! Reads and deletes the rows of one tag in the order of their keys.
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
+
+use vnode_replica::cursor;
+use vnode_ring::Life;
+use vnode_store::{Page, RowKey, Scan};
+
+use super::VnodeState;
+use crate::Refusal;
+
+/// The rows of the store that one page examines, deleted and expired ones included.
+const PAGE_ROWS_MAX: usize = 10_000;
+/// A page ends with the row that takes it past so many bytes.
+const PAGE_BYTES_MAX: usize = 1024 * 1024;
+
+/// The keys from `start` up to, but not including, `end`. All have one hash.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyRange {
+    hash: u64,
+    pub(crate) start: Vec<u8>,
+    pub(crate) end: Vec<u8>,
+    reverse: bool,
+}
+
+/// Keys and their values.
+pub(crate) type Rows = Vec<(Vec<u8>, Vec<u8>)>;
+
+impl KeyRange {
+    /// The part up to and including `key`, in the range's direction, and the rest.
+    fn split_after(&self, key: &[u8]) -> (KeyRange, KeyRange) {
+        let (mut first, mut rest) = (self.clone(), self.clone());
+        if self.reverse {
+            (first.start, rest.end) = (key.to_vec(), key.to_vec());
+        } else {
+            let next = [key, &[0]].concat();
+            (first.end, rest.start) = (next.clone(), next);
+        }
+        (first, rest)
+    }
+
+    fn row<'a>(&self, key: &'a [u8]) -> RowKey<'a> {
+        let hash = self.hash;
+        RowKey { hash, key }
+    }
+}
+
+/// The lowest key above all that start with `prefix`, which must not consist of 0xff alone.
+fn after_prefix(prefix: &[u8]) -> Vec<u8> {
+    let mut key = prefix.to_vec();
+    while key.pop_if(|last| *last == u8::MAX).is_some() {}
+    if let Some(last) = key.last_mut() {
+        *last += 1;
+    }
+    key
+}
+
+impl VnodeState {
+    /// Checks a guest's range, and narrows its bounds to the prefix.
+    pub(crate) fn key_range(
+        &self,
+        prefix: &[u8],
+        (start, end): (Option<&[u8]>, Option<&[u8]>),
+        reverse: bool,
+    ) -> Result<KeyRange, Refusal> {
+        let max = self.limits().key_bytes_max;
+        // The bound just above a key is one byte longer.
+        let bounds = start.into_iter().chain(end);
+        let lengths = bounds.map(|key| key.len().saturating_sub(1));
+        let bytes = lengths.fold(prefix.len(), usize::max);
+        if bytes > max {
+            return Err(Refusal::KeyTooBig { bytes, max });
+        }
+        if !self.placement.hash.keeps_together(prefix) {
+            let prefix = String::from_utf8_lossy(prefix).into_owned();
+            return Err(Refusal::NoTag { prefix });
+        }
+        let above = after_prefix(prefix);
+        Ok(KeyRange {
+            hash: self.row(prefix)?.hash,
+            start: start.map_or(prefix, |start| start.max(prefix)).to_vec(),
+            end: end.map_or(&*above, |end| end.min(&above)).to_vec(),
+            reverse,
+        })
+    }
+
+    /// Up to `limit` live rows, with their values if `values` is set, and the rest of the range.
+    pub(crate) fn read_range(
+        &mut self,
+        range: &KeyRange,
+        limit: usize,
+        values: bool,
+    ) -> Result<(Rows, Option<KeyRange>), Refusal> {
+        if range.start >= range.end {
+            return Ok((Vec::new(), None));
+        }
+        let limit = limit.min(PAGE_ROWS_MAX);
+        if limit == 0 {
+            return Ok((Vec::new(), Some(range.clone())));
+        }
+        let (stored, reached) = self.stored_rows(range, limit)?;
+        let (window, mut rest) = match reached.map(|key| range.split_after(&key)) {
+            Some((window, rest)) => (window, Some(rest)),
+            None => (range.clone(), None),
+        };
+        let [start, end] = [&window.start, &window.end].map(|key| cursor::encode(range.hash, key));
+        let written = self.writes.range(start..end);
+        let mut objects: BTreeMap<&[u8], &[u8]> = BTreeMap::new();
+        objects.extend(stored.iter().map(|(key, object)| (&**key, &**object)));
+        objects.extend(written.map(|(at, write)| (cursor::row(at).key, &*write.object)));
+
+        let (mut rows, mut bytes, now_ms) = (Rows::new(), 0, self.scope.now_ms);
+        while let Some((key, object)) = match range.reverse {
+            true => objects.pop_last(),
+            false => objects.pop_first(),
+        } {
+            let mut value = Vec::new();
+            let life = match values {
+                true => self.values.read(key, object, now_ms, &mut value)?,
+                false => self.values.life(object, now_ms)?,
+            };
+            match life {
+                Life::Absent => {}
+                Life::Expired => self.replica.saw_expired(range.row(key))?,
+                Life::Until(_) => {
+                    bytes += key.len() + value.len();
+                    rows.push((key.to_vec(), value));
+                }
+            }
+            if (rows.len() == limit || bytes > PAGE_BYTES_MAX) && !objects.is_empty() {
+                rest = Some(range.split_after(key).1);
+                break;
+            }
+        }
+        Ok((rows, rest))
+    }
+
+    /// Deletes what [`read_range`](Self::read_range) returns. Returns how many rows that was.
+    pub(crate) fn delete_range(
+        &mut self,
+        range: &KeyRange,
+        limit: usize,
+    ) -> Result<(usize, Option<KeyRange>), Refusal> {
+        self.check_sizes(b"", None)?;
+        let (rows, rest) = self.read_range(range, limit, false)?;
+        for (key, _) in &rows {
+            self.put(key, None, super::Lifetime::Unlimited)?;
+        }
+        Ok((rows.len(), rest))
+    }
+
+    /// The keys and objects of the first committed rows, tombstones left out, until `limit` of them
+    /// are live. Also returns the last key examined, unless the range has ended.
+    fn stored_rows(
+        &mut self,
+        range: &KeyRange,
+        limit: usize,
+    ) -> Result<(Rows, Option<Vec<u8>>), Refusal> {
+        let (mut rows, mut reached) = (Rows::new(), None);
+        let (mut examined, mut live, mut bytes) = (0, 0, 0);
+        let (values, now_ms) = (&self.values, self.scope.now_ms);
+        let mut visit = |row: RowKey<'_>, object: &[u8]| {
+            if !(&*range.start..&*range.end).contains(&row.key) {
+                return ControlFlow::Break(());
+            }
+            // An unreadable object is kept, so that reading it reports the error.
+            let life = values.life(object, now_ms).unwrap_or(Life::Until(None));
+            if life != Life::Absent && !vnode_replica::is_internal(row.key, object) {
+                live += usize::from(life != Life::Expired);
+                bytes += row.key.len() + object.len();
+                rows.push((row.key.to_vec(), object.to_vec()));
+            }
+            examined += 1;
+            if live < limit && examined < PAGE_ROWS_MAX && bytes <= PAGE_BYTES_MAX {
+                return ControlFlow::Continue(());
+            }
+            reached = Some(row.key.to_vec());
+            ControlFlow::Break(())
+        };
+        let scan = Scan {
+            from: Bound::Included(range.row(&range.start)),
+            to_hash: range.hash,
+            max_rows: usize::MAX,
+            max_bytes: usize::MAX,
+        };
+        let page = match range.reverse {
+            true => self.replica.scan_back(range.row(&range.end), &mut visit)?,
+            false => self.replica.scan(&scan, &mut visit)?,
+        };
+        Ok((rows, reached.filter(|_| page == Page::More)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn bytes() -> impl Strategy<Value = Vec<u8>> {
+        prop::collection::vec(prop::sample::select(vec![0, 1, 254, 255]), 0..4)
+    }
+
+    proptest! {
+        #[test]
+        fn a_prefix_is_the_range_up_to_the_key_after_it(prefix in bytes(), key in bytes()) {
+            let [prefix, key] = [prefix, key].map(|rest| [b"{t}", &*rest].concat());
+            let is_inside = prefix <= key && key < after_prefix(&prefix);
+            prop_assert_eq!(is_inside, key.starts_with(&prefix));
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Rows with a deadline, in causal and strong services.
+
+use tests::resp::{Reply, line};
+use tests::{Cluster, Node, Starter, arg, eventually, guest};
+
+const SMALL: &[&str] = &["--ring-size", "16"];
+/// The built-in kv, and the same guest as a strong service.
+const SERVICES: [&str; 2] = ["kv", "firm"];
+const KEYS: u64 = 40;
+/// Seconds that no test outlasts.
+const LONG: i64 = 100_000;
+
+fn deploy_firm(node: &Node) {
+    node.must(&[
+        "service",
+        "deploy",
+        "kv",
+        "--as",
+        "firm",
+        "--consistency",
+        "strong",
+    ]);
+}
+
+/// Runs a command for each of the keys that start with `name`, and repeats them all while a
+/// failover interrupts any.
+fn each(node: &Node, command: &str, name: &str, rest: &str) -> Vec<Reply> {
+    let one = |n| line(format!("{command} {name}{n} {rest}").trim());
+    let lines: Vec<_> = (0..KEYS).map(one).collect();
+    let is_passing = |reply: &Reply| {
+        let codes = ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN", "NOREPLICAS"];
+        codes.iter().any(|code| reply.is_error(code))
+    };
+    eventually(command, || {
+        Some(node.client().pipeline(&lines)).filter(|all| !all.iter().any(is_passing))
+    })
+}
+
+fn all(reply: Reply) -> Vec<Reply> {
+    (0..KEYS).map(|_| reply.clone()).collect()
+}
+
+/// The rows in the replicas of a service.
+fn rows(cluster: &Cluster, service: &str) -> u64 {
+    let of_node = |node: &Node| -> u64 {
+        let all = node.json("/v1/vnodes");
+        let vnodes = all["vnodes"].as_array().unwrap().iter();
+        let own = vnodes.filter(|vnode| vnode["service"] == service && vnode["kind"] == "primary");
+        own.map(|vnode| vnode["objects"].as_u64().unwrap()).sum()
+    };
+    cluster.alive().map(of_node).sum()
+}
+
+fn await_rows(cluster: &Cluster, service: &str, expected: u64) {
+    eventually(&format!("{expected} rows of {service}"), || {
+        (rows(cluster, service) == expected).then_some(())
+    });
+}
+
+#[test]
+fn a_pipeline_sets_keeps_and_removes_deadlines_in_order() {
+    let node = Node::in_memory();
+    deploy_firm(&node);
+    for service in SERVICES {
+        let commands = [
+            &format!("SET a 1 EX {LONG}"),
+            "SET a 2 KEEPTTL",
+            "TTL a",
+            "PERSIST a",
+            "TTL a",
+            "EXPIRE a 0",
+            "TTL a",
+            "MSET a 3 b 4",
+            "UNLINK a b c",
+        ];
+        let lines = commands.map(|command| line(&format!("{service}.{command}")));
+        let mut replies = node.client().pipeline(&lines);
+        let left = replies.remove(2).int();
+        assert!((LONG / 2..=LONG).contains(&left), "{left}");
+        let (ok, int) = (Reply::ok, Reply::Int);
+        let expected = [ok(), ok(), int(1), int(-1), int(1), int(-2), ok(), int(2)];
+        assert_eq!(replies, expected, "{service}");
+    }
+}
+
+#[test]
+fn space_comes_back_without_a_read_and_after_a_restart() {
+    let mut cluster = Cluster::apart(1, SMALL);
+    deploy_firm(cluster.node(1));
+    cluster
+        .node(1)
+        .must(&["service", "set", "kv", "--tombstone-grace", "1ms"]);
+    for restarts in [false, true] {
+        for service in SERVICES {
+            let set = each(cluster.node(1), &format!("{service}.SET"), "k", "v PX 1000");
+            assert_eq!(set, all(Reply::ok()));
+        }
+        if restarts {
+            cluster.stop(1);
+            cluster.restart(1);
+        }
+        await_rows(&cluster, "firm", 0);
+        await_rows(&cluster, "kv", 0);
+        eventually("the emptied rows to be removed", || {
+            let reaped = cluster.node(1).metric("vnode_reaped_tombstones_total");
+            reaped.filter(|reaped| *reaped >= KEYS as f64)
+        });
+        assert!(cluster.node(1).metric("vnode_expired_rows_total") >= Some(KEYS as f64));
+    }
+}
+
+#[test]
+fn deadlines_survive_a_kill_a_join_and_a_resize_and_nothing_comes_back() {
+    let mut cluster = Cluster::of(3, &[SMALL, &["--sync", "always"]].concat());
+    cluster.seated();
+    deploy_firm(cluster.node(1));
+    let set = |node: &Node, name: &str, rest: &str| {
+        for service in SERVICES {
+            assert_eq!(
+                each(node, &format!("{service}.SET"), name, rest),
+                all(Reply::ok())
+            );
+        }
+    };
+    set(cluster.node(1), "long", &format!("v EX {LONG}"));
+    set(cluster.node(1), "brief", "stale");
+    cluster.node(1).must(&["cluster", "wait"]);
+
+    // The node that is away keeps the values from before the deadline was set.
+    cluster.kill(3);
+    set(cluster.node(1), "brief", "v PX 200");
+    for service in SERVICES {
+        eventually("the keys to expire", || {
+            let values = each(cluster.node(2), &format!("{service}.GET"), "brief", "");
+            (values == all(Reply::Nil)).then_some(())
+        });
+    }
+    cluster.restart(3);
+    cluster.node_mut(3).await_ready();
+    let joined = cluster.add(&[]);
+    cluster.join(joined);
+    cluster.commit();
+    cluster.node(1).must(&["cluster", "wait"]);
+    cluster.node(1).must(&["cluster", "resize", "32"]);
+    cluster.commit();
+    cluster.node(1).must(&["cluster", "wait"]);
+
+    for service in SERVICES {
+        for node in cluster.nodes() {
+            assert_eq!(
+                each(node, &format!("{service}.GET"), "brief", ""),
+                all(Reply::Nil)
+            );
+            let left = each(node, &format!("{service}.TTL"), "long", "");
+            assert!(left.iter().all(|left| left.int() > LONG / 2), "{left:?}");
+        }
+        await_rows(&cluster, service, 3 * KEYS);
+    }
+}
+
+#[test]
+fn the_newer_commands_of_kv_yield_their_names_to_any_other_service() {
+    let shelf = guest("shelf");
+    let together = Starter::three(&["--storage", "memory", "--vnode", arg(&shelf)]).start();
+    let later = Node::in_memory();
+    assert_eq!(later.client().run("TTL k"), Reply::Int(-2));
+    later.must(&["service", "deploy", arg(&shelf)]);
+    for node in [&together, &later] {
+        assert_eq!(node.client().run("TTL k"), "shelf".into());
+        assert_eq!(node.client().run("KV.TTL k"), Reply::Int(-2));
+        assert_eq!(node.client().run("PTTL k"), Reply::Int(-2));
+    }
+    deploy_firm(&later);
+    later.must(&["service", "remove", "kv"]);
+    assert!(later.client().run("MSET k v").is_error("ERR"));
+}
+
+#[test]
+fn the_limiter_admits_no_more_than_its_limit_across_a_failover() {
+    let mut cluster = Cluster::of(3, SMALL);
+    cluster.seated();
+    cluster
+        .node(1)
+        .must(&["service", "deploy", arg(&guest("limiter"))]);
+    cluster.node(1).must(&["cluster", "wait"]);
+    let take = |node: &Node, token: &str| {
+        let one = |n| format!("VNODE.WITH ID {token}{n} -- TAKE b{n} 2 {LONG}000");
+        let is_final = |reply: &Reply| matches!(reply, Reply::Int(_)) || reply.is_error("LIMITED");
+        let run = |n| {
+            eventually("a reply", || {
+                Some(node.client().run(&one(n))).filter(is_final)
+            })
+        };
+        Vec::from_iter((0..KEYS).map(run))
+    };
+    assert_eq!(take(cluster.node(1), "first"), all(Reply::Int(1)));
+    cluster.kill(1);
+    assert_eq!(take(cluster.node(2), "second"), all(Reply::Int(0)));
+    assert!(
+        take(cluster.node(3), "third")
+            .iter()
+            .all(|reply| reply.is_error("LIMITED"))
+    );
+    let left = each(cluster.node(2), "RESETS_IN", "b", "");
+    assert!(left.iter().all(|left| left.int() > LONG * 500), "{left:?}");
+}

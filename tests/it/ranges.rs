@@ -1,0 +1,128 @@
+//! Range reads and deletes within a tag.
+
+use std::collections::BTreeSet;
+
+use tests::dice::Dice;
+use tests::resp::{Client, Reply};
+use tests::{Cluster, Node, arg, eventually, guest};
+
+const SMALL: &[&str] = &["--ring-size", "16"];
+const MODES: [&str; 2] = ["causal", "strong"];
+
+/// Deploys the shelf once in each mode, under the mode's name.
+fn deploy(node: &Node) {
+    let shelf = guest("shelf");
+    for mode in MODES {
+        node.must(&[
+            "service",
+            "deploy",
+            arg(&shelf),
+            "--as",
+            mode,
+            "--consistency",
+            mode,
+        ]);
+    }
+}
+
+fn numbers(reply: Reply) -> Vec<usize> {
+    let number = |item: Reply| item.text().parse().unwrap();
+    reply.items().into_iter().map(number).collect()
+}
+
+fn fill(client: &mut Client, mode: &str, rows: usize) {
+    for start in (0..rows).step_by(3000) {
+        let end = rows.min(start + 3000);
+        client.run(&format!("{mode}.FILL s {start} {end}")).int();
+    }
+}
+
+#[test]
+fn reads_and_deletes_agree_with_a_sorted_set_across_restarts() {
+    let mut cluster = Cluster::apart(1, SMALL);
+    deploy(cluster.node(1));
+    let (mut dice, mut model) = (Dice::of(35, 1), BTreeSet::new());
+    for _ in 0..2 {
+        let mut client = cluster.node(1).client();
+        for _ in 0..150 {
+            let (start, end, limit) = (dice.index(400), dice.index(500), dice.index(40));
+            let sign = if limit > 0 && dice.percent(50) {
+                "-"
+            } else {
+                ""
+            };
+            let command = ["FILL", "LIST", "TRIM", "TRIM", "EDIT"][dice.index(5)];
+            let words = match command {
+                "FILL" => format!("FILL s {start} {}", start + limit),
+                _ => format!("{command} s {start} {end} {sign}{limit}"),
+            };
+            match command {
+                "FILL" => model.extend(start..start + limit),
+                "EDIT" => drop((model.insert(start), model.remove(&(start + 1)))),
+                _ => {}
+            }
+            let mut found = Vec::from_iter(model.range(start..end.max(start)).copied());
+            if sign == "-" {
+                found.reverse();
+            }
+            found.truncate(limit);
+            for mode in MODES {
+                let reply = client.run(&format!("{mode}.{words}"));
+                match command {
+                    "FILL" => assert_eq!(reply.int().try_into(), Ok(limit)),
+                    "TRIM" => assert_eq!(reply.int().try_into(), Ok(found.len()), "{words}"),
+                    _ => assert_eq!(numbers(reply), found, "{mode}.{words}"),
+                }
+            }
+            if command == "TRIM" {
+                model.retain(|number| !found.contains(number));
+            }
+        }
+        cluster.stop(1);
+        cluster.restart(1);
+    }
+}
+
+#[test]
+fn a_range_continues_over_full_pages_and_past_deleted_and_expired_rows() {
+    let node = Node::in_memory();
+    deploy(&node);
+    let mut client = node.client();
+    for mode in MODES {
+        fill(&mut client, mode, 10_050);
+        let mut run = |words: &str| client.run(&format!("{mode}.{words}"));
+        let all = numbers(run("LIST s 0 20000 -20000"));
+        assert!(all.into_iter().eq((0..10_050).rev()));
+        assert_eq!(run("TRIM s 2 10040 20000"), Reply::Int(10_038));
+        run("FILL s 10041 10049 1").int();
+        eventually("the rows to expire", || {
+            let left = numbers(run("LIST s 1 20000 3"));
+            (left == [1, 10_040, 10_049]).then_some(())
+        });
+        assert_eq!(numbers(run("LIST s 0 20000 -3")), [10_049, 10_040, 1]);
+    }
+}
+
+#[test]
+fn a_prefix_must_contain_a_tag_that_the_command_may_touch() {
+    let node = Node::in_memory();
+    deploy(&node);
+    let mut client = node.client();
+    client.run("causal.FILL s 8 12").int();
+    assert_eq!(
+        numbers(client.run("causal.PREFIX s {s}000000001")),
+        [10, 11]
+    );
+    for (prefix, words) in [
+        ("s", "whole {tag}"),
+        ("{s", "whole {tag}"),
+        ("{other}", "belongs to partition"),
+        (&format!("{{s}}{}", "x".repeat(5000)), "key_bytes_max"),
+    ] {
+        let reply = client.call(&["causal.PREFIX", "s", prefix]);
+        assert!(
+            matches!(&reply, Reply::Error(why) if why.contains(words)),
+            "{reply:?}"
+        );
+    }
+}
