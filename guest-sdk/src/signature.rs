@@ -1,14 +1,15 @@
 //! Derives a [`CommandSpec`] from a function's signature, while the guest compiles.
 
-use crate::CommandSpec;
 use crate::args::Count;
+use crate::{CommandSpec, Kind};
 
 /// Defines commands as methods, and derives their names, arity, keys and syntax from the signatures.
 ///
-/// Each method has a line of documentation, which becomes its summary, and then its kind:
-/// `#[read]`, `#[write]`, `#[each]` or `#[any]`. Options of [`CommandSpec`] follow in parentheses,
-/// as in `#[write(blind)]` and `#[read(sum)]`. [`args`](crate::args) lists the parameter types, and
-/// the result is anything that converts to a [`Reply`](crate::Reply).
+/// Each method takes `&mut self` and plainly named parameters. It has a line of documentation,
+/// which becomes its summary, and then its kind: `#[read]`, `#[write]`, `#[each]` or `#[any]`.
+/// Options of [`CommandSpec`] follow in parentheses, as in `#[write(blind)]` and `#[read(sum)]`.
+/// [`args`](crate::args) lists the parameter types, and the result is anything that converts to a
+/// [`Reply`](crate::Reply).
 ///
 /// The type gets the constant `SPECS` and the method `dispatch`:
 ///
@@ -95,6 +96,13 @@ macro_rules! commands {
             $(fn $name(&mut $this $(, $arg: $type)*) -> $result $body)+
         }
     };
+    (impl $($other:tt)*) => {
+        compile_error!(
+            "write each command as `/// Summary`, `#[write]` and \
+             `fn name(&mut self, key: Key, other: Type) -> Result<Reply> { … }`, without `pub` or \
+             `mut` parameters; helper functions go into another impl block"
+        );
+    };
     (@spec $name:expr; [doc = $summary:literal] $($rest:tt)+) => {
         $crate::commands!(@spec $name; $($rest)+).summary($summary.trim_ascii())
     };
@@ -153,6 +161,10 @@ pub const fn with_words(mut spec: CommandSpec, mut parameters: &[Parameter]) -> 
             spec = spec.keys(first, last, 1);
         }
     }
+    assert!(
+        spec.keys.is_some() || matches!(spec.kind, Kind::Any),
+        "a read, write or each command needs a parameter of type Key"
+    );
     spec.arity(if matches!(previous, Count::One) {
         required
     } else {

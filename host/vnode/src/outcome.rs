@@ -162,7 +162,8 @@ impl Outcome {
         if let Some(key) = keys.find(|key| self.effect(key) != shadow.effect(key)) {
             let of = |outcome: &Outcome| {
                 let (values, lifetime) = outcome.effect(key);
-                effect_text(key, values) + &lifetime_text(lifetime)
+                // First, because a long text is cut.
+                lifetime_text(lifetime) + &effect_text(key, values)
             };
             differ(Side::Effects, of(self), of(shadow));
         }
@@ -225,8 +226,8 @@ fn effect_text(key: &[u8], values: Option<&Vec<Vec<u8>>>) -> String {
 
 fn lifetime_text(lifetime: Option<Lifetime>) -> String {
     match lifetime {
-        Some(Lifetime::Until(deadline_ms)) => format!(" until {deadline_ms} ms"),
-        Some(Lifetime::Unchanged) => " with its deadline kept".into(),
+        Some(Lifetime::Until(deadline_ms)) => format!("with deadline {deadline_ms}: "),
+        Some(Lifetime::Unchanged) => "with its deadline kept: ".into(),
         Some(Lifetime::Unlimited) | None => String::new(),
     }
 }
@@ -311,7 +312,7 @@ mod tests {
         expiring.lifetimes.insert(b"k".to_vec(), Lifetime::Until(5));
         assert_eq!(writing("a").distance(&expiring), Distance::Different);
         let found = writing("a").differences_at(&expiring, "SET", b"k");
-        assert_eq!(found[0].shadow, "k = a until 5 ms");
+        assert_eq!(found[0].shadow, "with deadline 5: k = a");
     }
 
     #[test]

@@ -334,13 +334,19 @@ fn a_fallback_that_stands_in_twice_supersedes_nothing_that_it_has_forgotten() {
             cluster.kill(number);
         }
         seen_down(&cluster, &[3, 4, 5]);
+        // Late gossip can show a dead node as up for a moment. Such a refusal has no effect.
+        let mut call = |words: &[&str]| {
+            eventually("a fallback to answer", || {
+                Some(client.call(words)).filter(|reply| !reply.is_error("TRYAGAIN"))
+            })
+        };
         // Whoever runs it holds nothing of either key.
-        let siblings = client.call(&["VGET", &key]).items()[1].clone();
+        let siblings = call(&["VGET", &key]).items()[1].clone();
         assert_eq!(siblings, Reply::Array(vec![]), "turn {turn}");
-        let reply = client.call(&["VPUT", &key, turn, ""]);
+        let reply = call(&["VPUT", &key, turn, ""]);
         assert!(!matches!(reply, Reply::Error(_)), "{reply:?}");
         for count in 1..=3 {
-            let reply = client.call(&["INCR", &counted]);
+            let reply = call(&["INCR", &counted]);
             assert_eq!(reply, count.into(), "turn {turn}");
         }
         for number in [3, 4, 5] {

@@ -323,6 +323,7 @@ impl<R> Machine<R> {
             match proposal::of_primary(context, primary, own, self.released) {
                 Intent::Change(change) => (Some(change), false),
                 Intent::HandOver(change) if context.can_reconfigure => {
+                    primary.is_handing_over |= is_drained;
                     (is_drained.then_some(change), true)
                 }
                 Intent::Seal if context.can_reconfigure => {
@@ -335,6 +336,12 @@ impl<R> Machine<R> {
                 }
                 _ => (None, false),
             };
+        if primary.is_handing_over && context.can_reconfigure {
+            // A command that ran now would be left without a reply if that proposal is committed.
+            let next_term = || group.with_members(group.members.clone());
+            self.proposal.get_or_insert_with(next_term);
+            self.is_draining = true;
+        }
     }
 
     /// The change that the node should propose to the map.

@@ -13,6 +13,8 @@ pub(super) struct Primary {
     pub(super) is_open: bool,
     /// It has proposed to seal the range, and must not write again in this term.
     pub(super) is_sealing: bool,
+    /// It has proposed another primary, which may be committed until the term ends.
+    pub(super) is_handing_over: bool,
     /// Ticks since the term began, counted up to the patience.
     pub(super) age: u16,
     pub(super) disk: Disk,

@@ -154,6 +154,10 @@ impl Executor {
             Ok(waiting) => self.crowd = self.crowd.max(waiting),
             Err(unsent) => {
                 let (request, failure) = *unsent;
+                if is_command && self.views.has_changed().unwrap_or(false) {
+                    // A client's task can run before its executor has adopted the newest view.
+                    return self.reroute(request);
+                }
                 self.keep_hint(&request);
                 self.replies.fail(request.reply_to, &failure);
             }

@@ -1,0 +1,83 @@
+//! The orderly change of a strong range's primary.
+
+use vnode_ring::strong::{
+    Admission, Answer, Batch, Context, Effect, Group, Installed, Machine, Page, Position, Rows,
+    Span,
+};
+
+const TERM: u64 = 5;
+
+/// A range without rows.
+struct Empty;
+
+impl Rows for Empty {
+    fn install(&mut self, _: &[Batch], _: &Page, _: Option<Position>) -> Installed {
+        Installed::Done
+    }
+
+    fn summarize(&mut self) -> Option<Vec<u8>> {
+        Some(Vec::new())
+    }
+
+    fn compare(&mut self, _: &[u8]) -> Option<Vec<Span>> {
+        Some(Vec::new())
+    }
+
+    fn read_page(&mut self, _: &mut Vec<Span>) -> Option<Page> {
+        Some(Page::default())
+    }
+}
+
+fn context(me: u64, wanted: [u64; 2]) -> Context {
+    Context {
+        me,
+        group: Group {
+            term: TERM,
+            members: vec![1, 2],
+            min: 2,
+            ..Group::default()
+        },
+        started: 1,
+        wanted: wanted.into(),
+        down: Vec::new(),
+        can_reconfigure: true,
+        is_resigning: false,
+        is_sealing: false,
+        patience: 1,
+    }
+}
+
+/// Runs the protocol until the primary has nothing left to send.
+fn settle(primary: &mut Machine<()>, backup: &mut Machine<()>) {
+    let mut effects = Vec::new();
+    primary.advance(&mut Empty, &mut effects);
+    while let Some(effect) = effects.pop() {
+        let (from, id, answer) = match effect {
+            Effect::Sync { term } => (1, (term, 0), Answer::Installed),
+            Effect::Send(to, request) => {
+                let id = (request.term, request.seq);
+                (to, id, backup.on_request(request, &mut Empty))
+            }
+        };
+        primary.on_answer(from, id, answer, &mut Empty);
+        primary.advance(&mut Empty, &mut effects);
+    }
+}
+
+#[test]
+fn a_primary_that_has_proposed_a_successor_runs_no_more_commands_in_its_term() {
+    let start = Some(Position { term: 1, number: 0 });
+    let [mut primary, mut backup] = [1, 2].map(|me| Machine::new(context(me, [2, 1]), start));
+    let proposed = |primary: &Machine<()>| primary.proposal().map(|one| one.members.clone());
+    settle(&mut primary, &mut backup);
+    assert_eq!(primary.admission(), Admission::Run(TERM));
+    primary.tick();
+    settle(&mut primary, &mut backup);
+    assert_eq!(proposed(&primary), Some(vec![2, 1]));
+
+    // The placement changes back while that proposal is on its way to the map.
+    assert!(primary.configure(context(1, [1, 2])).is_empty());
+    settle(&mut primary, &mut backup);
+    assert_eq!(primary.admission(), Admission::Wait);
+    assert_eq!(proposed(&primary), Some(vec![1, 2]));
+}
