@@ -69,7 +69,8 @@ impl Range {
         self
     }
 
-    /// Only the first `rows` rows. Without a limit, all must fit into the command's time and memory.
+    /// Only the first `rows` rows. Without a limit, all must fit into the command's time and
+    /// memory.
     pub fn limit(mut self, rows: u32) -> Range {
         self.limit = rows;
         self

@@ -3,7 +3,8 @@
 use crate::args::Count;
 use crate::{CommandSpec, Kind};
 
-/// Defines commands as methods, and derives their names, arity, keys and syntax from the signatures.
+/// Defines commands as methods, and derives their names, arity, keys and syntax from the
+/// signatures.
 ///
 /// Each method takes `&mut self` and plainly named parameters. It has a line of documentation,
 /// which becomes its summary, and then its kind: `#[read]`, `#[write]`, `#[each]` or `#[any]`.
@@ -83,9 +84,13 @@ macro_rules! commands {
             }),+];
 
             /// Parses a command's words and calls its method.
-            pub(crate) fn dispatch(&mut self, command: &$crate::Command) -> $crate::Result<$crate::Reply> {
+            pub(crate) fn dispatch(
+                &mut self,
+                command: &$crate::Command,
+            ) -> $crate::Result<$crate::Reply> {
                 let args = &mut $crate::args::Args::of(command);
-                $(if command.name().eq_ignore_ascii_case($crate::signature::unraw(stringify!($name))) {
+                let is = |method| $crate::signature::names(method, command.name());
+                $(if is(stringify!($name)) {
                     $(let $arg = $crate::args::Arg::take(args)?;)*
                     args.finish()?;
                     return self.$name($($arg),*).map(::std::convert::Into::into);
@@ -99,8 +104,8 @@ macro_rules! commands {
     (impl $($other:tt)*) => {
         compile_error!(
             "write each command as `/// Summary`, `#[write]` and \
-             `fn name(&mut self, key: Key, other: Type) -> Result<Reply> { … }`, without `pub` or \
-             `mut` parameters; helper functions go into another impl block"
+             `fn name(&mut self, key: Key, other: Type) -> Result<Reply> { … }`, without `pub` \
+             or `mut` parameters; helper functions go into another impl block"
         );
     };
     (@spec $name:expr; [doc = $summary:literal] $($rest:tt)+) => {
@@ -110,7 +115,7 @@ macro_rules! commands {
         $crate::$kind($name)$($(.$option())*)?
     };
     (@spec $($other:tt)*) => {
-        compile_error!("a command needs #[read], #[write], #[each] or #[any] after its documentation")
+        compile_error!("a command needs #[read], #[write], #[each] or #[any] after its doc comment")
     };
 }
 
@@ -172,8 +177,13 @@ pub const fn with_words(mut spec: CommandSpec, mut parameters: &[Parameter]) -> 
     })
 }
 
+/// Whether a method is that of a command.
+pub fn names(method: &str, command: &str) -> bool {
+    unraw(method).eq_ignore_ascii_case(command)
+}
+
 /// An identifier without `r#`.
-pub const fn unraw(name: &str) -> &str {
+const fn unraw(name: &str) -> &str {
     match name.as_bytes() {
         [b'r', b'#', ..] => name.split_at(2).1,
         _ => name,

@@ -90,7 +90,8 @@ pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
     }
 }
 
-/// [`put`] with a lifetime. From its deadline on the key has no value, and the host frees its space.
+/// [`put`] with a lifetime. From its deadline on the key has no value, and the host frees its
+/// space.
 pub fn put_for(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lifetime: Lifetime) -> Result<()> {
     let (key, value) = (key.as_ref(), value.as_ref());
     match frame::with(|frame| frame.put(key, value, lifetime)) {
@@ -124,8 +125,8 @@ pub fn scan(cursor: Option<&[u8]>, limit: u32, projection: Projection) -> Result
     rows::scan(cursor, limit, projection)
 }
 
-/// Number of rows; in a coverage command, of the asked part of the ring. Expired rows may count until
-/// the host has freed them.
+/// Number of rows; in a coverage command, of the asked part of the ring. Expired rows may count
+/// until the host has freed them.
 pub fn count() -> Result<u64> {
     beyond_frame()?;
     rows::count()

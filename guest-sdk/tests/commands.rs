@@ -14,7 +14,13 @@ guest_sdk::commands! {
         ///
         /// This line is not in the summary.
         #[write(blind)]
-        fn note(&mut self, book: Key, command: &Command, id: u32, text: Option<&str>) -> Result<bool> {
+        fn note(
+            &mut self,
+            book: Key,
+            command: &Command,
+            id: u32,
+            text: Option<&str>,
+        ) -> Result<bool> {
             store::put(book.row(format!("{id:03}"))?, text.unwrap_or(command.name()))?;
             Ok(true)
         }

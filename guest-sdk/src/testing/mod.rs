@@ -102,8 +102,8 @@ impl<T: Vnode> TestVnode<T> {
     }
 
     /// Sends a command as a client would; `"GET a"` and `["GET", "a"]` are the same. A coverage command is answered
-    /// from all its pages. A command that aggregates several keys runs once for each, so the failure
-    /// of one does not undo the others.
+    /// from all its pages. A command that aggregates several keys runs once for each, so the
+    /// failure of one does not undo the others.
     pub fn call(&mut self, words: impl Words) -> Result<Reply> {
         let words = words.words();
         let spec = Self::spec(&words)?;

@@ -26,7 +26,13 @@ guest_sdk::commands! {
     impl Limiter {
         /// Admit a request, and get how many more the window allows
         #[write]
-        fn take(&mut self, bucket: Key, limit: u32, window_ms: u64, command: &Command) -> Result<i64> {
+        fn take(
+            &mut self,
+            bucket: Key,
+            limit: u32,
+            window_ms: u64,
+            command: &Command,
+        ) -> Result<i64> {
             if window_ms == 0 {
                 return Err("the window must be positive".into());
             }

@@ -2,7 +2,8 @@
 //!
 //! A causal replica empties them, which changes no digest, so each does it for itself. In a strong
 //! service only the primary removes them, through its log. It also removes every expired row that a
-//! command has read before it replies, so that a successor with a slower clock cannot show it again.
+//! command has read before it replies, so that a successor with a slower clock cannot show it
+//! again.
 
 use std::collections::BTreeMap;
 use std::mem;

@@ -76,7 +76,8 @@ impl Replica {
         Ok((rows, next))
     }
 
-    /// A page of the tombstones in `range` whose last value was deleted or expired before `before_ms`.
+    /// A page of the tombstones in `range` whose last value was deleted or expired before
+    /// `before_ms`.
     pub fn tombstones(
         &mut self,
         range: PartitionId,

@@ -1,7 +1,8 @@
 //! Frees expired rows in the background, whether or not anybody reads them.
 //!
 //! Each replica reports its earliest deadline to its service's schedule, and a due partition is
-//! scanned in steps. Deadlines are not indexed, so each partition is also scanned once after a start.
+//! scanned in steps. Deadlines are not indexed, so each partition is also scanned once after a
+//! start.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

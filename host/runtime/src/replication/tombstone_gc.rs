@@ -4,7 +4,8 @@
 //! is left who could: riak_kv removes it from each replica after three seconds on its own, and lost keys that were written again
 //! meanwhile (riak_kv 679, "doomstones"). Here the owner of a range's first partition asks everybody, and only goes on if
 //!
-//! - the delete or deadline is older than the service's `tombstone_grace`, so that nothing of the time before is still under way,
+//! - the delete or deadline is older than the service's `tombstone_grace`, so that nothing of the
+//!   time before is still under way,
 //! - all members of the cluster are up and no partition is moving,
 //! - every replica holds exactly this tombstone, and no other vnode of any member holds anything under the key: no hint, and
 //!   nothing that was written with a larger n,

@@ -37,7 +37,7 @@ impl Replicator {
             Work::Command => {}
             Work::Once | Work::Claim => {
                 let why = "an idempotency token needs a strong service, and the conversion of this \
-                           one was cancelled; convert it again, or send the command without a token";
+                           one was cancelled; convert it again, or leave the token out";
                 return port.queue_failure(request.reply_to, &Failure::Usage(why.into()));
             }
             _ => return port.run_locally(request),
