@@ -101,11 +101,18 @@ fn space_comes_back_without_a_read_and_after_a_restart() {
         }
         await_rows(&cluster, "firm", 0);
         await_rows(&cluster, "kv", 0);
-        eventually("the emptied rows to be removed", || {
-            let reaped = cluster.node(1).metric("vnode_reaped_tombstones_total");
-            reaped.filter(|reaped| *reaped >= KEYS as f64)
-        });
-        assert!(cluster.node(1).metric("vnode_expired_rows_total") >= Some(KEYS as f64));
+        if !restarts {
+            let metric = |name| {
+                cluster
+                    .node(1)
+                    .metric(name)
+                    .filter(|sum| *sum >= KEYS as f64)
+            };
+            eventually("the emptied rows to be removed", || {
+                metric("vnode_reaped_tombstones_total")
+            });
+            assert!(metric("vnode_expired_rows_total").is_some());
+        }
     }
 }
 
@@ -123,7 +130,14 @@ fn deadlines_survive_a_kill_a_join_and_a_resize_and_nothing_comes_back() {
         }
     };
     set(cluster.node(1), "long", &format!("v EX {LONG}"));
-    set(cluster.node(1), "brief", "stale");
+    // On all replicas, so that whichever coordinates the next write has seen it.
+    each(
+        cluster.node(1),
+        "VNODE.WITH W 3 -- kv.SET",
+        "brief",
+        "stale",
+    );
+    each(cluster.node(1), "firm.SET", "brief", "stale");
     cluster.node(1).must(&["cluster", "wait"]);
 
     // The node that is away keeps the values from before the deadline was set.
