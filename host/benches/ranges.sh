@@ -68,7 +68,7 @@ for mode in strong causal; do
     for n in 2 3; do
         start_node "$mode$n" --join "$VNODE_ENDPOINT" --auto-commit
         joined+=("$node_pid")
-        "$host" cluster wait >/dev/null || fail "the join does not settle"
+        "$host" cluster wait --timeout 10m >/dev/null || fail "the join does not settle"
     done
     echo "$mode: two joins in $((SECONDS - begun)) s;" \
         "first node $before MiB, peak $(mebibytes VmHWM "$first");" \

@@ -263,6 +263,7 @@ impl Cluster {
             return self.go("it has given up joining").await;
         }
         let consensus = self.consensus();
+        consensus.note_committed(map);
         if let Some(later) = consensus.fence().take_later()
             && let Some(about) = self.about_at(&later.address).await
             && about.era >= later.epoch

@@ -9,6 +9,7 @@
 
 pub(crate) mod encoding;
 pub mod era;
+mod floor;
 pub(crate) mod frames;
 pub mod log;
 pub mod machine;
@@ -264,7 +265,26 @@ impl Consensus {
 
     /// What the consensus of this node answers to that of another one.
     pub(crate) fn answer<'a>(&'a self, request: &'a [u8]) -> Boxed<'a, Vec<u8>> {
-        Box::pin(network::answer(&self.raft, request))
+        Box::pin(network::answer_above(
+            &self.raft,
+            &self.fence.floor,
+            request,
+        ))
+    }
+
+    /// Notes a committed map, which may be ahead of this node's log; see [`floor`].
+    pub(crate) fn note_committed(&self, known: &ClusterMap) {
+        // In this order, so that the epoch is never older than the index.
+        let index = self.raft.metrics().borrow().last_applied.map(|id| id.index);
+        let applied = self.maps.borrow().clone();
+        if let (Some(index), Some(applied)) = (index, applied)
+            && applied.cluster() == known.cluster()
+            && applied.epoch() >= self.fence.own.epoch
+        {
+            self.fence
+                .floor
+                .raise((index, applied.epoch()), known.epoch());
+        }
     }
 
     /// Ends it. Its directory is free afterwards.

@@ -100,6 +100,7 @@ impl Cluster {
         if let Err(error) = kept {
             tracing::error!(%error, "the newest cluster map cannot be kept");
         }
+        self.consensus().note_committed(&map);
         self.learn(map);
     }
 

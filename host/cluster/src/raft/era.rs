@@ -7,6 +7,8 @@
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::floor::Floor;
+
 /// The era of a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Era {
@@ -20,13 +22,17 @@ pub(crate) struct Era {
 #[derive(Debug, Default)]
 pub struct Fence {
     pub(crate) own: Era,
+    /// Of this era's log.
+    pub(super) floor: Floor,
     later: Mutex<Option<Era>>,
 }
 
 impl Fence {
     pub(super) fn new(own: Era) -> Fence {
-        let later = Mutex::default();
-        Fence { own, later }
+        Fence {
+            own,
+            ..Fence::default()
+        }
     }
 
     /// Another node is in that era.

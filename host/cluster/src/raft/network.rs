@@ -2,6 +2,7 @@
 
 use super::encoding::{EncodingError, decode, encode};
 use super::era::Fence;
+use super::floor::Floor;
 use super::{HEARTBEAT_MS, Peer, RPC_TIMEOUT_MIN, Raft, TypeConfig};
 use crate::ask::{self, Ask};
 use crate::peers::{PeerError, Peers};
@@ -170,6 +171,10 @@ impl RaftNetwork<TypeConfig> for Link {
         request: VoteRequest<u64>,
         option: RPCOption,
     ) -> CallResult<VoteResponse<u64>, RaftError<u64>> {
+        if let Err(reason) = self.fence.floor.check(&request) {
+            let name = self.peer.name.clone();
+            return Err(unreachable(&CallError::Failed { name, reason }));
+        }
         match self.call(Request::Vote(request), &option).await {
             Ok(Answer::Vote(answer)) => Ok(answer),
             Ok(_) => Err(unreachable(&self.unexpected())),
@@ -184,7 +189,13 @@ impl RaftNetwork<TypeConfig> for Link {
 
 /// Answers a request of another node. Bytes that are no request are answered with a refusal.
 pub async fn answer(raft: &Raft, request: &[u8]) -> Vec<u8> {
+    answer_above(raft, &Floor::default(), request).await
+}
+
+/// The same without votes for a candidate below `floor`.
+pub(super) async fn answer_above(raft: &Raft, floor: &Floor, request: &[u8]) -> Vec<u8> {
     let answer = match decode("request", request) {
+        Ok(Request::Vote(vote)) if let Err(why) = floor.check(&vote) => Answer::Failed(why),
         Ok(request) => perform(raft, request).await,
         Err(error) => Answer::Failed(reason(&error)),
     };

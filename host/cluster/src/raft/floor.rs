@@ -1,0 +1,56 @@
+//! Keeps a candidate from being elected if it is known to lack committed entries.
+//!
+//! Raft guarantees that by itself only while no voter forgets. One that was restored from a backup
+//! does, and would vote for a log that ends before entries which it had acknowledged. Members also
+//! learn maps from each other, outside the log, and each such map proves how long the log is.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use openraft::raft::VoteRequest;
+
+/// A lower bound on the last committed index of the log.
+#[derive(Debug, Default)]
+pub(super) struct Floor(AtomicU64);
+
+impl Floor {
+    /// Notes that epoch `known` is committed, and that the log leads to no higher epoch than
+    /// `applied` up to `index`. An entry raises the epoch by one at most, except in a recovery.
+    pub(super) fn raise(&self, (index, applied): (u64, u64), known: u64) {
+        let floor = index + known.saturating_sub(applied);
+        self.0.fetch_max(floor, Ordering::Relaxed);
+    }
+
+    /// Refuses a candidate whose log ends below the floor.
+    pub(super) fn check(&self, request: &VoteRequest<u64>) -> Result<(), String> {
+        let last = request.last_log_id.map_or(0, |id| id.index);
+        match self.0.load(Ordering::Relaxed) {
+            floor if last < floor => Err(format!(
+                "the candidate's log ends at {last}, and entry {floor} is committed"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+
+    use super::*;
+    use crate::raft::{LogId, Vote};
+
+    #[test]
+    fn a_candidate_needs_an_entry_for_each_epoch_that_is_known() {
+        let floor = Floor::default();
+        let is_eligible = |index| {
+            let last = LogId::new(CommittedLeaderId::new(1, 1), index);
+            floor
+                .check(&VoteRequest::new(Vote::new(2, 1), Some(last)))
+                .is_ok()
+        };
+        assert!(is_eligible(0));
+        floor.raise((48, 29), 32);
+        floor.raise((40, 29), 20);
+        assert!(!is_eligible(50) && is_eligible(51));
+    }
+}
