@@ -20,15 +20,13 @@ impl Floor {
         self.0.fetch_max(floor, Ordering::Relaxed);
     }
 
-    /// Refuses a candidate whose log ends below the floor.
-    pub(super) fn check(&self, request: &VoteRequest<u64>) -> Result<(), String> {
-        let last = request.last_log_id.map_or(0, |id| id.index);
-        match self.0.load(Ordering::Relaxed) {
-            floor if last < floor => Err(format!(
-                "the candidate's log ends at {last}, and entry {floor} is committed"
-            )),
-            _ => Ok(()),
-        }
+    /// The request with an empty log in place of one that ends below the floor, so that voters
+    /// refuse it in the ordinary way. A candidate that got no answers would not back off, and its
+    /// rising term would keep deposing leaders.
+    pub(super) fn screen(&self, mut request: VoteRequest<u64>) -> VoteRequest<u64> {
+        let floor = self.0.load(Ordering::Relaxed);
+        request.last_log_id.take_if(|last| last.index < floor);
+        request
     }
 }
 
@@ -44,9 +42,8 @@ mod tests {
         let floor = Floor::default();
         let is_eligible = |index| {
             let last = LogId::new(CommittedLeaderId::new(1, 1), index);
-            floor
-                .check(&VoteRequest::new(Vote::new(2, 1), Some(last)))
-                .is_ok()
+            let request = floor.screen(VoteRequest::new(Vote::new(2, 1), Some(last)));
+            request.last_log_id.is_some()
         };
         assert!(is_eligible(0));
         floor.raise((48, 29), 32);

@@ -171,10 +171,7 @@ impl RaftNetwork<TypeConfig> for Link {
         request: VoteRequest<u64>,
         option: RPCOption,
     ) -> CallResult<VoteResponse<u64>, RaftError<u64>> {
-        if let Err(reason) = self.fence.floor.check(&request) {
-            let name = self.peer.name.clone();
-            return Err(unreachable(&CallError::Failed { name, reason }));
-        }
+        let request = self.fence.floor.screen(request);
         match self.call(Request::Vote(request), &option).await {
             Ok(Answer::Vote(answer)) => Ok(answer),
             Ok(_) => Err(unreachable(&self.unexpected())),
@@ -195,7 +192,7 @@ pub async fn answer(raft: &Raft, request: &[u8]) -> Vec<u8> {
 /// The same without votes for a candidate below `floor`.
 pub(super) async fn answer_above(raft: &Raft, floor: &Floor, request: &[u8]) -> Vec<u8> {
     let answer = match decode("request", request) {
-        Ok(Request::Vote(vote)) if let Err(why) = floor.check(&vote) => Answer::Failed(why),
+        Ok(Request::Vote(vote)) => perform(raft, Request::Vote(floor.screen(vote))).await,
         Ok(request) => perform(raft, request).await,
         Err(error) => Answer::Failed(reason(&error)),
     };
