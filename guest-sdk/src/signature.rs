@@ -59,6 +59,7 @@ use crate::{CommandSpec, Kind};
 ///         fn add(&mut self, _points: Option<i64>, _player: Key) -> Result<i64> { Ok(0) }
 ///     }
 /// }
+/// const COMMANDS: &[CommandSpec] = Scores::SPECS;
 /// ```
 #[macro_export]
 macro_rules! commands {
