@@ -173,6 +173,10 @@ impl<E: Export> service::Guest for E {
     fn yielding_commands() -> Vec<String> {
         E::Vnode::YIELDS.iter().map(|&name| name.into()).collect()
     }
+
+    fn waiting_commands() -> Vec<String> {
+        E::Vnode::WAITS.iter().map(|&name| name.into()).collect()
+    }
 }
 
 impl<E: Export> batch::Guest for E {

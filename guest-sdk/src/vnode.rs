@@ -43,6 +43,9 @@ pub trait Vnode: Default {
     /// deployed first. They still answer as `SERVICE.COMMAND`.
     const YIELDS: &'static [&'static str] = &[];
 
+    /// The commands that may wait for their tag to change.
+    const WAITS: &'static [&'static str] = &[];
+
     /// What becomes of versions that were written without knowing of each other. A causal vnode
     /// with a command that writes must choose.
     const MERGE: Merge = Merge::Nothing;

@@ -34,7 +34,9 @@ pub mod interface {
     pub(super) const MIGRATION: &str = "vnode:host/migration@0.1.0";
     pub(super) const SERVICE: &str = "vnode:host/service@0.1.0";
     pub(super) const EXPIRY: &str = "vnode:host/expiry@0.1.";
-    pub(super) const OFFERED: [&str; 5] = [
+    pub(super) const EFFECTS: &str = "vnode:host/effects@0.1.";
+    pub(super) const OFFERED: [&str; 6] = [
+        EFFECTS,
         EXPIRY,
         "vnode:host/ranges@0.1.",
         "vnode:host/types@0.1.",
@@ -67,7 +69,7 @@ pub enum LoadError {
     Invalid(String),
     /// It imports what no guest may have.
     #[error(
-        "it imports {import:?}, which this host does not offer; a guest may import vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, wasi:config/store and what the standard library needs"
+        "it imports {import:?}, which this host does not offer; a guest may import vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, vnode:host/effects, wasi:config/store and what the standard library needs"
     )]
     Import {
         /// The import.
@@ -139,6 +141,7 @@ pub struct Guest {
 struct Declared {
     is_strong: bool,
     yielding: BTreeSet<String>,
+    waiting: BTreeSet<String>,
 }
 
 impl Guest {
@@ -300,6 +303,17 @@ impl Guest {
     /// Whether a command leaves its short name to any other service that has it.
     pub fn yields(&self, command: &str) -> bool {
         self.declared.yielding.contains(command)
+    }
+
+    /// Whether a command may wait for its tag to change.
+    pub fn may_wait(&self, command: &str) -> bool {
+        self.declared.waiting.contains(command)
+    }
+
+    /// Whether it can set timers and send messages.
+    pub fn uses_effects(&self) -> bool {
+        let mut imports = self.imports.iter();
+        imports.any(|name| name.starts_with(interface::EFFECTS))
     }
 
     /// Whether it can give rows a deadline.
@@ -519,6 +533,7 @@ fn declarations(
         wasmtime::Result::<_>::Ok(Declared {
             is_strong: consistency == optional_exports::Consistency::Strong,
             yielding: BTreeSet::from_iter(service.call_yielding_commands(&mut scratch)?),
+            waiting: BTreeSet::from_iter(service.call_waiting_commands(&mut scratch)?),
         })
     };
     match call() {
