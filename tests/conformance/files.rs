@@ -96,9 +96,8 @@ fn a_component_of_another_version_is_named_with_its_version() {
 #[test]
 fn an_import_that_is_not_offered_is_named() {
     for import in [
-        "wasi:sockets/tcp@0.2.6",
-        "wasi:filesystem/preopens@0.2.0",
-        "wasi:http/outgoing-handler@0.2.0",
+        "wasi:sockets/types@0.3.0",
+        "wasi:keyvalue/store@0.2.0",
         "made:up/thing@1.0.0",
     ] {
         let empty = format!("(component (import \"{import}\" (instance)))");

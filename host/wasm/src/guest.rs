@@ -91,7 +91,7 @@ pub enum LoadError {
         /// Which type, in wasmtime's words.
         why: String,
     },
-    /// It is made to sleep.
+    /// Only host 0.1.0 reports this. Now the command that sleeps fails, and the guest loads.
     #[error(
         "it waits for time to pass, as `std::thread::sleep` does; a guest answers and has nothing to wait for"
     )]
@@ -452,10 +452,8 @@ pub fn digest_of(bytes: &[u8]) -> String {
 
 fn check_imports(imports: &[String]) -> Result<(), LoadError> {
     let offered = |name: &str| {
-        interface::OFFERED
-            .iter()
-            .chain(wasi::ALLOWED)
-            .any(|prefix| name.starts_with(prefix))
+        let mut contract = interface::OFFERED.iter();
+        wasi::offers(name) || contract.any(|prefix| name.starts_with(prefix))
     };
     match imports.iter().find(|name| !offered(name)) {
         None => Ok(()),
@@ -484,34 +482,20 @@ fn check_exports(exports: &[String]) -> Result<(), LoadError> {
 }
 
 pub(super) fn types(error: wasmtime::Error) -> LoadError {
-    let why = one_line(&format!("{error:#}"));
-    // What clocks give to wait for is the only type of theirs that is not offered.
-    if why.contains("pollable") {
-        return LoadError::Sleeps;
-    }
     LoadError::Types {
         expected: interface::NAME,
-        why,
+        why: one_line(&format!("{error:#}")),
     }
 }
 
-fn link<T: wasi::Stderr + 'static>(
+fn link<T: wasi::WasiState>(
     engine: &Engine,
     component: &Component,
     add: fn(&mut Linker<T>) -> wasmtime::Result<()>,
 ) -> Result<InstancePre<T>, LoadError> {
     let mut linker = Linker::new(engine.wasmtime());
     add(&mut linker).map_err(types)?;
-    // Under the very names that the component imports: what is not found under them becomes a trap below.
-    let component_type = component.component_type();
-    let versions: BTreeSet<&str> = component_type
-        .imports(engine.wasmtime())
-        .filter_map(|(name, _)| name.strip_prefix("wasi:")?.split_once('@'))
-        .map(|(_, version)| version)
-        .collect();
-    for version in versions {
-        wasi::add_to_linker(&mut linker, version).map_err(types)?;
-    }
+    wasi::add_to_linker(&mut linker, component).map_err(types)?;
     // What remains is inside the allowed interfaces, and traps when called: no guest needs it to serve.
     linker
         .define_unknown_imports_as_traps(component)

@@ -2,6 +2,7 @@
 
 mod expiry;
 mod ranges;
+mod said;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,12 +18,11 @@ use super::engine::{Engine, Limits};
 use super::refusal::Refusal;
 use super::siblings::SiblingsTooBig;
 use super::state::{Lifetime, VnodeState};
-use super::wasi::Stderr;
+use super::wasi::{Stream, WasiState};
+use said::Origin;
 
-/// Bytes of one line in the log.
-const LINE_BYTES_MAX: usize = 4096;
-/// Lines of one command that reach the log.
-const LINES_MAX: usize = 64;
+pub(super) use said::Said;
+
 /// Rows of one page, whatever the guest asks for.
 const PAGE_ROWS_MAX: u32 = 10_000;
 
@@ -136,25 +136,32 @@ impl contract::store::Host for VnodeState {
     }
 }
 
+impl VnodeState {
+    /// What the guest's log lines are labelled with. `None` if they are dropped.
+    fn log_origin(&self) -> Option<Origin> {
+        (!self.quiet && !self.replica().is_dry_run()).then(|| Origin {
+            service: self.placement().service.to_string(),
+            partition: match self.is_shared() {
+                true => "several".into(),
+                false => self.scope().range.to_string(),
+            },
+            version: self.guest().descriptor().version.clone(),
+        })
+    }
+}
+
 impl contract::log::Host for VnodeState {
     fn write(&mut self, level: Level, message: String) -> wasmtime::Result<()> {
-        if self.quiet || self.replica().is_dry_run() {
-            return Ok(());
+        if let Some(origin) = self.log_origin() {
+            self.said.line(level, &message, &origin);
         }
-        let service = self.placement().service.clone();
-        let partition = (!self.is_shared()).then_some(self.scope().range);
-        let version = self.guest().descriptor().version.clone();
-        self.said.line(level, &message, || {
-            let partition = partition.map_or_else(|| "several".into(), |one| one.to_string());
-            [service.to_string(), partition, version]
-        });
         Ok(())
     }
 }
 
-impl Stderr for VnodeState {
-    fn said(&mut self, text: &[u8]) {
-        self.said.stderr(text);
+impl WasiState for VnodeState {
+    fn print(&mut self, stream: Stream, text: &[u8]) {
+        self.said.print(stream, text, self.log_origin());
     }
 
     fn now_ms(&self) -> u64 {
@@ -171,87 +178,6 @@ impl Stderr for VnodeState {
 
     fn config(&self) -> Option<&BTreeMap<String, String>> {
         Some(self.guest().config())
-    }
-}
-
-/// What the guest wrote: its lines go to the log, its stderr is kept until the call ends, because after a trap it is the
-/// best explanation there is.
-pub(super) struct Said {
-    stderr: Vec<u8>,
-    /// Lines that may still reach the log.
-    room: usize,
-    /// How much the first line matters that did not, where it came from, and how many there are.
-    more: Option<(Level, [String; 3], usize)>,
-}
-
-impl Said {
-    /// Room for what one command says.
-    pub(super) fn new() -> Said {
-        Said {
-            stderr: Vec::new(),
-            room: LINES_MAX,
-            more: None,
-        }
-    }
-
-    /// Starts anew for a call of so many commands.
-    pub(super) fn begin(&mut self, commands: usize) {
-        self.end();
-        self.stderr.clear();
-        self.room = LINES_MAX.saturating_mul(commands);
-    }
-
-    /// Tells the log how many lines of the call were too many.
-    pub(super) fn end(&mut self) {
-        if let Some((level, from, count)) = self.more.take() {
-            log(level, &from, &format!("{count} more lines"));
-        }
-    }
-
-    fn stderr(&mut self, text: &[u8]) {
-        let room = LINE_BYTES_MAX.saturating_sub(self.stderr.len());
-        self.stderr.extend(text.iter().take(room));
-    }
-
-    /// What came through stderr, as one line.
-    pub(super) fn take_stderr(&mut self) -> Option<String> {
-        let text = std::mem::take(&mut self.stderr);
-        let text = super::one_line(&String::from_utf8_lossy(&text));
-        // The standard library ends a panic message with a hint for programs that have an environment.
-        let text = text
-            .split(" note: run with `RUST_BACKTRACE")
-            .next()
-            .unwrap_or_default()
-            .trim();
-        (!text.is_empty()).then(|| text.to_owned())
-    }
-
-    fn line(&mut self, level: Level, message: &str, from: impl FnOnce() -> [String; 3]) {
-        if self.room == 0 {
-            self.more.get_or_insert_with(|| (level, from(), 0)).2 += 1;
-            return;
-        }
-        self.room -= 1;
-        let end = message.floor_char_boundary(LINE_BYTES_MAX);
-        log(level, &from(), message.get(..end).unwrap_or_default());
-    }
-}
-
-/// Some instances end with their call.
-impl Drop for Said {
-    fn drop(&mut self) {
-        self.end();
-    }
-}
-
-/// Writes a line of a guest to the log, with its service, partition and version.
-fn log(level: Level, [service, partition, version]: &[String; 3], message: &str) {
-    match level {
-        Level::Error => tracing::error!(target: "guest", service, partition, version, "{message}"),
-        Level::Warn => tracing::warn!(target: "guest", service, partition, version, "{message}"),
-        Level::Info => tracing::info!(target: "guest", service, partition, version, "{message}"),
-        Level::Debug => tracing::debug!(target: "guest", service, partition, version, "{message}"),
-        Level::Trace => tracing::trace!(target: "guest", service, partition, version, "{message}"),
     }
 }
 
@@ -362,15 +288,14 @@ impl Scratch {
 
 impl contract::log::Host for Scratch {
     fn write(&mut self, level: Level, message: String) -> wasmtime::Result<()> {
-        self.said
-            .line(level, &message, || [const { String::new() }; 3]);
+        self.said.line(level, &message, &Origin::default());
         Ok(())
     }
 }
 
-impl Stderr for Scratch {
-    fn said(&mut self, text: &[u8]) {
-        self.said.stderr(text);
+impl WasiState for Scratch {
+    fn print(&mut self, stream: Stream, text: &[u8]) {
+        self.said.print(stream, text, Some(Origin::default()));
     }
 
     fn now_ms(&self) -> u64 {
@@ -381,28 +306,5 @@ impl Stderr for Scratch {
         // Nothing that a scratch instance answers may depend on chance, but draws have to differ all the same.
         self.drawn = self.drawn.wrapping_add(1);
         self.drawn
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lines_are_kept_for_each_command_of_a_call_and_the_rest_is_counted() {
-        let mut said = Said::new();
-        let left_out = |said: &mut Said, lines: usize| {
-            for _ in 0..lines {
-                said.line(Level::Info, "again", Default::default);
-            }
-            said.more.as_ref().map(|(_, _, count)| *count)
-        };
-        said.begin(3);
-        assert_eq!(left_out(&mut said, 3 * LINES_MAX), None);
-        assert_eq!(left_out(&mut said, 5), Some(5));
-        said.end();
-        assert_eq!(left_out(&mut said, 0), None);
-        said.begin(1);
-        assert_eq!(left_out(&mut said, LINES_MAX + 1), Some(1));
     }
 }

@@ -135,7 +135,10 @@ impl Instance {
             Ok(answer.map(|()| bound))
         };
         let started = start();
-        store.data_mut().said.end();
+        let said = &mut store.data_mut().said;
+        let started =
+            started.map_err(|error| GuestError::from_wasmtime(&error, said.take_stderr()));
+        said.end();
         match started {
             Ok(Ok(guest)) => Ok(Instance { store, guest }),
             Ok(Err(refused)) => {
@@ -145,11 +148,7 @@ impl Instance {
                 };
                 Err(Box::new((store.into_data(), error)))
             }
-            Err(error) => {
-                let mut state = store.into_data();
-                let error = GuestError::from_wasmtime(&error, state.said.take_stderr());
-                Err(Box::new((state, error)))
-            }
+            Err(error) => Err(Box::new((store.into_data(), error))),
         }
     }
 
@@ -381,8 +380,9 @@ fn call<R>(
     store.data_mut().said.begin(commands);
     let answer = call(store);
     let said = &mut store.data_mut().said;
+    let answer = answer.map_err(|error| GuestError::from_wasmtime(&error, said.take_stderr()));
     said.end();
-    answer.map_err(|error| GuestError::from_wasmtime(&error, said.take_stderr()))
+    answer
 }
 
 /// The guest's own refusal. Its words reach a client, so they are made to fit one line and a known shape.

@@ -1,0 +1,191 @@
+//! What a guest logs and prints, on its way to the node's log.
+//!
+//! Stdout is logged line by line. Stderr is held until the call ends, because after a trap it is
+//! the best explanation there is and becomes the error instead.
+
+use std::mem::take;
+
+use crate::bindings::vnode::host::log::Level;
+use crate::wasi::Stream;
+
+/// Bytes of one line in the log, and of the stderr of one call.
+const LINE_BYTES_MAX: usize = 4096;
+/// Lines of one command that reach the log.
+const LINES_MAX: usize = 64;
+
+/// The labels of a guest's line in the log.
+#[derive(Clone, Default)]
+pub(super) struct Origin {
+    pub(super) service: String,
+    pub(super) partition: String,
+    pub(super) version: String,
+}
+
+/// The output of the running call.
+pub(crate) struct Said {
+    /// The line that is not complete yet.
+    stdout: Vec<u8>,
+    stderr: Vec<u8>,
+    /// Set once the call has printed something that is to be logged.
+    printer: Option<Origin>,
+    /// Lines that may still reach the log.
+    room: usize,
+    /// The level and origin of the first line that did not, and how many there are.
+    more: Option<(Level, Origin, usize)>,
+}
+
+impl Said {
+    /// Room for what one command says.
+    pub(crate) fn new() -> Said {
+        Said {
+            stdout: Vec::new(),
+            stderr: Vec::new(),
+            printer: None,
+            room: LINES_MAX,
+            more: None,
+        }
+    }
+
+    /// Starts anew for a call of so many commands.
+    pub(crate) fn begin(&mut self, commands: usize) {
+        self.end();
+        self.room = LINES_MAX.saturating_mul(commands);
+    }
+
+    /// Logs what is still held, and how many lines of the call were too many.
+    pub(crate) fn end(&mut self) {
+        if let Some(origin) = self.printer.take() {
+            self.end_line(&origin);
+            for line in String::from_utf8_lossy(&take(&mut self.stderr)).lines() {
+                self.line(Level::Warn, line, &origin);
+            }
+        }
+        self.stderr.clear();
+        if let Some((level, origin, count)) = self.more.take() {
+            log(level, &origin, &format!("{count} more lines"));
+        }
+    }
+
+    /// Takes printed text, which is not logged without an `origin`.
+    pub(super) fn print(&mut self, stream: Stream, text: &[u8], origin: Option<Origin>) {
+        match (stream, &origin) {
+            (Stream::Stderr, _) => append(&mut self.stderr, text),
+            (Stream::Stdout, None) => {}
+            (Stream::Stdout, Some(origin)) => {
+                for (nth, part) in text.split(|&byte| byte == b'\n').enumerate() {
+                    if nth > 0 {
+                        self.end_line(origin);
+                    }
+                    append(&mut self.stdout, part);
+                }
+            }
+        }
+        self.printer = origin;
+    }
+
+    /// What came through stderr, as one line. It is then not logged.
+    pub(crate) fn take_stderr(&mut self) -> Option<String> {
+        let text = crate::one_line(&String::from_utf8_lossy(&take(&mut self.stderr)));
+        // Rust ends a panic message with a hint for programs that have an environment.
+        let text = text
+            .split(" note: run with `RUST_BACKTRACE")
+            .next()
+            .unwrap_or_default()
+            .trim();
+        (!text.is_empty()).then(|| text.to_owned())
+    }
+
+    pub(super) fn line(&mut self, level: Level, message: &str, origin: &Origin) {
+        if self.room == 0 {
+            let first = || (level, origin.clone(), 0);
+            self.more.get_or_insert_with(first).2 += 1;
+            return;
+        }
+        self.room -= 1;
+        let end = message.floor_char_boundary(LINE_BYTES_MAX);
+        log(level, origin, message.get(..end).unwrap_or_default());
+    }
+
+    fn end_line(&mut self, origin: &Origin) {
+        let line = take(&mut self.stdout);
+        if !line.is_empty() {
+            self.line(Level::Info, &String::from_utf8_lossy(&line), origin);
+        }
+    }
+}
+
+/// Some instances end with their call.
+impl Drop for Said {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+fn append(held: &mut Vec<u8>, text: &[u8]) {
+    let room = LINE_BYTES_MAX.saturating_sub(held.len());
+    held.extend(text.iter().take(room));
+}
+
+fn log(level: Level, origin: &Origin, message: &str) {
+    let Origin {
+        service,
+        partition,
+        version,
+    } = origin;
+    match level {
+        Level::Error => tracing::error!(target: "guest", service, partition, version, "{message}"),
+        Level::Warn => tracing::warn!(target: "guest", service, partition, version, "{message}"),
+        Level::Info => tracing::info!(target: "guest", service, partition, version, "{message}"),
+        Level::Debug => tracing::debug!(target: "guest", service, partition, version, "{message}"),
+        Level::Trace => tracing::trace!(target: "guest", service, partition, version, "{message}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_are_kept_for_each_command_of_a_call_and_the_rest_is_counted() {
+        let mut said = Said::new();
+        let left_out = |said: &mut Said, lines: usize| {
+            for _ in 0..lines {
+                said.line(Level::Info, "again", &Origin::default());
+            }
+            said.more.as_ref().map(|(_, _, count)| *count)
+        };
+        said.begin(3);
+        assert_eq!(left_out(&mut said, 3 * LINES_MAX), None);
+        assert_eq!(left_out(&mut said, 5), Some(5));
+        said.end();
+        assert_eq!(left_out(&mut said, 0), None);
+        said.begin(1);
+        assert_eq!(left_out(&mut said, LINES_MAX + 1), Some(1));
+    }
+
+    #[test]
+    fn stdout_is_logged_when_a_line_or_the_call_ends() {
+        let mut said = Said::new();
+        for (text, logged) in [("o", 0), ("ne\ntwo\n\nthr", 2), ("ee", 2)] {
+            said.print(Stream::Stdout, text.as_bytes(), Some(Origin::default()));
+            assert_eq!(LINES_MAX - said.room, logged, "{text:?}");
+        }
+        assert_eq!(said.stdout, b"three");
+        said.end();
+        assert_eq!(LINES_MAX - said.room, 3);
+    }
+
+    #[test]
+    fn stderr_is_logged_unless_it_explains_a_trap_or_the_guest_is_muted() {
+        for (traps, muted, logged) in [(false, false, 2), (true, false, 0), (false, true, 0)] {
+            let mut said = Said::new();
+            said.print(Stream::Stderr, b"a\nb\n", (!muted).then(Origin::default));
+            if traps {
+                assert_eq!(said.take_stderr().as_deref(), Some("a b"));
+            }
+            said.end();
+            assert_eq!(LINES_MAX - said.room, logged);
+            assert_eq!(said.take_stderr(), None);
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! `wasi:config`: the settings of the guest's service.
+
+use std::collections::BTreeMap;
+
+use wasmtime::Result;
+use wasmtime::component::{ComponentType, Linker, Lower};
+
+use super::WasiState;
+
+#[derive(ComponentType, Lower)]
+#[component(variant)]
+enum ConfigError {
+    #[component(name = "upstream")]
+    Upstream(String),
+    #[component(name = "io")]
+    #[allow(dead_code, reason = "only part of the type")]
+    Io(String),
+}
+
+pub(super) fn add_to_linker<T: WasiState>(linker: &mut Linker<T>, version: &str) -> Result<()> {
+    let mut config = linker.instance(&format!("wasi:config/store@{version}"))?;
+    config.func_wrap("get", |store, (key,): (String,)| {
+        Ok((of(store.data()).map(|all| all.get(&key).cloned()),))
+    })?;
+    config.func_wrap("get-all", |store, (): ()| {
+        Ok((of(store.data()).map(|all| Vec::from_iter(all.clone())),))
+    })
+}
+
+fn of(state: &impl WasiState) -> Result<&BTreeMap<String, String>, ConfigError> {
+    let why = "describe, merge and migrate must not depend on the configuration";
+    state
+        .config()
+        .ok_or_else(|| ConfigError::Upstream(why.into()))
+}

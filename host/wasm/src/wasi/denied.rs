@@ -1,0 +1,82 @@
+//! Files, sockets and HTTP. Interpreters import them whether or not the guest's code uses them, so
+//! they link, and every access fails with the interface's own "permission denied".
+//!
+//! Answers are derived from each function's result type, so no function can be overlooked. One that
+//! cannot report a denial returns an empty value, which lets a library get as far as one that can.
+
+use wasmtime::component::types::Type;
+use wasmtime::component::{LinkerInstance, Val};
+use wasmtime::{AsContextMut, Error, Result};
+
+use super::Kind;
+
+const PACKAGES: [&str; 3] = ["wasi:filesystem/", "wasi:sockets/", "wasi:http/"];
+/// The case of each package's `error-code` that denies access.
+const DENIALS: [&str; 3] = ["access", "access-denied", "HTTP-request-denied"];
+
+pub(super) fn covers(interface: &str) -> bool {
+    PACKAGES.iter().any(|name| interface.starts_with(name))
+}
+
+pub(super) fn define<T: 'static>(instance: &mut LinkerInstance<'_, T>, name: &str) -> Result<()> {
+    match name {
+        // Without a root directory, libc would report every path as missing, not as forbidden.
+        "get-directories" => {
+            instance.func_wrap(name, |_, (): ()| Ok((vec![(Kind::Inert.handle(), "/")],)))
+        }
+        "[method]descriptor.get-type" => instance.func_new(name, |store, _, params, results| {
+            let directory = Val::Enum("directory".into());
+            results.fill(Val::Result(Ok(Some(Box::new(directory)))));
+            release(store, params)
+        }),
+        _ => instance.func_new(name, |mut store, function, params, results| {
+            for (result, ty) in results.iter_mut().zip(function.results()) {
+                *result = answer(&mut store, &ty)?;
+            }
+            release(store, params)
+        }),
+    }
+}
+
+fn answer(store: &mut impl AsContextMut, ty: &Type) -> Result<Val> {
+    Ok(match ty {
+        Type::Result(result) => match result.err().as_ref().and_then(denial) {
+            Some(denial) => Val::Result(Err(Some(Box::new(denial)))),
+            None => {
+                let ok = result.ok().map(|ok| answer(store, &ok)).transpose()?;
+                Val::Result(Ok(ok.map(Box::new)))
+            }
+        },
+        Type::Own(_) => Val::Resource(Kind::Inert.handle().try_into_resource_any(store)?),
+        Type::Option(_) => Val::Option(None),
+        Type::List(_) => Val::List(Vec::new()),
+        Type::Bool => Val::Bool(false),
+        _ => return Err(Error::msg("a guest cannot use files or the network")),
+    })
+}
+
+fn denial(error: &Type) -> Option<Val> {
+    let denies = |case: &&str| DENIALS.contains(case);
+    match error {
+        Type::Enum(codes) => Some(Val::Enum(codes.names().find(denies)?.into())),
+        Type::Variant(codes) => {
+            let case = codes.cases().map(|case| case.name).find(denies)?;
+            Some(Val::Variant(case.into(), None))
+        }
+        _ => None,
+    }
+}
+
+/// Drops the handles among `params`. wasmtime traps if a borrowed one outlives the call.
+fn release(mut store: impl AsContextMut, params: &[Val]) -> Result<()> {
+    for param in params {
+        let param = match param {
+            Val::Option(Some(inner)) => inner,
+            other => other,
+        };
+        if let Val::Resource(handle) = param {
+            handle.resource_drop(&mut store)?;
+        }
+    }
+    Ok(())
+}
