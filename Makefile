@@ -21,10 +21,11 @@ PROCESS_TESTS := RUST_TEST_THREADS=$(WAITING) $(CARGO) test $(TESTED) --features
 RUN    ?= --vnode kv --vnode ping --vnode counter
 # What the optimised binary is made from.
 SOURCES = Cargo.toml Cargo.lock $(shell find host guest-sdk guests wit -type f \
-  -not -path 'host/docs/*' -not -path 'host/benches/*' -not -path 'host/dist/*' -not -name '*.md')
+  -not -path 'host/docs/*' -not -path 'host/benches/*' -not -path 'host/dist/*' -not -name '*.md' \
+  -not -path '*/node_modules/*' -not -path '*/target/*' -not -path '*/.*' -not -name '*.pyc')
 
 .PHONY: run build guests host faults test lint check-pure unit simulate conformance-guests
-.PHONY: integration docs nodes tools quick release-check upgrade-test soak
+.PHONY: sdks integration docs nodes tools quick release-check upgrade-test soak
 .PHONY: bench pgo dist dist-check install-check clean
 
 run: build
@@ -50,7 +51,7 @@ host: guests
 # Everything that must pass before a change lands. With -j2, one target compiles while another runs
 # its tests. Process tests then get the machine to themselves.
 test: lint check-pure
-	@$(MAKE) --no-print-directory -j2 simulate unit nodes conformance-guests
+	@$(MAKE) --no-print-directory -j2 simulate unit nodes sdks
 	@$(MAKE) --no-print-directory integration docs
 	@echo "== all good"
 
@@ -60,7 +61,7 @@ lint: guests tools
 	@$(CARGO) fmt --manifest-path tests/guests/Cargo.toml --all --check
 	@$(CARGO) clippy $(TESTED) --all-targets --features nodes -- -D warnings
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) -- -D warnings
-	@shellcheck $(wildcard tests/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,deploy.sh ranges.sh strong.sh))
+	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,deploy.sh languages.sh ranges.sh strong.sh))
 
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets
@@ -77,8 +78,12 @@ simulate: conformance-guests
 	@$(CARGO) test $(TESTED) --features sim --test sim
 
 conformance-guests: guests
-	@echo "== guests in Python and JavaScript"
+	@echo "== guests in Python, JavaScript and TypeScript"
 	@tests/conformance/build-guests.sh
+
+sdks: conformance-guests
+	@echo "== lints and native tests in Python and TypeScript"
+	@tests/check-sdks.sh
 
 # The host with failpoints.
 faults: host

@@ -1,43 +1,80 @@
-//! Embeds the SDK and the WIT files, which `host new` copies into its projects.
+//! Embeds the SDKs, the WIT files and some templates, which `host new` copies into its projects.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
+/// Each list of `cli/templates.rs`, with folders of the repository and where they go in a project.
+const LISTS: [(&str, &[(&str, &str)]); 5] = [
+    ("sdk", &[("guest-sdk", "guest-sdk"), ("wit", "wit")]),
+    ("python", &[("host/templates/python", "")]),
+    ("python-sdk", &[("guest-sdk/python", "sdk")]),
+    ("typescript", &[("host/templates/typescript", "")]),
+    (
+        "typescript-sdk",
+        &[("guest-sdk/typescript", "sdk"), ("wit", "sdk/wit")],
+    ),
+];
+/// The SDKs inside the Rust SDK's folder, and what tools leave behind.
+const SKIPPED: [&str; 6] = [
+    "python",
+    "typescript",
+    "__pycache__",
+    "node_modules",
+    "package-lock.json",
+    "target",
+];
+
+fn main() -> Result<()> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("..");
-    let mut files = String::new();
-    for folder in ["guest-sdk", "wit"] {
-        println!("cargo::rerun-if-changed={}", root.join(folder).display());
-        list(&root, Path::new(folder), &mut files)?;
-    }
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
-    fs::write(out.join("sdk.rs"), format!("&[{files}]"))?;
+    let workspace = read(&root.join("Cargo.toml"))?;
+    // Watching a folder covers all below it, so those in which tools write are watched by file.
+    for folder in ["wit", "guest-sdk/src", "guest-sdk/tests", "host/templates"] {
+        println!("cargo::rerun-if-changed={}", root.join(folder).display());
+    }
+    for (name, folders) in LISTS {
+        let mut files = BTreeMap::new();
+        for (from, to) in folders {
+            collect(&root.join(from), Path::new(to), &mut files)?;
+        }
+        let mut list = String::new();
+        for (path, mut text) in files {
+            if path.ends_with("Cargo.toml") {
+                text = alone(&text, &workspace);
+            }
+            writeln!(list, "File {{ path: {path:?}, text: {text:?} }},")?;
+        }
+        fs::write(out.join(format!("{name}.rs")), format!("&[{list}]"))?;
+    }
     Ok(())
 }
 
-/// Writes each file under a folder of the repository as a `File` of `cli/templates.rs`.
-fn list(root: &Path, folder: &Path, files: &mut String) -> Result<(), Box<dyn std::error::Error>> {
-    let mut entries = fs::read_dir(root.join(folder))?.collect::<Result<Vec<_>, _>>()?;
-    entries.sort_by_key(fs::DirEntry::file_name);
-    for entry in entries {
-        let path = folder.join(entry.file_name());
-        // Editors put theirs beside what they change.
-        if entry.file_name().to_string_lossy().starts_with('.') {
-            continue;
-        }
+fn read(file: &Path) -> Result<String> {
+    println!("cargo::rerun-if-changed={}", file.display());
+    Ok(fs::read_to_string(file)?)
+}
+
+/// Adds the text of each file under `from`, by its path under `to`.
+fn collect(from: &Path, to: &Path, files: &mut BTreeMap<PathBuf, String>) -> Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let path = match &*name.to_string_lossy() {
+            name if name.starts_with('.') || SKIPPED.contains(&name) => continue,
+            // It has no dot in the repository, where it would hide what is beside it.
+            "gitignore" => to.join(".gitignore"),
+            name => to.join(name),
+        };
         // This follows links: guest-sdk/wit is one.
         if entry.path().is_dir() {
-            list(root, &path, files)?;
-            continue;
+            collect(&entry.path(), &path, files)?;
+        } else {
+            files.insert(path, read(&entry.path())?);
         }
-        let mut text = fs::read_to_string(entry.path())?;
-        if path.ends_with("Cargo.toml") {
-            let workspace = root.join("Cargo.toml");
-            println!("cargo::rerun-if-changed={}", workspace.display());
-            text = alone(&text, &fs::read_to_string(workspace)?);
-        }
-        writeln!(files, "File {{ path: {path:?}, text: {text:?} }},")?;
     }
     Ok(())
 }

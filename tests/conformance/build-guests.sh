@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Builds the guests that only tests use: build-guests.sh [rust|python|javascript]...   (all of them without a word)
+# Builds the guests that only tests use, and the examples in Python and TypeScript:
+# build-guests.sh [rust|python|javascript|typescript]...   (all of them without a word)
 #
-# They go to target/guests/{clerk,clerk-*,dice,hostile,liar,shelf,traveller,vault,vault-stray,polyglot-*}.wasm. A guest is built again only when its sources, the contract
+# They go to target/guests/{clerk,clerk-*,dice,hostile,liar,shelf,traveller,vault,vault-stray,polyglot-*,queue,chat}.wasm. A guest is built again only when its sources, the contract
 # or the version of its compiler change. What a language needs is installed under target/. Exit code 75: a registry
 # cannot be reached.
 set -euo pipefail
@@ -29,7 +30,7 @@ install() {
 fresh() {
   local name=$1 version=$2
   shift 2
-  sum=$( (echo "$version"; find "$@" -type f -not -path '*/target/*' -not -path '*/__pycache__/*' -print0 | sort -z | xargs -0 sha256sum) | sha256sum)
+  sum=$( (echo "$version"; find "$@" -type f -not -path '*/target/*' -not -path '*/__pycache__/*' -not -path '*/node_modules/*' -not -path '*/.*' -print0 | sort -z | xargs -0 sha256sum) | sha256sum)
   [ -f "$out/$name.wasm" ] && [ "$(cat "$out/.$name.sum" 2>/dev/null)" = "$sum" ]
 }
 
@@ -47,7 +48,7 @@ keep() {
 rust() {
   # All or none: the makes of one guest take each other's place in Cargo's folder, and none of them is ever fresh there.
   local last=clerk-migrates-slow
-  if fresh "$last" "$(rustc --version)" wit guest-sdk tests/guests; then return; fi
+  if fresh "$last" "$(rustc --version)" wit guest-sdk/Cargo.toml guest-sdk/src tests/guests; then return; fi
   echo "== guests in Rust that only tests use"
   CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
     --manifest-path tests/guests/Cargo.toml
@@ -76,14 +77,34 @@ made() {
 }
 
 python() {
+  polyglot_python
+  queue
+}
+
+polyglot_python() {
   local venv=target/python-venv sources=tests/conformance/guests/python
   if fresh polyglot-python "$COMPONENTIZE_PY" wit "$sources"; then return; fi
   echo "== polyglot-python with componentize-py $COMPONENTIZE_PY"
   [ -x "$venv/bin/pip" ] || python3 -m venv "$venv"
   install "$venv/bin/pip" install --disable-pip-version-check "componentize-py==$COMPONENTIZE_PY"
-  "$venv/bin/componentize-py" --quiet -d wit -w guest componentize --stub-wasi -p "$sources" app \
+  "$venv/bin/componentize-py" --quiet -d wit -w guest componentize -p "$sources" app \
     -o "$out/.polyglot-python.made"
   keep polyglot-python "$out/.polyglot-python.made" && rm "$out/.polyglot-python.made"
+}
+
+queue() {
+  local made=$out/.queue.made
+  if fresh queue "" wit guest-sdk/python guests/queue; then return; fi
+  echo "== guests/queue with the Python SDK"
+  (cd guests/queue && install python3 sdk/build.py --venv "$root/target/python-venv" --output "$made")
+  keep queue "$made" && rm "$made"
+}
+
+typescript() {
+  if fresh chat "" wit guest-sdk/typescript guests/chat && [ -d guests/chat/node_modules ]; then return; fi
+  echo "== guests/chat with the TypeScript SDK"
+  (cd guests/chat && install npm install --no-audit --no-fund && npm run --silent build)
+  keep chat guests/chat/target/chat.wasm
 }
 
 javascript() {
@@ -109,7 +130,7 @@ if [ $# -gt 0 ]; then
   for language in "$@"; do build "$language"; done
   exit
 fi
-for language in rust python javascript; do
+for language in rust python javascript typescript; do
   # `set -e` does not reach into a condition, so the exit code is looked at by hand.
   code=0
   "$0" "$language" || code=$?

@@ -3,6 +3,7 @@
 //! - [`guests`] builds what the tests need, and makes variants of it.
 //! - [`files`] has what is no guest at all, [`start`] what fails before its first command.
 //! - [`misdeeds`], [`replies`] and [`looping`] have guests that fail at work, and neighbours that must not notice.
+//! - [`sandbox`] has a guest that reaches for files, sockets and timers.
 //! - [`languages`] runs a guest in Python and one in JavaScript.
 //! - [`kit`] runs `host check` on good guests and on bad ones.
 
@@ -23,4 +24,5 @@ mod misdeeds;
 mod random;
 mod replies;
 mod roles;
+mod sandbox;
 mod start;

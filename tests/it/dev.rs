@@ -1,5 +1,7 @@
 //! `host dev` as the author of a guest meets it: what was saved is what answers, and nothing is left of it in the end.
 
+mod languages;
+
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, TcpStream};

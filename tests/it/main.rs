@@ -35,6 +35,7 @@ mod openapi;
 mod ping;
 mod pipeline;
 mod protocol;
+mod queue;
 mod ranges;
 mod released;
 mod replication;

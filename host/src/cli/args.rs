@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::bench_args::Bench;
+use super::language::Language;
 use super::run_args::RunArgs;
 use super::service_args::Service;
 use super::templates::Template;
@@ -159,7 +160,7 @@ pub enum Command {
     },
     /// Create a guest project
     New(New),
-    /// Build a guest project for wasm32-wasip2 and inspect the result
+    /// Build a guest project and inspect the result
     Build {
         /// Directory of the project.
         #[arg(default_value = ".")]
@@ -511,10 +512,13 @@ pub struct Recover {
 pub struct New {
     /// Name of the project, its directory and its service
     pub name: String,
-    /// Template to start from
-    #[arg(long, value_enum, ignore_case = true, default_value = "kv")]
-    pub template: Template,
-    /// The guest-sdk to depend on: a directory or a version
+    /// Language of the guest
+    #[arg(long, value_enum, ignore_case = true, default_value = "rust")]
+    pub lang: Language,
+    /// Template to start from, for Rust [default: kv]
+    #[arg(long, value_enum, ignore_case = true)]
+    pub template: Option<Template>,
+    /// The guest-sdk to depend on, for Rust: a directory or a version
     #[arg(long, value_name = "PATH|VERSION")]
     pub sdk: Option<String>,
 }

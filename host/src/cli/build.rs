@@ -1,4 +1,8 @@
-//! `host build`: runs Cargo for wasm32-wasip2 and says what came out, or exactly what is missing.
+//! `host build`: builds a guest project and says what came out, or exactly what is missing.
+//!
+//! Rust is built here, with Cargo for wasm32-wasip2, and the other languages in `scripts`.
+
+mod scripts;
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -9,6 +13,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::guest::{self, Inspection};
+use super::language::Language;
 use super::output::Session;
 use super::report::{Exit, Failure};
 use super::table::size;
@@ -62,15 +67,20 @@ pub(super) fn build(session: &mut Session<'_>, dir: &Path) -> anyhow::Result<Exi
 
 /// Builds the project in `dir`. What the compiler says goes straight to standard error.
 pub(super) fn component_of(dir: &Path, purpose: Purpose) -> anyhow::Result<PathBuf> {
-    let manifest = dir.join("Cargo.toml");
-    if !manifest.is_file() {
-        return Err(Failure::usage("there is no Cargo.toml to build")
-            .place(dir.display())
-            .next("go to a guest's directory, or make one with `host new NAME`")
-            .into());
+    match Language::of(dir) {
+        Some(Language::Rust) => {
+            require_target()?;
+            run_cargo(&dir.join(Language::Rust.manifest()), purpose)
+        }
+        Some(Language::Python) => scripts::python(dir),
+        Some(Language::Typescript) => scripts::typescript(dir),
+        None => Err(Failure::usage(
+            "there is no Cargo.toml, pyproject.toml or package.json to build",
+        )
+        .place(dir.display())
+        .next("go to a guest's directory, or make one with `host new NAME`")
+        .into()),
     }
-    require_target()?;
-    run_cargo(&manifest, purpose)
 }
 
 /// Inspects what was built, and prints it.

@@ -16,6 +16,7 @@ mod deploy;
 mod dev;
 pub mod guest;
 mod json_error;
+mod language;
 mod new;
 mod output;
 mod plan;

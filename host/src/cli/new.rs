@@ -7,9 +7,10 @@ use anyhow::Context;
 use serde_json::json;
 
 use super::args::New;
+use super::language::Language;
 use super::output::Session;
 use super::report::{Exit, Failure};
-use super::templates::SDK;
+use super::templates::{self, File, Template};
 
 /// Names that Cargo or Rust would trip over, or that are the SDK's or the host's own.
 const RESERVED: &[&str] = &[
@@ -81,38 +82,93 @@ const RESERVED: &[&str] = &[
 
 /// The SDK that is put into the project.
 const OWN_SDK: &str = "{ path = \"guest-sdk\" }";
+const DEV: &str = "host dev          serve it, and swap it whenever it is saved";
+
+/// What goes into a new project.
+struct Project {
+    template: &'static [File],
+    /// Empty if the project depends on an SDK elsewhere.
+    sdk_files: &'static [File],
+    sdk_folders: &'static [&'static str],
+    /// How the project refers to its SDK.
+    sdk: String,
+    /// The commands to run in it, with placeholders.
+    next: [&'static str; 4],
+}
+
+impl Project {
+    fn of(args: &New) -> Result<Project, Failure> {
+        let (template, sdk_files, test) = match args.lang {
+            Language::Rust => return Project::rust(args),
+            Language::Python => (
+                templates::PYTHON,
+                templates::PYTHON_SDK,
+                ".venv/bin/pytest  run the tests natively, in memory",
+            ),
+            Language::Typescript => (
+                templates::TYPESCRIPT,
+                templates::TYPESCRIPT_SDK,
+                "npm test          run the tests natively, in memory",
+            ),
+        };
+        if args.template.is_some() || args.sdk.is_some() {
+            return Err(Failure::usage("--template and --sdk are only for Rust")
+                .next("leave them out: Python and TypeScript have one template each"));
+        }
+        let build = "host build        install the tools into the project, and compile";
+        Ok(Project {
+            template,
+            sdk_files,
+            sdk_folders: &["sdk/"],
+            sdk: "sdk".to_owned(),
+            next: [build, test, DEV, "host --vnode target/{{name}}.wasm"],
+        })
+    }
+
+    fn rust(args: &New) -> Result<Project, Failure> {
+        let (sdk, sdk_files, sdk_folders) = match &args.sdk {
+            Some(wish) => (sdk(wish)?, &[][..], &[][..]),
+            None => (OWN_SDK.into(), templates::SDK, &["guest-sdk/", "wit/"][..]),
+        };
+        Ok(Project {
+            template: args.template.unwrap_or(Template::Kv).files(),
+            sdk_files,
+            sdk_folders,
+            sdk,
+            next: [
+                "cargo test        run the tests natively, in memory",
+                "host build        compile for wasm32-wasip2",
+                DEV,
+                "host --vnode target/wasm32-wasip2/release/{{crate}}.wasm",
+            ],
+        })
+    }
+}
 
 /// Makes the directory NAME with all files of the template, and with the SDK unless another one is named.
 pub(super) fn new(session: &mut Session<'_>, args: &New) -> anyhow::Result<Exit> {
-    check_name(&args.name)?;
-    let root = PathBuf::from(&args.name);
+    let name = &args.name;
+    check_name(name)?;
+    let root = PathBuf::from(name);
     refuse_used(&root)?;
-    let sdk = match &args.sdk {
-        Some(wish) => sdk(wish)?,
-        None => OWN_SDK.to_owned(),
-    };
-    let mut written = Vec::new();
-    for file in args.template.files() {
-        write(&root.join(file.path), &fill(file.text, &args.name, &sdk))?;
-        written.push(file.path);
+    let project = Project::of(args)?;
+    let sdk = &project.sdk;
+    for file in project.template {
+        write(&root.join(file.path), &fill(file.text, name, sdk))?;
     }
-    if args.sdk.is_none() {
-        for file in SDK {
-            write(&root.join(file.path), file.text)?;
-        }
-        written.extend(["guest-sdk/", "wit/"]);
+    for file in project.sdk_files {
+        write(&root.join(file.path), file.text)?;
     }
+    let mut written: Vec<&str> = project.template.iter().map(|file| file.path).collect();
+    written.extend(project.sdk_folders);
     if session.wants_json() {
-        session.print_json(&json!({ "directory": args.name, "files": written, "sdk": sdk }))?;
+        session.print_json(&json!({ "directory": name, "files": written, "sdk": sdk }))?;
         return Ok(Exit::Ok);
     }
     let list = written.join("  ");
+    let next = fill(&project.next.join("\n  "), name, sdk);
     session.print(&format!(
-        "made {0}/: {list}\nguest-sdk: {sdk}\n\nnext:\n  cd {0}\n  cargo test        run the tests natively, in memory\n  \
-         host build        compile for wasm32-wasip2\n  \
-         host dev          serve it, and swap it whenever it is saved\n  host --vnode target/wasm32-wasip2/release/{1}.wasm\n",
-        args.name,
-        crate_name(&args.name)
+        "made {name}/: {list}\nguest-sdk: {sdk}\n\nnext:\n  cd {name}\n  {next}\n"
     ))?;
     Ok(Exit::Ok)
 }
@@ -207,7 +263,6 @@ fn fill(text: &str, name: &str, sdk: &str) -> String {
 mod tests {
     use clap::ValueEnum;
 
-    use super::super::templates::Template;
     use super::*;
 
     #[test]

@@ -5,7 +5,7 @@
 
 use clap::ValueEnum;
 
-/// What a project starts from.
+/// What a Rust project starts from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Template {
     /// A key-value store: SET, GET, DEL and KEYS.
@@ -27,8 +27,21 @@ pub(super) struct File {
     pub(super) text: &'static str,
 }
 
-/// `guest-sdk/`, and `wit/` which it is made from. `build.rs` lists them.
-pub(super) const SDK: &[File] = include!(concat!(env!("OUT_DIR"), "/sdk.rs"));
+/// A list of files that `build.rs` has written.
+macro_rules! embedded {
+    ($list:literal) => {
+        include!(concat!(env!("OUT_DIR"), "/", $list, ".rs"))
+    };
+}
+
+/// `guest-sdk/`, and `wit/` which it is made from.
+pub(super) const SDK: &[File] = embedded!("sdk");
+pub(super) const PYTHON: &[File] = embedded!("python");
+/// `sdk/`, with `wit/` inside.
+pub(super) const PYTHON_SDK: &[File] = embedded!("python-sdk");
+pub(super) const TYPESCRIPT: &[File] = embedded!("typescript");
+/// `sdk/`, with `wit/` inside.
+pub(super) const TYPESCRIPT_SDK: &[File] = embedded!("typescript-sdk");
 
 macro_rules! files {
     ($template:literal) => {
@@ -117,6 +130,8 @@ mod tests {
         for file in Template::value_variants()
             .iter()
             .flat_map(|template| template.files())
+            .chain(PYTHON)
+            .chain(TYPESCRIPT)
         {
             for rest in file.text.split("{{").skip(1) {
                 let word = rest.split("}}").next().unwrap();

@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use super::super::language::Language;
 use super::super::report::Failure;
 use super::events::Events;
 
@@ -16,7 +17,13 @@ const SETTLE: Duration = Duration::from_millis(200);
 /// How often to look without an event: network and container mounts may deliver none.
 const RESCAN: Duration = Duration::from_secs(2);
 /// The files in a project's root that affect its build.
-const ROOT_FILES: [&str; 2] = ["Cargo.toml", "build.rs"];
+const ROOT_FILES: [&str; 5] = [
+    "Cargo.toml",
+    "build.rs",
+    "pyproject.toml",
+    "package.json",
+    "tsconfig.json",
+];
 
 /// What is watched.
 #[derive(Clone)]
@@ -41,10 +48,10 @@ impl Source {
     /// What a path names: a directory is a project, a file a component.
     pub(super) fn of(path: &Path) -> Result<Source, Failure> {
         match path.canonicalize() {
-            Ok(folder) if folder.join("Cargo.toml").is_file() => Ok(Source::Project(folder)),
+            Ok(folder) if Language::of(&folder).is_some() => Ok(Source::Project(folder)),
             Ok(file) if file.is_file() => Ok(Source::Component(file)),
             _ => Err(
-                Failure::usage("there is neither a Cargo.toml nor a component to serve")
+                Failure::usage("there is neither a Cargo.toml, pyproject.toml or package.json nor a component to serve")
                     .place(path.display())
                     .next("go to a guest's directory, or make one with `host new NAME`"),
             ),
@@ -111,9 +118,9 @@ impl Source {
     }
 }
 
-/// Files that editors put beside those that they save.
+/// Files that editors and Python put beside the sources.
 fn is_scratch(name: &str) -> bool {
-    name.starts_with(['.', '#']) || name.ends_with('~')
+    name.starts_with(['.', '#']) || name.ends_with('~') || name == "__pycache__"
 }
 
 fn note(seen: &mut Seen, path: PathBuf) {
@@ -241,6 +248,7 @@ mod tests {
         );
         let root = folder.path().canonicalize().unwrap();
         fs::create_dir_all(root.join("src/deep")).unwrap();
+        fs::create_dir_all(root.join("src/__pycache__")).unwrap();
         fs::create_dir_all(root.join("target")).unwrap();
         for file in [
             "Cargo.toml",
@@ -248,6 +256,7 @@ mod tests {
             "src/lib.rs",
             "src/.lib.rs.swp",
             "src/lib.rs~",
+            "src/__pycache__/app.pyc",
             "src/deep/more.rs",
             "target/made.wasm",
         ] {

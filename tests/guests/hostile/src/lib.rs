@@ -32,6 +32,10 @@ impl Vnode for Hostile {
         write("EXIT").arity(2).key(1).syntax("key").summary("End the process"),
         write("HOSTCALLS").arity(2).key(1).syntax("key").summary("Ask the host without end"),
         write("LOGFLOOD").arity(2).key(1).syntax("key").summary("Log a thousand lines"),
+        write("OPEN").arity(3).key(1).syntax("key path").summary("Overwrite a file"),
+        write("DIAL").arity(3).key(1).syntax("key address").summary("Open a connection"),
+        write("SLEEP").arity(2).key(1).syntax("key").summary("Sleep for a second"),
+        write("PRINT").arity(2).key(1).syntax("key").summary("Print three lines"),
         write("FOREIGNKEY").arity(3).key(1).syntax("key other").summary("Write another key"),
         write("BIGVALUE").arity(3).key(1).syntax("key bytes").summary("Store a value of a size"),
         write("BIGWRITES").arity(2).key(1).syntax("key").summary("Write without end"),
@@ -125,6 +129,13 @@ impl Vnode for Hostile {
                 }
             }
             "LOGFLOOD" => (0..1000).for_each(|n| log::info!("line {n} {}", "long ".repeat(2000))),
+            "OPEN" => std::fs::write(command.text(2)?, "never seen").map_err(refused)?,
+            "DIAL" => drop(std::net::TcpStream::connect(command.text(2)?).map_err(refused)?),
+            "SLEEP" => std::thread::sleep(std::time::Duration::from_secs(1)),
+            "PRINT" => {
+                println!("first\nsecond");
+                eprintln!("third");
+            }
             "FOREIGNKEY" => store::put(command.bytes(2)?, "never seen")?,
             "BIGVALUE" => {
                 let bytes = usize::try_from(command.int(2)?).unwrap_or(0);
@@ -141,6 +152,10 @@ impl Vnode for Hostile {
         }
         Ok(Page::new([Reply::bulk("more")], Some(b"and more".to_vec())))
     }
+}
+
+fn refused(error: std::io::Error) -> Error {
+    Error::err(format!("{:?}", error.kind()))
 }
 
 fn merge(key: &[u8], _values: &[Vec<u8>]) -> Vec<u8> {

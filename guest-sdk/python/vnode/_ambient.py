@@ -1,0 +1,64 @@
+"""Makes `random` and `time` follow the running command.
+
+A guarded rollout runs each command twice and compares the results, so they must depend neither on
+what the interpreter ran before, nor on which commands share a batch.
+"""
+
+import random
+import time
+from typing import Any
+
+from . import _runtime
+from ._runtime import IDLE
+
+_real_time_ns, _real_sleep = time.time_ns, time.sleep
+
+
+class _CommandRandom(random.Random):
+    """Seeds itself at a command's first draw, because seeding costs more than most commands."""
+
+    _seeded_for = IDLE
+
+    def seed(self, a: Any = None, version: int = 2) -> None:
+        self._seeded_for = _runtime.transaction
+        super().seed(a, version)
+
+    def random(self) -> float:
+        self._follow()
+        return super().random()
+
+    def getrandbits(self, k: int, /) -> int:
+        self._follow()
+        return super().getrandbits(k)
+
+    def gauss(self, mu: float = 0.0, sigma: float = 1.0) -> float:
+        # It keeps every second result for the next call.
+        self._follow()
+        return super().gauss(mu, sigma)
+
+    def _follow(self) -> None:
+        if _runtime.transaction not in (self._seeded_for, IDLE):
+            self.seed(_runtime.transaction.seed)
+
+
+def _time_ns() -> int:
+    return _real_time_ns() if _runtime.transaction is IDLE else _runtime.now_ms() * 1_000_000
+
+
+def _time() -> float:
+    return _time_ns() / 1e9
+
+
+def _sleep(seconds: Any, /) -> None:
+    if _runtime.transaction is not IDLE:
+        raise RuntimeError("a command cannot sleep; use effects.set_timer or effects.wait")
+    _real_sleep(seconds)
+
+
+def install() -> None:
+    """Call this before the guest's modules can copy the functions with `from … import`."""
+    generator = _CommandRandom()
+    for name in random.__all__:
+        if isinstance(getattr(getattr(random, name), "__self__", None), random.Random):
+            setattr(random, name, getattr(generator, name))
+    time.time, time.time_ns, time.sleep = _time, _time_ns, _sleep

@@ -1,0 +1,162 @@
+"""The test kit's stand-in for the host's store and effects."""
+
+import re
+from dataclasses import dataclass, field, replace
+
+from ._command import Command
+from ._runtime import Bounds, Call, HttpRequest, Lifetime, Row
+from ._service import Service
+from ._values import Error
+
+_KEY_BYTES_MAX, _VALUE_BYTES_MAX = 4096, 1 << 20
+
+
+def tag_of(key: bytes) -> bytes:
+    """The part of a key that decides where it is stored."""
+    found = re.search(rb"\{([^}]*)\}", key)
+    return (found and found[1]) or key
+
+
+def find_command(service: Service, name: str) -> Command:
+    if name not in service.commands:
+        raise Error(f"unknown command '{name}'")
+    return service.commands[name]
+
+
+@dataclass(frozen=True)
+class Timer:
+    due_ms: int
+    every_ms: int | None
+    run: Call
+
+
+@dataclass
+class State:
+    """What one service has stored."""
+
+    rows: dict[bytes, tuple[bytes, int | None]] = field(default_factory=dict)
+    """Each key's value and deadline."""
+    timers: dict[tuple[bytes, bytes], Timer] = field(default_factory=dict)
+    """By tag and name."""
+
+
+class MemoryTransaction:
+    """Works on a copy of the state, which the kit keeps if the command commits."""
+
+    def __init__(
+        self, service: Service, command: Command, args: list[bytes], state: State, now_ms: int
+    ) -> None:
+        self.now_ms = now_ms
+        self.seed = 0
+        self.state = replace(state, rows=dict(state.rows), timers=dict(state.timers))
+        self.tag = _only_tag(command, args)
+        self.changed = False
+        self.wait_ms: int | None = None
+        self.messages: list[tuple[str, Call]] = []
+        self.requests: list[tuple[HttpRequest, Call | None]] = []
+        self.published: list[tuple[bytes, bytes]] = []
+        self._service = service
+        self._command = command
+
+    def get(self, key: bytes) -> bytes | None:
+        return self._row(key)[0]
+
+    def deadline(self, key: bytes) -> int | None:
+        return self._row(key)[1]
+
+    def put(self, key: bytes, value: bytes, lifetime: Lifetime) -> None:
+        self._check_writes()
+        if len(key) > _KEY_BYTES_MAX or len(value) > _VALUE_BYTES_MAX:
+            raise Error("the key or value is over the host's default limit", "TOOBIG")
+        before = self.deadline(key)
+        self.state.rows[key] = (value, before if lifetime == "unchanged" else lifetime)
+        self.changed = True
+
+    def delete(self, key: bytes) -> bool:
+        self._check_writes()
+        existed = self.get(key) is not None
+        self.state.rows.pop(key, None)
+        self.changed |= existed
+        return existed
+
+    def extended(self) -> "MemoryTransaction":
+        return self
+
+    def read_range(self, bounds: Bounds, with_values: bool) -> list[Row]:
+        if tag_of(bounds.prefix) == bounds.prefix:
+            raise Error(f"the prefix {bounds.prefix!r} of a range must contain a whole {{tag}}")
+        self._check_tag(bounds.prefix)
+        rows = [
+            Row(key, value if with_values else b"")
+            for key in sorted(self.state.rows, reverse=bounds.reverse)
+            if key.startswith(bounds.prefix)
+            and (bounds.start is None or key >= bounds.start)
+            and (bounds.end is None or key < bounds.end)
+            and (value := self.get(key)) is not None
+        ]
+        return rows[: bounds.limit]
+
+    def delete_range(self, bounds: Bounds) -> int:
+        self._check_writes()
+        return sum(self.delete(row.key) for row in self.read_range(bounds, False))
+
+    def set_timer(self, name: bytes, due_ms: int, every_ms: int | None, run: Call) -> None:
+        if every_ms == 0:
+            raise Error("a timer cannot repeat every 0 ms")
+        self._check_own(run)
+        self.state.timers[self._owner(), name] = Timer(due_ms, every_ms, run)
+
+    def cancel_timer(self, name: bytes) -> None:
+        self.state.timers.pop((self._owner(), name), None)
+
+    def send(self, service: str | None, run: Call) -> None:
+        self._check_writes()
+        self.messages.append((service or self._service.name, run))
+
+    def call_http(self, request: HttpRequest, on_response: Call | None) -> None:
+        self._check_writes()
+        if on_response:
+            self._check_own(Call(on_response.name, *on_response.args, 200, b""))
+        self.requests.append((request, on_response))
+
+    def publish(self, channel: bytes, message: bytes) -> None:
+        self._check_writes()
+        self.published.append((channel, message))
+
+    def wait(self, timeout_ms: int) -> None:
+        if not self._command.waits:
+            raise Error(f"{self._command.name} must be declared with waits=True")
+        self.wait_ms = timeout_ms
+
+    def _row(self, key: bytes) -> tuple[bytes | None, int | None]:
+        self._check_tag(key)
+        value, deadline = self.state.rows.get(key, (None, None))
+        expired = deadline is not None and deadline <= self.now_ms
+        return (None, None) if expired else (value, deadline)
+
+    def _owner(self) -> bytes:
+        self._check_writes()
+        assert self.tag is not None, "a write command has a key"
+        return self.tag
+
+    def _check_writes(self) -> None:
+        if not self._command.writes:
+            raise Error("this command was declared as one that does not write")
+
+    def _check_tag(self, key: bytes) -> None:
+        # A host accepts another tag that happens to be in the same partition. Tests must not.
+        if tag_of(key) != self.tag:
+            raise Error(f"key {key!r} does not have the {{tag}} of the command's key")
+
+    def _check_own(self, call: Call) -> None:
+        command = find_command(self._service, call.name)
+        command.check_arity(call.args)
+        if not command.writes or _only_tag(command, call.args) != self._owner():
+            raise Error(f"{call.name} must be a write command with this command's {{tag}}")
+
+
+def _only_tag(command: Command, args: list[bytes]) -> bytes | None:
+    tags = {tag_of(key) for key in args[command.key_slice]}
+    if len(tags) > 1:
+        raise Error("the keys of this command must have the same {tag}", "CROSSSLOT")
+    return tags.pop() if tags else None

@@ -1,0 +1,151 @@
+"""The typed interface: one command per call, with the host's imports at hand.
+
+This imports the bindings that componentize-py generates, so it loads only in a component.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import ParamSpec, TypeVar
+
+from componentize_py_types import Err
+from wit_world.imports import config, effects, expiry, log, ranges, store, types
+
+from . import _runtime
+from ._command import Command
+from ._failure import as_error
+from ._runtime import IDLE, Bounds, Call, HttpRequest, Level, Lifetime, Row
+from ._values import INT_MAX, INT_MIN, Error, Reply, Status, not_a_reply
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def handle(command: Command, request: types.Command) -> list[types.Node]:
+    _runtime.transaction = _Transaction(request.context)
+    try:
+        return list(_nodes(command.run(request.args)))
+    except BaseException as exception:
+        error = as_error(exception)
+        raise Err(types.Error(str(error.code), str(error.message))) from None
+    finally:
+        _runtime.transaction = IDLE
+
+
+def read_config(key: str) -> str | None:
+    return config.get(key)
+
+
+def write_log(level: Level, message: str) -> None:
+    log.write(log.Level[level.upper()], message)
+
+
+def _host(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Calls an import, and raises its refusal as an `Error`."""
+    try:
+        return function(*args, **kwargs)
+    except Err as refusal:
+        raise Error(refusal.value.message, refusal.value.code) from None
+
+
+class _Transaction:
+    def __init__(self, context: types.Context) -> None:
+        self.now_ms = context.now_ms
+        self.seed = context.seed
+
+    def get(self, key: bytes) -> bytes | None:
+        return _host(store.get, key)
+
+    def put(self, key: bytes, value: bytes, lifetime: Lifetime) -> None:
+        if lifetime is None:
+            _host(store.put, key, value)
+        elif lifetime == "unchanged":
+            _host(expiry.put, key, value, expiry.Lifetime_Unchanged())
+        else:
+            _host(expiry.put, key, value, expiry.Lifetime_Until(lifetime))
+
+    def delete(self, key: bytes) -> bool:
+        return _host(store.delete, key)
+
+    def extended(self) -> "_Transaction":
+        return self
+
+    def deadline(self, key: bytes) -> int | None:
+        return _host(expiry.deadline, key)
+
+    def read_range(self, bounds: Bounds, with_values: bool) -> list[Row]:
+        projection = store.Projection.ROWS if with_values else store.Projection.KEYS
+        rest: ranges.Range | None = _range(bounds)
+        rows: list[Row] = []
+        while rest and len(rows) < bounds.limit:
+            page = _host(ranges.read, rest, bounds.limit - len(rows), projection)
+            rows += (Row(row.key, row.value) for row in page.rows)
+            rest = page.rest
+        return rows
+
+    def delete_range(self, bounds: Bounds) -> int:
+        rest: ranges.Range | None = _range(bounds)
+        deleted = 0
+        while rest and deleted < bounds.limit:
+            count, rest = _host(ranges.delete, rest, bounds.limit - deleted)
+            deleted += count
+        return deleted
+
+    def set_timer(self, name: bytes, due_ms: int, every_ms: int | None, run: Call) -> None:
+        _host(effects.set_timer, name, due_ms, every_ms, _invocation(run))
+
+    def cancel_timer(self, name: bytes) -> None:
+        _host(effects.cancel_timer, name)
+
+    def send(self, service: str | None, run: Call) -> None:
+        _host(effects.send, service, _invocation(run))
+
+    def call_http(self, request: HttpRequest, on_response: Call | None) -> None:
+        headers = list(request.headers.items())
+        _host(
+            effects.call_http,
+            effects.HttpRequest(request.method, request.url, headers, request.body),
+            _invocation(on_response) if on_response else None,
+        )
+
+    def publish(self, channel: bytes, message: bytes) -> None:
+        _host(effects.publish, channel, message)
+
+    def wait(self, timeout_ms: int) -> None:
+        _host(effects.wait, timeout_ms)
+
+
+def _range(bounds: Bounds) -> ranges.Range:
+    return ranges.Range(bounds.prefix, bounds.start, bounds.end, bounds.reverse)
+
+
+def _invocation(call: Call) -> effects.Invocation:
+    return effects.Invocation(call.name, call.args)
+
+
+def _nodes(value: Reply) -> Iterator[types.Node]:
+    """A reply in pre-order."""
+    if isinstance(value, bytes):
+        yield types.Node_Bulk(value)
+    elif isinstance(value, Status):
+        yield types.Node_Simple(value)
+    elif isinstance(value, str):
+        yield types.Node_Bulk(value.encode())
+    elif value is None:
+        yield types.Node_Nil()
+    elif isinstance(value, bool):
+        yield types.Node_Boolean(value)
+    elif isinstance(value, int):
+        fits = INT_MIN <= value <= INT_MAX
+        yield types.Node_Integer(value) if fits else types.Node_BigNumber(str(value))
+    elif isinstance(value, float):
+        yield types.Node_Double(value)
+    elif isinstance(value, list | tuple):
+        yield types.Node_Array(len(value))
+        for item in value:
+            yield from _nodes(item)
+    elif isinstance(value, dict):
+        yield types.Node_Map(len(value))
+        for key, item in value.items():
+            yield from _nodes(key)
+            yield from _nodes(item)
+    else:
+        raise not_a_reply(value)

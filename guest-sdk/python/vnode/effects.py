@@ -1,0 +1,75 @@
+"""Timers, messages, HTTP calls, publishing and waiting.
+
+Each function but `wait` takes effect only if the command commits, and needs a `write` command. The
+`{tag}` of the command's first key owns its timers and is the sender of its messages.
+"""
+
+from collections.abc import Mapping
+
+from . import _runtime
+from ._runtime import Call, HttpRequest
+from ._values import Data, encode, unsigned
+
+__all__ = ["Call", "call_http", "cancel_timer", "publish", "send", "set_timer", "wait"]
+
+
+def set_timer(name: Data, run: Call, *, due_ms: int, every_ms: int | None = None) -> None:
+    """Runs a write command of this tag at `due_ms`, and then every `every_ms` if that is given.
+
+    `due_ms` is in milliseconds since 1970. This replaces the tag's timer of the same name.
+    """
+    every_ms = None if every_ms is None else unsigned("every_ms", every_ms)
+    _runtime.transaction.extended().set_timer(
+        encode(name), unsigned("due_ms", due_ms), every_ms, _checked(run)
+    )
+
+
+def cancel_timer(name: Data) -> None:
+    """Removes the tag's timer of this name, if there is one."""
+    _runtime.transaction.extended().cancel_timer(encode(name))
+
+
+def send(run: Call, *, service: str | None = None) -> None:
+    """Runs a write command on any key of this or another service, after the commit.
+
+    Messages from one tag to another run in order, and exactly once if both services are strong.
+    """
+    _runtime.transaction.extended().send(service, _checked(run))
+
+
+def call_http(
+    method: str,
+    url: str,
+    *,
+    headers: Mapping[str, str] | None = None,
+    body: Data = b"",
+    on_response: Call | None = None,
+) -> None:
+    """Makes a request after the commit, at least once. The operator must have allowed the URL.
+
+    `on_response` is a write command of this tag. It gets the status and body as two more arguments.
+    """
+    texts = {str(name): str(value) for name, value in (headers or {}).items()}
+    request = HttpRequest(str(method), str(url), texts, encode(body))
+    _runtime.transaction.extended().call_http(request, on_response and _checked(on_response))
+
+
+def publish(channel: Data, message: Data) -> None:
+    """Sends `message` to the subscribers of `channel` after the commit, at most once."""
+    _runtime.transaction.extended().publish(encode(channel), encode(message))
+
+
+def wait(timeout_ms: int) -> None:
+    """Has this command run again when a row of its tag changes. Declare it with `waits=True`.
+
+    This returns at once, but the command's writes and reply are dropped and its client keeps
+    waiting. After `timeout_ms` (0 is never) the command runs a last time, in which this does
+    nothing. So follow it with the reply for a timeout.
+    """
+    _runtime.transaction.extended().wait(unsigned("timeout_ms", timeout_ms))
+
+
+def _checked(run: Call) -> Call:
+    if not isinstance(run, Call):
+        raise TypeError(f"expected Call(command, *args), not {type(run).__name__}")
+    return run

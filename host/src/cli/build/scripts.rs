@@ -1,0 +1,95 @@
+//! Builds Python and TypeScript projects with the script of their SDK, which writes
+//! `target/NAME.wasm`. Tools are installed under the project.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context;
+use serde::Deserialize;
+
+use crate::cli::language::Language;
+use crate::cli::report::Failure;
+
+const PYTHON_SCRIPT: &str = "sdk/build.py";
+
+#[derive(Deserialize)]
+struct Named {
+    name: String,
+}
+
+#[derive(Deserialize)]
+struct Pyproject {
+    project: Named,
+}
+
+pub(super) fn python(dir: &Path) -> anyhow::Result<PathBuf> {
+    let name = name_in(dir, Language::Python, |text| {
+        Ok(toml::from_str::<Pyproject>(text)?.project)
+    })?;
+    if !dir.join(PYTHON_SCRIPT).is_file() {
+        return Err(Failure::usage(format!("there is no {PYTHON_SCRIPT}"))
+            .place(dir.display())
+            .next("copy sdk/ from a project made with `host new NAME --lang python`")
+            .into());
+    }
+    let needs = "Python 3.11 or later, with venv";
+    run(dir, "python3", &[PYTHON_SCRIPT], needs)?;
+    output(dir, &name)
+}
+
+pub(super) fn typescript(dir: &Path) -> anyhow::Result<PathBuf> {
+    let name = name_in(dir, Language::Typescript, |text| {
+        Ok(serde_json::from_str(text)?)
+    })?;
+    let needs = "Node.js, with npm";
+    if !dir.join("node_modules").is_dir() {
+        run(dir, "npm", &["install", "--no-audit", "--no-fund"], needs)?;
+    }
+    run(dir, "npm", &["run", "build"], needs)?;
+    output(dir, &name)
+}
+
+fn name_in(
+    dir: &Path,
+    language: Language,
+    parse: fn(&str) -> anyhow::Result<Named>,
+) -> Result<String, Failure> {
+    let manifest = dir.join(language.manifest());
+    let text = std::fs::read_to_string(&manifest).map_err(anyhow::Error::from);
+    let named = text.and_then(|text| parse(&text)).map_err(|error| {
+        Failure::usage(format!("cannot read the project's name: {error}"))
+            .place(manifest.display())
+            .next("correct the file")
+    })?;
+    Ok(named.name)
+}
+
+/// Runs a tool in the project. Its output goes to standard error, which keeps `--format json` clean.
+fn run(dir: &Path, program: &str, args: &[&str], needs: &str) -> anyhow::Result<()> {
+    let mut command = Command::new(program);
+    command.args(args).current_dir(dir).stdout(io::stderr());
+    let failure = match command.status() {
+        Ok(status) if status.success() => return Ok(()),
+        Ok(_) => Failure::new(format!("`{program} {}` failed", args.join(" ")))
+            .place(dir.display())
+            .next("its message is above"),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            Failure::new(format!("there is no {program} on the PATH"))
+                .next(format!("install {needs}"))
+        }
+        Err(error) => return Err(error).with_context(|| format!("cannot run {program}")),
+    };
+    Err(failure.into())
+}
+
+fn output(dir: &Path, name: &str) -> anyhow::Result<PathBuf> {
+    let file = dir.join(format!("target/{name}.wasm"));
+    if !file.is_file() {
+        return Err(Failure::new("the build produced no component")
+            .place(file.display())
+            .next("have the project's build script write this file")
+            .into());
+    }
+    Ok(file)
+}

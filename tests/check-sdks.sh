@@ -1,0 +1,44 @@
+#!/usr/bin/env bash
+# Lints the SDKs, templates and examples in Python and TypeScript, and runs their native tests.
+# It uses the tools that tests/conformance/build-guests.sh has installed.
+set -euo pipefail
+root=$(cd "$(dirname "$0")/.." && pwd)
+cd "$root"
+
+python() {
+  local sdk=$root/guest-sdk/python venv=$root/target/python-venv bindings=$root/target/python-bindings
+  export PATH=$venv/bin:$PATH PYTHONDONTWRITEBYTECODE=1 RUFF_NO_CACHE=true
+  export MYPY_CACHE_DIR=$root/target/mypy
+  rm -rf "$bindings"
+  (cd "$sdk" && python3 build.py --venv "$venv" --bindings "$bindings")
+  for project in guest-sdk/python guests/queue host/templates/python; do
+    local sources=(src tests)
+    [ -d "$project/src" ] || sources=(.)
+    (
+      cd "$project"
+      ruff format --quiet --check --config "$sdk/pyproject.toml" "${sources[@]}"
+      ruff check --quiet --config "$sdk/pyproject.toml" "${sources[@]}"
+      # The generated bindings are not ours to check.
+      MYPYPATH=$sdk:$bindings mypy --follow-imports=silent "${sources[@]}"
+      PYTHONPATH=$sdk pytest --quiet -p no:cacheprovider
+    )
+  done
+}
+
+typescript() {
+  for project in guest-sdk/typescript guests/chat; do
+    (cd "$project" && npm run --silent lint && npm test --silent)
+  done
+}
+
+# check LANGUAGE TOOL: an installation that failed has been reported, and fails only in CI.
+check() {
+  if [ -e "$2" ] || [ "${CI:-}" = true ]; then
+    "$1"
+  else
+    echo "*** SKIPPED: the tools for $1 are not installed ***" >&2
+  fi
+}
+
+check python target/python-venv/bin/componentize-py
+check typescript guest-sdk/typescript/node_modules

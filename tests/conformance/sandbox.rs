@@ -1,0 +1,40 @@
+//! A guest may import files, sockets and timers, but gets nothing from them.
+
+use std::io::ErrorKind;
+use std::net::TcpListener;
+
+use crate::guests::{Made, beside_kv, rust};
+use tests::resp::Reply;
+
+#[test]
+fn files_and_sockets_are_denied_and_sleeping_fails() {
+    let node = beside_kv(&rust("hostile"), &[]);
+    let mut client = node.client();
+    let denied = Reply::Error("ERR PermissionDenied".into());
+
+    let file = Made::new(b"kept");
+    assert_eq!(client.call(&["HOSTILE.OPEN", "key", file.arg()]), denied);
+    assert_eq!(std::fs::read(file.path()).unwrap(), b"kept");
+
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let address = listener.local_addr().unwrap();
+    assert_eq!(client.run(&format!("HOSTILE.DIAL key {address}")), denied);
+    assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
+
+    let slept = client.run("HOSTILE.SLEEP key");
+    assert!(slept.is_error("GUESTTRAP"), "{slept:?}");
+    assert!(slept.text().contains("cannot sleep"), "{slept:?}");
+}
+
+#[test]
+fn printed_lines_reach_the_log() {
+    let node = beside_kv(&rust("hostile"), &[]);
+    assert_eq!(node.client().run("HOSTILE.PRINT key"), Reply::ok());
+    let printed = node.terminate().printed;
+    for (level, text) in [("INFO", "first"), ("INFO", "second"), ("WARN", "third")] {
+        let mut lines = printed.lines().filter(|line| line.contains(level));
+        let message = format!("\"message\":\"{text}\"");
+        assert!(lines.any(|line| line.contains(&message)), "{printed}");
+    }
+}
