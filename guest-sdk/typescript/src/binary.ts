@@ -1,0 +1,59 @@
+// Inside the SDK, bytes are strings with one character for each byte. The engine slices, joins and
+// compares strings in native code, whereas a loop over a Uint8Array is interpreted.
+
+/** Bytes as a string of the characters 0 to 255. */
+export type Binary = string;
+
+/** Text, which is encoded as UTF-8, or bytes. */
+export type Data = string | Uint8Array;
+
+const NOT_ASCII = /[\u0080-\uffff]/;
+const LONE_SURROGATES = /\p{Surrogate}/gu;
+
+// QuickJS has these methods, and Node 20 does not.
+const native = Uint8Array as { fromBase64?: (text: string) => Uint8Array };
+type NativeBytes = Uint8Array & { toBase64?: () => string };
+
+export function fromBytes(bytes: NativeBytes): Binary {
+  if (bytes.toBase64) return atob(bytes.toBase64());
+  return Array.from(bytes, (byte) => String.fromCharCode(byte)).join('');
+}
+
+export function toBytes(binary: Binary): Uint8Array {
+  if (native.fromBase64) return native.fromBase64(btoa(binary));
+  return Uint8Array.from(binary, (byte) => byte.charCodeAt(0));
+}
+
+export function fromText(text: string): Binary {
+  if (!NOT_ASCII.test(text)) return text;
+  return unescape(encodeURIComponent(text.replace(LONE_SURROGATES, '\ufffd')));
+}
+
+/** Returns undefined if the bytes are not UTF-8. */
+export function toText(binary: Binary): string | undefined {
+  if (!NOT_ASCII.test(binary)) return binary;
+  try {
+    return decodeURIComponent(escape(binary));
+  } catch {
+    return undefined;
+  }
+}
+
+export function fromData(data: Data): Binary {
+  return typeof data === 'string' ? fromText(data) : fromBytes(data);
+}
+
+/** Returns undefined unless the bytes are a safe integer in its canonical decimal form. */
+export function toInteger(binary: Binary): number | undefined {
+  const number = +binary;
+  return Number.isSafeInteger(number) && `${number}` === binary ? number : undefined;
+}
+
+/** Returns undefined if the bytes are not JSON. */
+export function toJson(binary: Binary): unknown {
+  try {
+    return JSON.parse(toText(binary) ?? '');
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,81 @@
+// The exports of `world.wit` for a service.
+
+import { fromBytes } from '../binary.ts';
+import { enter } from '../host.ts';
+import { toNodes } from '../reply.ts';
+import type { Service } from '../service.ts';
+import { handleBatch } from './batch.ts';
+import { failureOf, type SourceLines } from './failure.ts';
+import { context, host } from './imports.ts';
+
+interface WitCommand {
+  name: string;
+  args: Uint8Array[];
+  context: typeof context;
+}
+
+const DEFAULT_QUORUMS = { n: null, r: null, w: null };
+
+/** The bindings return the payload of a thrown error as the error of a `result`. */
+function fail(payload: unknown): never {
+  throw Object.assign(new Error(), { payload });
+}
+
+export function exportsOf(guest: Service, version: string, sources: SourceLines) {
+  const { specs } = guest;
+  const byName = new Map(specs.map((spec) => [spec.name, spec]));
+
+  const vnode = {
+    describe: () => ({
+      name: guest.name,
+      version,
+      schemaReadsFrom: 1,
+      schemaWrites: 1,
+      merge: 'last-write',
+      commands: specs.map((spec) => ({
+        ...spec,
+        keys: spec.keys ? { ...spec.keys, prefix: '' } : null,
+        ...DEFAULT_QUORUMS,
+      })),
+      ...DEFAULT_QUORUMS,
+    }),
+
+    init() {
+      enter(host);
+      try {
+        guest.init();
+      } catch (thrown) {
+        fail(failureOf(thrown, sources).message);
+      }
+    },
+
+    handle(command: WitCommand) {
+      context.nowMs = command.context.nowMs;
+      context.seed = command.context.seed;
+      enter(host);
+      try {
+        return toNodes(byName.get(command.name)!.run(command.args.map(fromBytes)));
+      } catch (thrown) {
+        return fail(failureOf(thrown, sources));
+      }
+    },
+
+    // The contract requires these two, but the descriptor never asks the host to call them.
+    handleCoverage: () => fail({ code: 'ERR', message: 'this guest has no coverage commands' }),
+    merge: (_key: Uint8Array, values: Uint8Array[]) => values[0],
+  };
+
+  const batch = {
+    // A guest never learns its partition, so its memory holds nothing that is one vnode's own.
+    servesAny: () => true,
+    handleBatch: (frames: Uint8Array) => handleBatch(frames, specs, host, sources),
+  };
+
+  const service = {
+    defaultConsistency: () => guest.consistency,
+    yieldingCommands: () => [],
+    waitingCommands: () => specs.filter((spec) => spec.waits).map((spec) => spec.name),
+  };
+
+  return { vnode, batch, service };
+}

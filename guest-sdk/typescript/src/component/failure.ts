@@ -1,0 +1,33 @@
+// Turns an exception into the contract's `error`, with its place in the TypeScript sources.
+
+import { CommandError } from '../error.ts';
+import { running } from '../host.ts';
+
+/** For each line of the bundle, the columns at which a `file:line` of the guest starts. */
+export type SourceLines = Record<string, [column: number, place: string][]>;
+
+export interface Failure {
+  code: string;
+  message: string;
+}
+
+/** The guest's frames in a stack trace, innermost first. */
+function places(stack: string, sources: SourceLines): string[] {
+  return [...stack.matchAll(/:(\d+):(\d+)\)?$/gm)].flatMap(([, line, column]) => {
+    const segment = sources[line!]?.findLast(([start]) => start <= Number(column));
+    return segment ? [segment[1]] : [];
+  });
+}
+
+function oneLine(text: string): string {
+  return text.replace(/[\r\n]+/g, ' ');
+}
+
+/** Anything but a `CommandError` is a bug in the guest, so its stack also goes to the log. */
+export function failureOf(thrown: unknown, sources: SourceLines): Failure {
+  if (thrown instanceof CommandError) return { code: thrown.code, message: oneLine(thrown.message) };
+  const what = oneLine(String(thrown));
+  const stack = thrown instanceof Error ? places(thrown.stack ?? '', sources) : [];
+  running.transaction.log('error', [`uncaught ${what}`, ...stack].join(' at '));
+  return { code: 'ERR', message: stack.length > 0 ? `${what} at ${stack[0]}` : what };
+}

@@ -1,0 +1,113 @@
+// The host of the typed interface: the component's imports.
+
+import effects from 'vnode:host/effects@0.1.0';
+import expiry from 'vnode:host/expiry@0.1.0';
+import log from 'vnode:host/log@0.1.0';
+import ranges, { type Range as WitRange } from 'vnode:host/ranges@0.1.0';
+import store from 'vnode:host/store@0.1.0';
+import config from 'wasi:config/store@0.2.0-rc.1';
+
+import { fromBytes, toBytes } from '../binary.ts';
+import { CommandError } from '../error.ts';
+import type { Entry, Host, Invocation, Range } from '../host.ts';
+
+/** The running command's part of `types.context`. */
+export const context = { nowMs: 0n, seed: 0n };
+
+/** Instances restart when the configuration changes, so this is never stale. */
+const settings = new Map<string, string | undefined>();
+
+/** Makes the host's refusal of a call the command's error. */
+function checked<T>(call: () => T): T {
+  try {
+    return call();
+  } catch (thrown) {
+    const { payload } = thrown as { payload?: { code?: string; message?: string; val?: string } };
+    if (!payload) throw thrown;
+    throw new CommandError(payload.message ?? payload.val ?? '', payload.code);
+  }
+}
+
+function witRange({ prefix, start, end, reverse }: Range): WitRange {
+  return {
+    prefix: toBytes(prefix),
+    start: start === undefined ? null : toBytes(start),
+    end: end === undefined ? null : toBytes(end),
+    reverse,
+  };
+}
+
+function witInvocation({ command, args }: Invocation) {
+  return { command, args: args.map(toBytes) };
+}
+
+export const host: Host = {
+  host: () => host,
+  now: () => Number(context.nowMs),
+  seed: () => [Number(context.seed & 0xffffffffn), Number(context.seed >> 32n)],
+  log: (level, message) => log.write(level, message),
+
+  config(key) {
+    if (!settings.has(key)) settings.set(key, checked(() => config.get(key)) ?? undefined);
+    return settings.get(key);
+  },
+
+  get(key) {
+    const value = checked(() => store.get(toBytes(key)));
+    return value ? fromBytes(value) : undefined;
+  },
+
+  put(key, value, lifetime) {
+    if (lifetime === 'unlimited') return checked(() => store.put(toBytes(key), toBytes(value)));
+    const until =
+      lifetime === 'unchanged' ? { tag: lifetime } : { tag: 'until' as const, val: BigInt(lifetime) };
+    checked(() => expiry.put(toBytes(key), toBytes(value), until));
+  },
+
+  delete: (key) => checked(() => store.delete(toBytes(key))),
+
+  deadline(key) {
+    const deadline = checked(() => expiry.deadline(toBytes(key)));
+    return deadline ? Number(deadline) : undefined;
+  },
+
+  // The host may end a page before the limit, so both of these continue with the rest.
+  readRange(range, limit, projection) {
+    const entries: Entry[] = [];
+    let rest: WitRange | null = witRange(range);
+    while (rest && entries.length < limit) {
+      const from: WitRange = rest;
+      const page = checked(() => ranges.read(from, limit - entries.length, projection));
+      for (const { key, value } of page.rows) entries.push([fromBytes(key), fromBytes(value)]);
+      rest = page.rest;
+    }
+    return entries;
+  },
+
+  deleteRange(range, limit) {
+    let deleted = 0;
+    let rest: WitRange | null = witRange(range);
+    while (rest && deleted < limit) {
+      const from: WitRange = rest;
+      const [count, next] = checked(() => ranges.delete(from, limit - deleted));
+      deleted += count;
+      rest = next;
+    }
+    return deleted;
+  },
+
+  setTimer(name, due, every, run) {
+    const period = every === undefined ? null : BigInt(every);
+    checked(() => effects.setTimer(toBytes(name), BigInt(due), period, witInvocation(run)));
+  },
+
+  callHttp(request, onResponse) {
+    const run = onResponse ? witInvocation(onResponse) : null;
+    checked(() => effects.callHttp({ ...request, body: toBytes(request.body) }, run));
+  },
+
+  cancelTimer: (name) => checked(() => effects.cancelTimer(toBytes(name))),
+  send: (service, run) => checked(() => effects.send(service ?? null, witInvocation(run))),
+  publish: (channel, text) => checked(() => effects.publish(toBytes(channel), toBytes(text))),
+  wait: (timeout) => checked(() => effects.wait(BigInt(timeout))),
+};

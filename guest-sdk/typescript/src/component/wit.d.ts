@@ -1,0 +1,75 @@
+// The imports of `world.wit`, as componentize-qjs presents them. A function that returns a `result`
+// throws its error.
+
+declare module 'vnode:host/store@0.1.0' {
+  const store: {
+    get(key: Uint8Array): Uint8Array | null;
+    put(key: Uint8Array, value: Uint8Array): void;
+    delete(key: Uint8Array): boolean;
+  };
+  export default store;
+}
+
+declare module 'vnode:host/expiry@0.1.0' {
+  type Lifetime = { tag: 'unlimited' | 'unchanged' } | { tag: 'until'; val: bigint };
+  const expiry: {
+    put(key: Uint8Array, value: Uint8Array, lifetime: Lifetime): void;
+    deadline(key: Uint8Array): bigint | null;
+  };
+  export default expiry;
+}
+
+declare module 'vnode:host/ranges@0.1.0' {
+  export interface Range {
+    prefix: Uint8Array;
+    start: Uint8Array | null;
+    end: Uint8Array | null;
+    reverse: boolean;
+  }
+  interface Page {
+    rows: { key: Uint8Array; value: Uint8Array }[];
+    rest: Range | null;
+  }
+  const ranges: {
+    read(range: Range, limit: number, projection: 'keys' | 'rows'): Page;
+    delete(range: Range, limit: number): [number, Range | null];
+  };
+  export default ranges;
+}
+
+declare module 'vnode:host/effects@0.1.0' {
+  interface Invocation {
+    command: string;
+    args: Uint8Array[];
+  }
+  interface HttpRequest {
+    method: string;
+    url: string;
+    headers: [string, string][];
+    body: Uint8Array;
+  }
+  const effects: {
+    setTimer(name: Uint8Array, due: bigint, every: bigint | null, run: Invocation): void;
+    cancelTimer(name: Uint8Array): void;
+    send(service: string | null, run: Invocation): void;
+    callHttp(request: HttpRequest, onResponse: Invocation | null): void;
+    publish(channel: Uint8Array, message: Uint8Array): void;
+    wait(timeout: bigint): void;
+  };
+  export default effects;
+}
+
+declare module 'vnode:host/log@0.1.0' {
+  const log: { write(level: string, message: string): void };
+  export default log;
+}
+
+declare module 'wasi:config/store@0.2.0-rc.1' {
+  const config: { get(key: string): string | null };
+  export default config;
+}
+
+declare module 'wasi:random/random@0.2.12' {
+  const random: { getRandomBytes(length: bigint): Uint8Array };
+  export default random;
+}

@@ -1,0 +1,40 @@
+// Makes `Date` and `Math.random` depend on the running command alone. A guarded rollout compares
+// two runs of a command, and one call of the batch interface runs many commands.
+
+import { NO_TRANSACTION, running } from './host.ts';
+
+const SystemDate = Date;
+const systemNow = Date.now;
+const systemRandom = Math.random;
+
+function now(): number {
+  return running.transaction === NO_TRANSACTION ? systemNow() : running.transaction.now();
+}
+
+/** A 32-bit hash in which every input bit affects every output bit. */
+function mix(bits: number): number {
+  bits = Math.imul(bits ^ (bits >>> 16), 0x85ebca6b);
+  bits = Math.imul(bits ^ (bits >>> 13), 0xc2b2ae35);
+  return bits ^ (bits >>> 16);
+}
+
+function random(): number {
+  if (running.transaction === NO_TRANSACTION) return systemRandom();
+  const [low, high] = running.transaction.seed();
+  const first = mix(mix(low + Math.imul(++running.draws, 0x9e3779b9)) ^ high);
+  const second = mix(first + low);
+  return (first >>> 0) / 2 ** 32 + (second >>> 11) / 2 ** 53;
+}
+
+const CommandDate = new Proxy(SystemDate, {
+  apply: () => new SystemDate(now()).toString(),
+  construct: (target, args, subclass) =>
+    Reflect.construct(target, args.length > 0 ? args : [now()], subclass) as Date,
+});
+
+/** Outside a command, the replacements behave like the originals. */
+export function replaceClockAndRandom(): void {
+  Date.now = now;
+  globalThis.Date = CommandDate;
+  Math.random = random;
+}

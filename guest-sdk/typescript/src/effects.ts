@@ -1,0 +1,74 @@
+// Timers, messages, HTTP calls, publishing and waiting. All but `wait` need a write command, and
+// happen only if it commits. They belong to the `{tag}` of its first key.
+
+import { fromData, fromText, type Data } from './binary.ts';
+import { wholeNumber } from './check.ts';
+import { running, type Invocation } from './host.ts';
+
+/** A command's name and its arguments, such as `['EXPIRE', key, 10]`. */
+export type Call = readonly [command: string, ...args: (Data | number)[]];
+
+/** When a timer first fires, and how often it repeats. Times are in milliseconds since 1970. */
+export type Schedule = ({ at: number } | { inMs: number }) & { everyMs?: number };
+
+export interface HttpRequest {
+  /** Must be an endpoint that the operator has allowed for the service. */
+  url: string;
+  /** POST if there is a body, and GET otherwise. */
+  method?: string;
+  headers?: Record<string, string>;
+  body?: Data;
+}
+
+function invocation([command, ...args]: Call): Invocation {
+  return { command, args: args.map((arg) => fromData(typeof arg === 'number' ? `${arg}` : arg)) };
+}
+
+/** Runs a write command of this service and tag later. Replaces the tag's timer of this name. */
+export function setTimer(name: string, schedule: Schedule, call: Call): void {
+  const host = running.transaction.host();
+  const due =
+    'at' in schedule
+      ? wholeNumber('at', schedule.at)
+      : host.now() + wholeNumber('inMs', schedule.inMs);
+  const { everyMs } = schedule;
+  const every = everyMs === undefined ? undefined : wholeNumber('everyMs', everyMs, 1);
+  host.setTimer(fromText(name), due, every, invocation(call));
+}
+
+export function cancelTimer(name: string): void {
+  running.transaction.host().cancelTimer(fromText(name));
+}
+
+/** Runs a write command on any key after the commit, in this service unless one is named. */
+export function send(call: Call, service?: string): void {
+  running.transaction.host().send(service, invocation(call));
+}
+
+/**
+ * Makes a request after the commit, at least once. `onResponse` is a write command of this service
+ * and tag, which gets the status and the body as two more arguments.
+ */
+export function callHttp(request: HttpRequest, onResponse?: Call): void {
+  const { url, body, method = body === undefined ? 'GET' : 'POST', headers = {} } = request;
+  running.transaction
+    .host()
+    .callHttp(
+      { method, url, headers: Object.entries(headers), body: fromData(body ?? '') },
+      onResponse && invocation(onResponse),
+    );
+}
+
+/** Sends a message to the channel's subscribers on all nodes after the commit, at most once. */
+export function publish(channel: string, message: Data): void {
+  running.transaction.host().publish(fromText(channel), fromData(message));
+}
+
+/**
+ * Drops this run's writes and reply, and runs the command again when a row of its tag changes.
+ * After `timeoutMs` (0 for never) it runs a last time, in which this call does nothing, so go on to
+ * return the reply for a timeout. The command needs the option `waits`.
+ */
+export function wait(timeoutMs: number): void {
+  running.transaction.host().wait(wholeNumber('timeoutMs', timeoutMs));
+}

@@ -1,0 +1,30 @@
+// Declares a service.
+
+import type { Command } from './command.ts';
+import { specOf, type Spec } from './spec.ts';
+
+export interface Declaration {
+  name: string;
+  /** Strong unless stated. In a causal service, the latest of concurrent writes wins. */
+  consistency?: 'strong' | 'causal';
+  /** Runs when an instance starts. Throw to refuse a bad configuration. */
+  init?: () => void;
+  /** By name, in upper case. */
+  commands: Record<string, Command>;
+}
+
+export interface Service extends Required<Omit<Declaration, 'commands'>> {
+  specs: readonly Spec[];
+}
+
+/** Checks a declaration. The result is the default export of a guest's `src/index.ts`. */
+export function service(declaration: Declaration): Service {
+  const { name, consistency = 'strong', init = () => {}, commands } = declaration;
+  if (!/^[a-z][\w-]{0,31}$/i.test(name)) {
+    throw new Error(
+      `service "${name}": a name has 1 to 32 letters, digits, "-" and "_", and starts with a letter`,
+    );
+  }
+  const specs = Object.entries(commands).map(([name, command]) => specOf(name, command));
+  return { name, consistency, init, specs };
+}

@@ -1,0 +1,65 @@
+#!/usr/bin/env node
+// Builds, tests or lints the project in the current directory.
+
+import { spawnSync } from 'node:child_process';
+import { readdir, rm } from 'node:fs/promises';
+import { createRequire } from 'node:module';
+import { dirname, join } from 'node:path';
+
+import * as esbuild from 'esbuild';
+
+import { build } from './build.js';
+
+/** Runs Node, and exits if it fails. */
+function node(...args) {
+  const { status } = spawnSync(process.execPath, args, { stdio: 'inherit' });
+  if (status !== 0) process.exit(status ?? 1);
+}
+
+/** A program of one of the SDK's dependencies, wherever npm has put it. */
+function program(dependency, path) {
+  return join(dirname(createRequire(import.meta.url).resolve(`${dependency}/package.json`)), path);
+}
+
+function checkTypes() {
+  node(program('typescript', 'bin/tsc'));
+}
+
+/** Node 20 cannot run TypeScript, so the tests are bundled first. */
+async function test() {
+  const outdir = 'target/tests';
+  await rm(outdir, { recursive: true, force: true });
+  await esbuild.build({
+    entryPoints: ['tests/**/*.test.ts'],
+    outdir,
+    outExtension: { '.js': '.mjs' },
+    bundle: true,
+    format: 'esm',
+    platform: 'node',
+    sourcemap: 'inline',
+    external: ['esbuild', 'componentize-qjs'],
+  });
+  const files = await readdir(outdir, { recursive: true }).catch(() => []);
+  const tests = files.filter((file) => file.endsWith('.mjs')).map((file) => join(outdir, file));
+  if (tests.length === 0) throw new Error('there are no tests; add a file tests/NAME.test.ts');
+  node('--enable-source-maps', '--test', '--test-reporter=spec', ...tests);
+}
+
+function lint() {
+  checkTypes();
+  node(program('eslint', 'bin/eslint.js'), '--max-warnings=0', '.');
+}
+
+const commands = { build, lint, test };
+const name = process.argv[2];
+if (!Object.hasOwn(commands, name)) {
+  console.error('usage: vnode-sdk build | lint | test');
+  process.exit(2);
+}
+try {
+  await commands[name]();
+} catch (error) {
+  // esbuild has already printed its errors, with their source lines.
+  if (!error.errors) console.error(`error: ${error.message}`);
+  process.exit(1);
+}
