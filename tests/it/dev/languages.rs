@@ -95,6 +95,9 @@ fn a_python_project_is_built_tested_and_swapped() {
 #[test]
 #[ignore = "soak"]
 fn a_typescript_project_is_built_tested_and_swapped() {
-    let edit = ["TSOLD", "TSNEW"];
+    let edit = [
+        "store.getInteger(key) ?? 0",
+        "{ console.log('about to fail'); throw new RangeError(key.toString()); }",
+    ];
     lives("typescript", &["npm", "test"], "src/index.ts", edit);
 }
