@@ -24,9 +24,14 @@ export function toBytes(binary: Binary): Uint8Array {
   return Uint8Array.from(binary, (byte) => byte.charCodeAt(0));
 }
 
+/** Replaces lone surrogates, which have no UTF-8 form. Passing one to the host would trap. */
+export function wellFormed(text: string): string {
+  return text.replace(LONE_SURROGATES, '\ufffd');
+}
+
 export function fromText(text: string): Binary {
   if (!NOT_ASCII.test(text)) return text;
-  return unescape(encodeURIComponent(text.replace(LONE_SURROGATES, '\ufffd')));
+  return unescape(encodeURIComponent(wellFormed(text)));
 }
 
 /** Returns undefined if the bytes are not UTF-8. */

@@ -1,13 +1,13 @@
 // What a handler returns, and its form in the typed interface.
 
-import { fromText, toBytes } from './binary.ts';
+import { fromText, toBytes, wellFormed } from './binary.ts';
 
 /** A short status line, which Redis clients show without quotes. */
 export class Status {
   readonly line: string;
 
   constructor(line: string) {
-    this.line = line.replace(/[\r\n]/g, ' ');
+    this.line = wellFormed(line).replace(/[\r\n]/g, ' ');
   }
 }
 
@@ -68,6 +68,6 @@ export function toNodes(reply: Reply, nodes: Node[] = []): Node[] {
 export function fieldsOf(reply: object): [string, Reply][] {
   const type = Object.prototype.toString.call(reply).slice('[object '.length, -1);
   if (type === 'Object') return Object.entries(reply as Record<string, Reply>);
-  const advice = type === 'Promise' ? 'a handler cannot be async' : 'use an array or a plain object';
+  const advice = type === 'Promise' ? 'a handler cannot be async' : 'use a plain object or array';
   throw new TypeError(`a ${type} cannot be a reply; ${advice}`);
 }

@@ -21,9 +21,8 @@ export interface Service extends Required<Omit<Declaration, 'commands'>> {
 export function service(declaration: Declaration): Service {
   const { name, consistency = 'strong', init = () => {}, commands } = declaration;
   if (!/^[a-z][\w-]{0,31}$/i.test(name)) {
-    throw new Error(
-      `service "${name}": a name has 1 to 32 letters, digits, "-" and "_", and starts with a letter`,
-    );
+    const rule = 'a name has 1 to 32 letters, digits, "-" and "_", and starts with a letter';
+    throw new Error(`service "${name}": ${rule}`);
   }
   const specs = Object.entries(commands).map(([name, command]) => specOf(name, command));
   return { name, consistency, init, specs };

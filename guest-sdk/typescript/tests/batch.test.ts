@@ -22,7 +22,8 @@ const put = (key: number, kind: string, value: string) => little(2, key) + kind 
 
 /** A frame of the first command, with zeros for the request id, partition and replica. */
 function frame(args: string[], values: string[], { now = NOW, seed = 0 } = {}): string {
-  return little(8, now) + little(8, seed) + '\0'.repeat(13) + list(args.map(counted)) + list(values);
+  const header = little(8, now) + little(8, seed) + '\0'.repeat(13);
+  return header + list(args.map(counted)) + list(values);
 }
 
 function answer(command: Command, ...frames: string[]): string {

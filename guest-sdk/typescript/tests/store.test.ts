@@ -93,7 +93,7 @@ test('a command with an aggregate runs once for each key', () => {
   assert.deepEqual(host.call('MGET', 'b', 'c'), [[['b'], '2'], [['c'], null]]);
   assert.equal(host.call('DEL', 'a', 'b', 'c', 'a'), 2);
   assert.throws(() => host.call('MSET', 'a', 1, 'b'), /wrong number of arguments/);
-  assert.throws(() => host.call('ATOMIC', 'a', 1, 'b', 2), { code: 'CROSSSLOT' });
+  assert.throws(() => host.call('ATOMIC', 'a', 1, 'b', 2), /must share a {tag}/);
   assert.equal(host.call('ATOMIC', '{t}a', 1, '{t}b', 2), 'OK');
 });
 

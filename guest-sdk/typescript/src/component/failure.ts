@@ -1,5 +1,6 @@
 // Turns an exception into the contract's `error`, with its place in the TypeScript sources.
 
+import { wellFormed } from '../binary.ts';
 import { CommandError } from '../error.ts';
 import { running } from '../host.ts';
 
@@ -20,12 +21,14 @@ function places(stack: string, sources: SourceLines): string[] {
 }
 
 function oneLine(text: string): string {
-  return text.replace(/[\r\n]+/g, ' ');
+  return wellFormed(text).replace(/[\r\n]+/g, ' ');
 }
 
 /** Anything but a `CommandError` is a bug in the guest, so its stack also goes to the log. */
 export function failureOf(thrown: unknown, sources: SourceLines): Failure {
-  if (thrown instanceof CommandError) return { code: thrown.code, message: oneLine(thrown.message) };
+  if (thrown instanceof CommandError) {
+    return { code: thrown.code, message: oneLine(thrown.message) };
+  }
   const what = oneLine(String(thrown));
   const stack = thrown instanceof Error ? places(thrown.stack ?? '', sources) : [];
   running.transaction.log('error', [`uncaught ${what}`, ...stack].join(' at '));

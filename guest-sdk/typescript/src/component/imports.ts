@@ -1,15 +1,15 @@
 // The host of the typed interface: the component's imports.
 
 import effects from 'vnode:host/effects@0.1.0';
-import expiry from 'vnode:host/expiry@0.1.0';
+import expiry, { type Lifetime as WitLifetime } from 'vnode:host/expiry@0.1.0';
 import log from 'vnode:host/log@0.1.0';
 import ranges, { type Range as WitRange } from 'vnode:host/ranges@0.1.0';
 import store from 'vnode:host/store@0.1.0';
 import config from 'wasi:config/store@0.2.0-rc.1';
 
-import { fromBytes, toBytes } from '../binary.ts';
+import { fromBytes, toBytes, wellFormed } from '../binary.ts';
 import { CommandError } from '../error.ts';
-import type { Entry, Host, Invocation, Range } from '../host.ts';
+import type { Entry, Host, Invocation, Lifetime, Range } from '../host.ts';
 
 /** The running command's part of `types.context`. */
 export const context = { nowMs: 0n, seed: 0n };
@@ -26,6 +26,10 @@ function checked<T>(call: () => T): T {
     if (!payload) throw thrown;
     throw new CommandError(payload.message ?? payload.val ?? '', payload.code);
   }
+}
+
+function witLifetime(lifetime: Lifetime): WitLifetime {
+  return typeof lifetime === 'number' ? { tag: 'until', val: BigInt(lifetime) } : { tag: lifetime };
 }
 
 function witRange({ prefix, start, end, reverse }: Range): WitRange {
@@ -45,7 +49,7 @@ export const host: Host = {
   host: () => host,
   now: () => Number(context.nowMs),
   seed: () => [Number(context.seed & 0xffffffffn), Number(context.seed >> 32n)],
-  log: (level, message) => log.write(level, message),
+  log: (level, message) => log.write(level, wellFormed(message)),
 
   config(key) {
     if (!settings.has(key)) settings.set(key, checked(() => config.get(key)) ?? undefined);
@@ -59,9 +63,7 @@ export const host: Host = {
 
   put(key, value, lifetime) {
     if (lifetime === 'unlimited') return checked(() => store.put(toBytes(key), toBytes(value)));
-    const until =
-      lifetime === 'unchanged' ? { tag: lifetime } : { tag: 'until' as const, val: BigInt(lifetime) };
-    checked(() => expiry.put(toBytes(key), toBytes(value), until));
+    checked(() => expiry.put(toBytes(key), toBytes(value), witLifetime(lifetime)));
   },
 
   delete: (key) => checked(() => store.delete(toBytes(key))),

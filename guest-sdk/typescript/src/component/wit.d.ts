@@ -11,7 +11,7 @@ declare module 'vnode:host/store@0.1.0' {
 }
 
 declare module 'vnode:host/expiry@0.1.0' {
-  type Lifetime = { tag: 'unlimited' | 'unchanged' } | { tag: 'until'; val: bigint };
+  export type Lifetime = { tag: 'unlimited' | 'unchanged' } | { tag: 'until'; val: bigint };
   const expiry: {
     put(key: Uint8Array, value: Uint8Array, lifetime: Lifetime): void;
     deadline(key: Uint8Array): bigint | null;

@@ -218,8 +218,8 @@ export class TestHost {
   ): [T, MemoryTransaction] {
     const { config, logs, now } = this;
     const rows = this.rows.get(service)!;
-    const seed = ++this.seed;
-    const transaction = new MemoryTransaction({ service, spec, tag, rows, now, seed, config, logs });
+    const scope = { service, spec, tag, rows, now, seed: ++this.seed, config, logs };
+    const transaction = new MemoryTransaction(scope);
     enter(transaction);
     try {
       return [body(), transaction];

@@ -18,9 +18,7 @@ export function tagOf(key: Binary): Binary {
 /** The tag on which a call runs; undefined if it has no key. */
 export function route(spec: Spec, words: Binary[]): Binary | undefined {
   const tags = new Set(keyIndexes(spec, words.length).map((index) => tagOf(words[index]!)));
-  if (tags.size > 1) {
-    throw new CommandError(`the keys of ${spec.name} must share a {tag}`, 'CROSSSLOT');
-  }
+  if (tags.size > 1) throw new CommandError(`the keys of ${spec.name} must share a {tag}`);
   return [...tags][0];
 }
 
