@@ -5,8 +5,8 @@ from traceback import walk_tb
 from . import log
 from ._values import Error
 
-# componentize-py mounts each directory of the Python path under its number, and `src` is first.
-_SOURCES = "/0/"
+# componentize-py mounts each directory of the Python path under its number.
+_SOURCES, _SDK = "/0/", "/1/"
 
 
 def as_error(exception: BaseException) -> Error:
@@ -15,7 +15,7 @@ def as_error(exception: BaseException) -> Error:
     frames = [(frame.f_code, line) for frame, line in walk_tb(exception.__traceback__)]
     own = [frame for frame in frames if frame[0].co_filename.startswith(_SOURCES)]
     places = [
-        f"{code.co_filename.replace(_SOURCES, 'src/', 1)}:{line} in {code.co_name}"
+        f"{_project_path(code.co_filename)}:{line} in {code.co_name}"
         for code, line in reversed(own or frames)
     ]
     kind = type(exception).__name__
@@ -24,3 +24,10 @@ def as_error(exception: BaseException) -> Error:
     # The place comes first, because the host cuts a long message.
     text = f"{kind} at {places[0]}: {exception}".removesuffix(": ")
     return Error(text.encode(errors="backslashreplace").decode())
+
+
+def _project_path(mounted: str) -> str:
+    for mount, folder in ((_SOURCES, "src/"), (_SDK, "sdk/")):
+        if mounted.startswith(mount):
+            return folder + mounted.removeprefix(mount)
+    return mounted

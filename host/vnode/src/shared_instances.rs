@@ -5,22 +5,30 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use tokio::time::Instant;
 use vnode_wasm::Instance;
 
 use super::guest_version::GuestVersion;
 
 /// The most shared instances at a time. The least recently used one is dropped first.
 const SHARED_INSTANCES_MAX: usize = 64;
+/// The pause after a failed start. An interpreter can miss an executor's budget on a busy machine.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 struct SharedInstance {
     guest_version: Weak<GuestVersion>,
-    /// `None` if it failed to start, which is not retried.
+    /// `None` if it failed to start.
     instance: Option<Instance>,
+    started: Instant,
 }
 
 impl SharedInstance {
     fn is_of(&self, guest_version: &Arc<GuestVersion>) -> bool {
         is(&self.guest_version, guest_version)
+    }
+
+    fn is_due_for_retry(&self) -> bool {
+        self.instance.is_none() && self.started.elapsed() >= RETRY_AFTER
     }
 }
 
@@ -42,9 +50,12 @@ impl SharedInstances {
         of_vnode: &mut Instance,
         budget: Duration,
     ) -> Option<&mut Instance> {
-        match self.0.iter().position(|shared| shared.is_of(guest_version)) {
+        let is_wanted =
+            |shared: &SharedInstance| shared.is_of(guest_version) && !shared.is_due_for_retry();
+        match self.0.iter().position(is_wanted) {
             Some(at) => self.0.get_mut(at..)?.rotate_left(1),
             None => {
+                self.forget(guest_version);
                 self.0
                     .retain(|shared| shared.guest_version.strong_count() > 0);
                 if self.0.len() >= SHARED_INSTANCES_MAX {
@@ -57,6 +68,7 @@ impl SharedInstances {
                 self.0.push(SharedInstance {
                     guest_version: Arc::downgrade(guest_version),
                     instance: state.ok().and_then(start),
+                    started: Instant::now(),
                 });
             }
         }
