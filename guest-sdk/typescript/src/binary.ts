@@ -29,14 +29,23 @@ export function wellFormed(text: string): string {
   return text.replace(LONE_SURROGATES, '\ufffd');
 }
 
+// ASCII needs no conversion, but the test for it is the slowest step of a simple command. Most
+// commands pass on the key and the value that were just decoded, so those two are remembered.
+let lastAscii = '';
+let earlierAscii = '';
+
 export function fromText(text: string): Binary {
-  if (!NOT_ASCII.test(text)) return text;
+  if (text === lastAscii || text === earlierAscii || !NOT_ASCII.test(text)) return text;
   return unescape(encodeURIComponent(wellFormed(text)));
 }
 
 /** Returns undefined if the bytes are not UTF-8. */
 export function toText(binary: Binary): string | undefined {
-  if (!NOT_ASCII.test(binary)) return binary;
+  // For the usual key or number, `encodeURI` decides twice as fast as the expression.
+  if ((binary.length <= 64 && encodeURI(binary) === binary) || !NOT_ASCII.test(binary)) {
+    earlierAscii = lastAscii;
+    return (lastAscii = binary);
+  }
   try {
     return decodeURIComponent(escape(binary));
   } catch {

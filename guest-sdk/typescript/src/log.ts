@@ -3,10 +3,14 @@
 import { running, type Level } from './host.ts';
 
 function show(value: unknown): string {
-  return typeof value === 'object' && !(value instanceof Error) ? json(value) : String(value);
+  return isData(value) ? json(value) : String(value);
 }
 
-function json(value: object | null): string {
+function isData(value: unknown): boolean {
+  return typeof value === 'object' && !(value instanceof Error);
+}
+
+function json(value: unknown): string {
   try {
     return JSON.stringify(value, (_, item: unknown) =>
       typeof item === 'bigint' ? `${item}` : item,

@@ -69,7 +69,7 @@ export function getJson<T>(key: string): T | undefined {
 
 /** Stores text, bytes, or a number in decimal. Without `expiry` the value does not expire. */
 export function put(key: string, value: Data | number, expiry?: Expiry): void {
-  const binary = typeof value === 'number' ? `${value}` : fromData(value);
+  const binary = typeof value === 'number' ? String(value) : fromData(value);
   running.transaction.put(fromText(key), binary, expiry ? lifetime(expiry) : 'unlimited');
 }
 

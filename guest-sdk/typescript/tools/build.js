@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url';
 import { componentize } from 'componentize-qjs';
 import * as esbuild from 'esbuild';
 
-import { sourceLines } from './source-lines.js';
+import { placeOf, sourceLines } from './source-lines.js';
 
 const SDK = fileURLToPath(new URL('..', import.meta.url));
 const ENTRY = 'src/index.ts';
@@ -51,15 +51,27 @@ async function writeWit(folder) {
   await cp(join(SDK, 'src/component/world.wit'), join(folder, 'world.wit'));
 }
 
+/** Runs the guest's top-level code, and takes a snapshot of the engine. */
+async function compile(jsSource, lines, witPath) {
+  try {
+    return (await componentize({ witPath, jsSource, sync: true })).component;
+  } catch (error) {
+    const [, thrown] = /module evaluation: (.*)/.exec(error.message) ?? [];
+    if (!thrown) throw error;
+    const place = placeOf(error.message, lines) ?? ENTRY;
+    throw new Error(`${thrown.replace(/^Error: /, '')}\n  in: ${place}`, { cause: error });
+  }
+}
+
 export async function build() {
   const { name, version = '0.0.0' } = JSON.parse(await readFile('package.json', 'utf8'));
   if (!existsSync(ENTRY)) {
     throw new Error(`${ENTRY} is missing; it must have \`export default service({ ... })\``);
   }
-  const { code } = await bundle(version);
+  const { code, lines } = await bundle(version);
   await mkdir('target', { recursive: true });
   await writeWit('target/wit');
-  const { component } = await componentize({ witPath: 'target/wit', jsSource: code, sync: true });
+  const component = await compile(code, lines, 'target/wit');
   // `host dev` watches the file, and must not see half of it.
   const output = `target/${name}.wasm`;
   await writeFile(`${output}.tmp`, component);

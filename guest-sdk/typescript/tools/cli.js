@@ -37,7 +37,6 @@ async function test() {
     format: 'esm',
     platform: 'node',
     sourcemap: 'inline',
-    external: ['esbuild', 'componentize-qjs'],
   });
   const files = await readdir(outdir, { recursive: true }).catch(() => []);
   const tests = files.filter((file) => file.endsWith('.mjs')).map((file) => join(outdir, file));

@@ -22,3 +22,9 @@ export function sourceLines(code, payload, sdk) {
   });
   return table;
 }
+
+/** The innermost `file:line` of the guest in a stack trace, if there is one. */
+export function placeOf(stack, table) {
+  const lines = [...stack.matchAll(/:(\d+):\d+\)?$/gm)].map(([, line]) => table[line]);
+  return lines.find(Boolean)?.[0][1];
+}

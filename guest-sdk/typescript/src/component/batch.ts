@@ -13,29 +13,32 @@ const COMMAND = 27;
 const ARGC = 29;
 const ARGS = 31;
 
-/** A declared key of the running command. */
-interface Slot {
-  key: Binary;
-  /** Undefined if the key has no value, and null if the host did not send it. */
-  value: Binary | undefined | null;
-  /** Set once the command has written the key. */
-  lifetime: Lifetime | undefined;
-}
+/** Undefined if a key has no value, and null if the host did not send it. */
+type Value = Binary | undefined | null;
 
 /** What a frame can do without deferring, besides using its keys. */
 type Environment = Pick<Transaction, 'config' | 'log'>;
 
 const DEFERRED = new Error('the command needs the typed interface and will run again');
 
+// The starts of the two most common answers.
+const SUCCESS_WITHOUT_WRITES = '\0\0\0';
+const SUCCESS_WITH_ONE_PUT = '\0\x01\0\0\0\x01';
+
 const char = String.fromCharCode;
 const u16 = (n: number) => char(n & 255, n >> 8);
 const u32 = (n: number) => char(n & 255, (n >> 8) & 255, (n >> 16) & 255, n >>> 24);
-const counted = (bytes: Binary) => u32(bytes.length) + bytes;
+const SHORT_LENGTHS = Array.from({ length: 256 }, (_, n) => u32(n));
+const counted = (bytes: Binary) => (SHORT_LENGTHS[bytes.length] ?? u32(bytes.length)) + bytes;
 
-/** The transaction of one frame after another. */
+/** The transaction of one frame after another. It reuses its arrays, as allocation is slow. */
 class Frame implements Transaction {
   start = 0;
-  slots: Slot[] = [];
+  readonly keys: Binary[] = [];
+  readonly values: Value[] = [];
+  /** Set for the keys that the command has written. */
+  readonly lifetimes: (Lifetime | undefined)[] = [];
+  keyCount = 0;
   mayWrite = false;
   /** A flag as well as an exception, because the handler may catch that. */
   deferred = false;
@@ -55,25 +58,27 @@ class Frame implements Transaction {
   }
 
   get(key: Binary): Binary | undefined {
-    const { value } = this.slot(key);
+    const value = this.values[this.indexOf(key)];
     return value === null ? this.defer() : value;
   }
 
   put(key: Binary, value: Binary, lifetime: Lifetime): void {
     // The host words the refusal of a write by a read command.
     if (!this.mayWrite) this.defer();
-    const slot = this.slot(key);
-    if (lifetime === 'unchanged' && slot.lifetime !== undefined) {
-      lifetime = slot.value === undefined ? 'unlimited' : slot.lifetime;
+    const i = this.indexOf(key);
+    if (lifetime === 'unchanged' && this.lifetimes[i] !== undefined) {
+      lifetime = this.values[i] === undefined ? 'unlimited' : this.lifetimes[i];
     }
-    slot.value = typeof lifetime === 'number' && lifetime <= this.now() ? undefined : value;
-    slot.lifetime = lifetime;
+    this.values[i] = typeof lifetime === 'number' && lifetime <= this.now() ? undefined : value;
+    this.lifetimes[i] = lifetime;
   }
 
   delete(key: Binary): boolean {
     if (!this.mayWrite) this.defer();
     if (this.get(key) === undefined) return false;
-    Object.assign(this.slot(key), { value: undefined, lifetime: 'unlimited' });
+    const i = this.indexOf(key);
+    this.values[i] = undefined;
+    this.lifetimes[i] = 'unlimited';
     return true;
   }
 
@@ -89,22 +94,27 @@ class Frame implements Transaction {
     return this.defer();
   }
 
-  /** The count and the list of the command's writes. */
-  effects(): Binary {
+  /** The start of the answer to a command that succeeded: its tag and its writes. */
+  success(): Binary {
+    if (!this.mayWrite) return SUCCESS_WITHOUT_WRITES;
+    if (this.keyCount === 1 && this.lifetimes[0] === 'unlimited') {
+      const value = this.values[0];
+      if (typeof value === 'string') return SUCCESS_WITH_ONE_PUT + counted(value);
+    }
     let count = 0;
     let effects = '';
-    for (let i = 0; i < this.slots.length; i++) {
-      const { value, lifetime } = this.slots[i]!;
+    for (let i = 0; i < this.keyCount; i++) {
+      const lifetime = this.lifetimes[i];
       if (lifetime === undefined) continue;
+      const value = this.values[i];
       count++;
       effects += u16(i) + (typeof value === 'string' ? putKind(lifetime) + counted(value) : '\0');
     }
-    return u16(count) + effects;
+    return char(0, count & 255, count >> 8) + effects;
   }
 
-  private slot(key: Binary): Slot {
-    const { slots } = this;
-    for (let i = 0; i < slots.length; i++) if (slots[i]!.key === key) return slots[i]!;
+  private indexOf(key: Binary): number {
+    for (let i = 0; i < this.keyCount; i++) if (this.keys[i] === key) return i;
     return this.defer();
   }
 
@@ -129,6 +139,7 @@ export function handleBatch(
   const view = new DataView(frames.buffer, frames.byteOffset, frames.length);
   const input = fromBytes(frames);
   const frame = new Frame(view, environment);
+  const { keys, values, lifetimes } = frame;
   let answers = '';
   let at = 0;
   while (at < input.length) {
@@ -140,25 +151,26 @@ export function handleBatch(
     const words: Binary[] = [];
     while (argc-- > 0) words.push(input.slice(at + 4, (at += 4 + view.getUint32(at, true))));
 
-    const slots: Slot[] = [];
     const keyc = view.getUint16(at, true);
     at += 2;
     for (let i = 0; i < keyc; i++) {
       const { first, step } = spec.keys!;
       const kind = view.getUint8(at++);
-      let value: Slot['value'] = kind === 0 ? undefined : null;
+      let value: Value = kind === 0 ? undefined : null;
       if (kind === 1) value = input.slice(at + 4, (at += 4 + view.getUint32(at, true)));
-      slots.push({ key: words[first - 1 + i * step]!, value, lifetime: undefined });
+      keys[i] = words[first - 1 + i * step]!;
+      values[i] = value;
+      lifetimes[i] = undefined;
     }
     if (at > input.length) throw new RangeError('the last frame of handle-batch is cut short');
 
-    frame.slots = slots;
+    frame.keyCount = keyc;
     frame.mayWrite = spec.kind === 'write';
     frame.deferred = false;
     enter(frame);
     try {
       const reply = toResp(spec.run(words));
-      answers += frame.deferred ? '\x02' : '\0' + frame.effects() + counted(reply);
+      answers += frame.deferred ? '\x02' : frame.success() + counted(reply);
     } catch (thrown) {
       answers += frame.deferred ? '\x02' : refusal(thrown, sources);
     }

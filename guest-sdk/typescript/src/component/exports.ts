@@ -41,6 +41,7 @@ export function exportsOf(guest: Service, version: string, sources: SourceLines)
     }),
 
     init() {
+      context.nowMs = BigInt(Date.now());
       enter(host);
       try {
         guest.init();
