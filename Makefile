@@ -14,7 +14,7 @@ GUEST_FLAGS := --locked --profile guest --target $(WASM) $(addprefix -p ,$(GUEST
 TESTED := --locked --release --workspace --config .cargo/tested.toml
 # Process tests mostly wait, so they run on 1.5 threads per core.
 WAITING := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) * 3 / 2)))
-# The nodes of process tests get some optimisation: several of them share each core.
+# The nodes of process tests and simulations get some optimisation: several share each core.
 CRATES := host host-faults vnode $(addprefix vnode-,api bench cluster config handoff protocol replica rollout runtime server store wasm)
 NODES  := $(TESTED) $(foreach crate,$(CRATES),--config profile.release.package.$(crate).opt-level=1)
 PROCESS_TESTS := RUST_TEST_THREADS=$(WAITING) $(CARGO) test $(TESTED) --features nodes --test it --test conformance
@@ -74,7 +74,7 @@ unit: guests
 # Deterministic simulation of whole clusters in one process. SIM_SEEDS=1000 runs more seeds.
 simulate: conformance-guests
 	@echo "== simulation of control planes, and of whole nodes and their clients, with faults"
-	@$(CARGO) test $(TESTED) --features sim --test sim
+	@$(CARGO) test $(NODES) --features sim --test sim
 
 conformance-guests: guests
 	@echo "== guests in Python and JavaScript"

@@ -1,6 +1,7 @@
 //! The store of a guest at work: the host's.
 
-use crate::bindings::vnode::host::{expiry, ranges, store as host};
+use crate::bindings::vnode::host::{effects, expiry, ranges, store as host};
+use crate::effects::{Call, Effect};
 use crate::store::{Lifetime, Object, Projection, Row, Scan};
 use crate::{Error, Result};
 
@@ -64,6 +65,29 @@ pub(crate) fn get_object(key: &[u8]) -> Result<Object> {
 
 pub(crate) fn put_object(key: &[u8], value: &[u8], context: &[u8]) -> Result<Vec<u8>> {
     host::put_object(key, value, context).map_err(Error::from)
+}
+
+pub(crate) fn effect(effect: Effect) -> Result<()> {
+    let invocation = |Call { command, args }| effects::Invocation { command, args };
+    let done = match effect {
+        Effect::SetTimer(name, due_ms, every_ms, call) => {
+            effects::set_timer(&name, due_ms, every_ms, &invocation(call))
+        }
+        Effect::CancelTimer(name) => effects::cancel_timer(&name),
+        Effect::Send(service, call) => effects::send(service.as_deref(), &invocation(call)),
+        Effect::Http(http) => {
+            let request = effects::HttpRequest {
+                method: http.method,
+                url: http.url,
+                headers: http.headers,
+                body: http.body,
+            };
+            effects::call_http(&request, http.on_response.map(invocation).as_ref())
+        }
+        Effect::Publish(channel, message) => effects::publish(&channel, &message),
+        Effect::Wait(timeout_ms) => effects::wait(timeout_ms),
+    };
+    done.map_err(Error::from)
 }
 
 fn lower(projection: Projection) -> host::Projection {

@@ -2,7 +2,8 @@
 //!
 //! Where to read on: [`Vnode`] is what a guest implements, [`store`] what it remembers with, [`Command`] and [`Reply`]
 //! what goes in and out, [`CommandSpec`] what it declares, [`testing`] how it is tested without a host.
-//! [`commands!`] derives those declarations from function signatures.
+//! [`commands!`] derives those declarations from function signatures, and [`effects`] has timers
+//! and messages.
 
 pub mod args;
 #[doc(hidden)]
@@ -13,6 +14,7 @@ pub mod config;
 mod convert;
 #[doc(hidden)]
 pub mod door;
+pub mod effects;
 mod error;
 mod frame;
 #[cfg(target_family = "wasm")]
@@ -50,7 +52,7 @@ pub mod prelude {
     pub use crate::store::Projection;
     pub use crate::{
         Bytes, Command, CommandSpec, Consistency, Error, Identity, Lifecycle, Merge, Migrate, Page,
-        Reply, Result, Vnode, config, log, store,
+        Reply, Result, Vnode, config, effects, log, store,
     };
 }
 
@@ -67,7 +69,7 @@ pub mod prelude {
 pub mod bindings {
     wit_bindgen::generate!({
         path: "wit",
-        inline: "package vnode:sdk; world full { include vnode:host/guest-batch@0.1.0; include vnode:host/guest-store@0.1.0; }",
+        inline: "package vnode:sdk; world full { include vnode:host/guest-batch@0.1.0; include vnode:host/guest-effects@0.1.0; }",
         world: "vnode:sdk/full",
         generate_all,
         pub_export_macro: true,

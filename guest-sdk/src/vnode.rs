@@ -43,7 +43,7 @@ pub trait Vnode: Default {
     /// deployed first. They still answer as `SERVICE.COMMAND`.
     const YIELDS: &'static [&'static str] = &[];
 
-    /// The commands that may wait for their tag to change.
+    /// The commands that may [wait](crate::effects::wait) for their tag to change.
     const WAITS: &'static [&'static str] = &[];
 
     /// What becomes of versions that were written without knowing of each other. A causal vnode

@@ -51,7 +51,7 @@ rust() {
   echo "== guests in Rust that only tests use"
   CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
     --manifest-path tests/guests/Cargo.toml
-  for name in clerk dice hostile liar shelf traveller vault; do
+  for name in clerk courier dice hostile liar shelf traveller vault; do
     made "$name" "$name"
   done
   made polyglot polyglot-rust
@@ -66,6 +66,9 @@ rust() {
   CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
     --manifest-path tests/guests/Cargo.toml -p vault --features stray
   made vault vault-stray
+  CARGO_TARGET_DIR=$root/target/test-guests cargo build --quiet --locked --release --target wasm32-wasip2 \
+    --manifest-path tests/guests/Cargo.toml -p courier --features other
+  made courier courier-other
   echo "$sum" >"$out/.$last.sum"
 }
 

@@ -21,6 +21,7 @@ mod disk_full;
 mod disk_space;
 mod drain;
 mod durability;
+mod effects;
 mod expiry;
 mod harness;
 mod hostile;

@@ -24,7 +24,7 @@ use tests::workload::vaults::{Calls, VaultClient};
 use tests::{Cluster, Node, eventually};
 
 /// A small ring, and rollouts that do not depend on how busy the machine is.
-const SMALL: &[&str] = &[
+pub(crate) const SMALL: &[&str] = &[
     "--ring-size",
     "16",
     "--rollout-p99-percent",
@@ -35,10 +35,10 @@ const SMALL: &[&str] = &[
 /// Longer than the request timeout of test nodes.
 const REPLY_WITHIN: Duration = Duration::from_secs(30);
 /// Pause between the commands of a client, so that clients leave the nodes some CPU time.
-const PACE: Duration = Duration::from_millis(2);
+pub(crate) const PACE: Duration = Duration::from_millis(2);
 
 /// Deploys a guest under its own name, with these flags.
-fn deploy(node: &Node, guest: &str, flags: &[&str]) -> String {
+pub(crate) fn deploy(node: &Node, guest: &str, flags: &[&str]) -> String {
     let file = tests::guest(guest);
     node.must(&[&["service", "deploy", tests::arg(&file)], flags].concat())
 }
@@ -62,19 +62,19 @@ fn vaults_with(nodes: usize, flags: &[&str]) -> Cluster {
 }
 
 /// Flags for tests in which no command may fail. A disk that stalls would cause a failover.
-fn in_memory() -> Vec<&'static str> {
+pub(crate) fn in_memory() -> Vec<&'static str> {
     [SMALL, &["--storage", "memory"]].concat()
 }
 
 /// Repeats a command until it is not interrupted by a failover.
-fn retry(node: &Node, command: &str) -> Reply {
+pub(crate) fn retry(node: &Node, command: &str) -> Reply {
     let mut client = node.client();
     let is_final = |reply: &Reply| !reply.is_error("TIMEOUT") && !reply.is_error("CLUSTERDOWN");
     eventually("a reply", || Some(client.run(command)).filter(is_final))
 }
 
 /// Waits until no node reports a range that lacks a copy.
-fn await_in_sync(cluster: &Cluster) {
+pub(crate) fn await_in_sync(cluster: &Cluster) {
     let is_whole = |node: &Node| {
         let problems = node.json("/v1/status")["problems"].to_string();
         !problems.contains("ranges_") && !problems.contains("service_converting")
@@ -172,7 +172,7 @@ fn work(
     }
 }
 
-fn connect(address: &SocketAddr) -> Option<Client> {
+pub(crate) fn connect(address: &SocketAddr) -> Option<Client> {
     let stream = TcpStream::connect(address).ok()?;
     stream.set_read_timeout(Some(REPLY_WITHIN)).ok()?;
     Some(Client::new(stream))

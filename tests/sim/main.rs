@@ -14,6 +14,7 @@
 mod board;
 mod book;
 mod client;
+mod couriers;
 mod deaths;
 mod deploys;
 mod disk;

@@ -1,5 +1,5 @@
 //! A strong service under random faults, with a join, a leave, a resize, a rollout or its own
-//! conversion among them.
+//! conversion among them. Beside it, a second one runs timers and messages.
 //!
 //! `SIM_SEEDS` and `SIM_FROM` select seeds as in [`storm`](crate::storm).
 
@@ -17,8 +17,8 @@ use vnode_config::{Consistency, GuestSource, ServiceSettings};
 use crate::client::Connection;
 use crate::deploys::{Goal, components};
 use crate::node::{NODES, RING, Served};
-use crate::number;
 use crate::world::World;
+use crate::{couriers, number};
 
 const STORM_MS: u64 = 12_000;
 /// From the last fault until the cluster is what the operator wants, and until every vault answers.
@@ -27,10 +27,12 @@ const CLIENTS: [&str; 6] = ["c0", "c1", "c2", "c3", "c4", "c5"];
 /// The nodes that are members throughout, which clients connect to.
 const LASTING: usize = 4;
 
-/// The vault as a causal service.
-fn served() -> Served {
-    let vault = GuestSource::File(tests::guest("vault"));
-    let mut served = Served::of(&[vault], ServiceSettings::default());
+/// Guests with the consistency that they declare, which is causal for the vault.
+fn served(guests: &[&str]) -> Served {
+    let files = guests
+        .iter()
+        .map(|name| GuestSource::File(tests::guest(name)));
+    let mut served = Served::of(&files.collect::<Vec<_>>(), ServiceSettings::default());
     served.components = components();
     served
 }
@@ -112,6 +114,12 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
             work(client, targets, Rc::clone(&calls), Rc::clone(&stop)),
         );
     }
+    let settled = Rc::new(Cell::new(!is_strong));
+    if is_strong {
+        let targets = (nodes.clone(), Dice::of(seed, 30));
+        let courier = couriers::work(targets, Rc::clone(&stop), Rc::clone(&settled));
+        world.start_client("courier", courier);
+    }
     await_answers(&mut world, &calls);
     if converts {
         // The causal history must be free of faults, and on disk.
@@ -164,6 +172,7 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     world.until("the clients to stop", RECOVER_WITHIN, |_| {
         Rc::strong_count(&calls) == 1
     });
+    world.until("every timer and message", RECOVER_WITHIN, |_| settled.get());
     let verdict = calls.check();
     println!("seed {seed}: {verdict}");
     if is_strong {
@@ -175,7 +184,7 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
 
 #[test]
 fn whatever_breaks_histories_of_a_strong_service_are_linearizable() {
-    let (served, first) = (served(), number("SIM_FROM", 1));
+    let (served, first) = (served(&["vault", "courier"]), number("SIM_FROM", 1));
     for seed in first..first + number("SIM_SEEDS", 4) {
         run(seed, &served, true);
     }
@@ -183,6 +192,6 @@ fn whatever_breaks_histories_of_a_strong_service_are_linearizable() {
 
 #[test]
 fn the_same_faults_break_a_causal_service() {
-    let served = served();
+    let served = served(&["vault"]);
     assert!((1..=4).any(|seed| run(seed, &served, false).judgement() == Judgement::Violated));
 }

@@ -241,14 +241,14 @@ impl Reply {
                 Err(_) => Reply::Nil,
                 Ok(length) => Reply::bulk(input, kind, length)?,
             },
-            "*" | "~" => match usize::try_from(number()) {
+            "*" | "~" | ">" => match usize::try_from(number()) {
                 Err(_) => Reply::Nil,
                 Ok(length) => {
                     let items = (0..length).map(|_| Reply::read(input));
                     let items = items.collect::<io::Result<_>>()?;
                     match kind {
-                        "*" => Reply::Array(items),
-                        _ => Reply::Set(items),
+                        "~" => Reply::Set(items),
+                        _ => Reply::Array(items),
                     }
                 }
             },

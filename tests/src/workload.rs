@@ -4,6 +4,7 @@
 //! it, and the recorder takes both down. All the rest is the test's: how many clients, when they stop, what a timeout is.
 
 pub mod commands;
+pub mod couriers;
 pub mod vaults;
 
 use std::collections::BTreeMap;

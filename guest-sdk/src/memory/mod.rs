@@ -3,13 +3,16 @@
 //! Each thread has its own, so tests that run side by side do not mix. Scans go by a hash, as on the ring, so that no
 //! test passes because keys happened to come sorted.
 
+mod effects;
 mod object;
 mod range;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+pub(crate) use self::effects::{Owner, effect};
 pub(crate) use self::range::{delete_range, read_range};
+use crate::effects::Effect;
 use crate::store::{Lifetime, Object, Projection, Row, Scan};
 use crate::{Error, Merge, Result};
 
@@ -34,6 +37,9 @@ pub(crate) struct Memory {
     access: Access,
     /// The time by which deadlines are tested.
     pub(crate) now_ms: u64,
+    /// The running command, if it may have effects, and those that it has had.
+    pub(crate) owner: Option<Owner>,
+    pub(crate) effects: Vec<Effect>,
     /// What the rows of the running command were before it.
     undo: Vec<(Place, Option<object::Object>)>,
 }
@@ -144,6 +150,8 @@ impl Memory {
             merge,
             access: Access::to_all(true),
             now_ms: 1_700_000_000_000,
+            owner: None,
+            effects: Vec::new(),
             undo: Vec::new(),
         }
     }

@@ -32,15 +32,15 @@
 //! ```
 
 mod doors;
+mod later;
 mod split;
 mod words;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use crate::bindings::vnode::host::types;
 use crate::door::{self, Instance};
-use crate::memory::{Access, Memory, hash, within};
+use crate::memory::{Access, Memory, Owner, hash, within};
 use crate::spec::{Aggregate, CommandSpec};
 use crate::{Error, Identity, Page, Reply, Result, Vnode, check};
 
@@ -64,6 +64,7 @@ pub struct TestVnode<T> {
     identity: Identity,
     instance: Option<Instance<T>>,
     memory: Memory,
+    later: later::Later,
     door: Door,
     calls: u64,
 }
@@ -90,6 +91,7 @@ impl<T: Vnode> TestVnode<T> {
             memory: Memory::new(identity.actor, T::MERGE),
             identity,
             instance: None,
+            later: later::Later::default(),
             door: Door::default(),
             calls: 0,
         }
@@ -125,15 +127,32 @@ impl<T: Vnode> TestVnode<T> {
     }
 
     fn call_once(&mut self, spec: &CommandSpec, words: &[Vec<u8>]) -> Result<Reply> {
+        self.later.waited = None;
         if self.door == Door::Batch
             && let Some(reply) = self.call_batch(spec, words)
         {
             return reply;
         }
         let command = self.command(spec, words);
+        let key = spec.key_positions(words.len()).next();
+        let tag = key.and_then(|at| words.get(at)).map(|key| hash(key));
+        self.ensure()?;
+        self.memory.owner = tag.map(|tag| Owner {
+            tag,
+            kind: spec.kind,
+            may_wait: T::WAITS.contains(&spec.name),
+            commands: T::COMMANDS,
+        });
         let reply = self.transact(access(spec, words), |instance| {
             door::handle(instance, &command)
-        })?;
+        });
+        self.memory.owner = None;
+        let effects = std::mem::take(&mut self.memory.effects);
+        let reply = reply?;
+        let of = (self.identity.service.as_str(), tag.unwrap_or(0));
+        for effect in effects {
+            self.later.commit(of, self.memory.now_ms, effect);
+        }
         doors::raise(reply)
     }
 
@@ -152,12 +171,6 @@ impl<T: Vnode> TestVnode<T> {
     /// Sets the clock, in milliseconds since 1970.
     pub fn set_now(&mut self, now_ms: u64) {
         self.memory.now_ms = now_ms;
-    }
-
-    /// Moves the clock forward, so that rows expire. It stands still otherwise.
-    pub fn advance(&mut self, time: Duration) {
-        let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        self.set_now(self.memory.now_ms.saturating_add(ms));
     }
 
     /// The stored value of a key, as `store::get` answers it.

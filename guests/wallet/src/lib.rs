@@ -2,7 +2,9 @@
 //!
 //! Every command reads, decides and writes. All rows of one wallet have its name as their `{tag}`,
 //! so they change together: a balance for each pocket, a statement, and the statement's length.
+//! Money reaches another wallet as a message, which strong services apply exactly once.
 
+use guest_sdk::effects::Call;
 use guest_sdk::prelude::*;
 
 /// Has no fields: what must last is in the store.
@@ -18,6 +20,7 @@ impl Vnode for Wallet {
         write("DEPOSIT").arity(3).key(1).syntax("wallet amount").summary("Add to the balance"),
         write("WITHDRAW").arity(3).key(1).syntax("wallet amount").summary("Pay out, if covered"),
         write("SAVE").arity(3).key(1).syntax("wallet amount").summary("Move to the savings"),
+        write("TRANSFER").arity(4).key(1).syntax("wallet amount to").summary("Pay another wallet"),
         read("BALANCE").arity(2).key(1).syntax("wallet").summary("Balance and savings"),
         read("STATEMENT").arity(2).key(1).syntax("wallet").summary("The last ten entries"),
     ];
@@ -42,6 +45,11 @@ impl Vnode for Wallet {
             "DEPOSIT" => rows.add("balance", amount)?,
             "WITHDRAW" => rows.add("balance", -amount)?,
             "SAVE" => rows.add("savings", amount).and_then(|_| rows.add("balance", -amount))?,
+            "TRANSFER" => {
+                let Rows(to) = Rows::of(command.text(3)?)?;
+                effects::send(Call::new("DEPOSIT").arg(to).arg(amount.to_string()))?;
+                rows.add("balance", -amount)?
+            }
             _ => return command.unknown(),
         };
         let entry = rows.add("entries", 1)?;

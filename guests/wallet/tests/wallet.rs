@@ -1,5 +1,7 @@
 //! The wallet's rules, without a host.
 
+use std::time::Duration;
+
 use guest_sdk::prelude::*;
 use guest_sdk::testing::TestVnode;
 use wallet::Wallet;
@@ -28,5 +30,17 @@ fn a_refused_transfer_changes_no_row() -> Result<()> {
     );
     let entries = ["1 DEPOSIT 10", "2 SAVE 4"].map(|entry| Reply::from(Some(Vec::from(entry))));
     assert_eq!(wallet.call("STATEMENT ann")?, Reply::array(entries));
+    Ok(())
+}
+
+#[test]
+fn a_transfer_arrives_only_if_it_is_covered() -> Result<()> {
+    let mut wallet = TestVnode::<Wallet>::new();
+    wallet.call("DEPOSIT ann 10")?;
+    wallet.call("TRANSFER ann 11 bob").unwrap_err();
+    assert_eq!(wallet.call("TRANSFER ann 4 bob")?, 6);
+    assert_eq!(wallet.value("{bob}balance"), None, "it is on its way");
+    wallet.advance(Duration::ZERO);
+    assert_eq!(wallet.value("{bob}balance"), Some(b"4".into()));
     Ok(())
 }

@@ -20,4 +20,5 @@ pub mod ring;
 pub mod rollout;
 pub mod service;
 pub mod shadow;
+pub mod tasks;
 pub mod transfers;

@@ -62,6 +62,8 @@ pub struct Service {
     pub consistency: Consistency,
     /// For a strong service: its ranges, grouped by their in-sync sets.
     pub in_sync: Vec<InSyncSet>,
+    /// The URL prefixes that its guest may call.
+    pub allow_http: Vec<String>,
 }
 
 string_enum! {
@@ -95,6 +97,8 @@ pub struct ServiceLimits {
     pub memory_bytes: Option<u64>,
     /// How long deleted and expired keys leave a tombstone, in milliseconds.
     pub tombstone_grace_ms: Option<u64>,
+    /// The failures that make a timer, message or HTTP request a dead letter.
+    pub delivery_attempts: Option<u64>,
 }
 
 /// Settings to change: the body of a `PATCH`, and the query of a deploy.
@@ -151,6 +155,16 @@ pub struct ServiceChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub tombstone_grace_ms: Option<u64>,
+    /// The failures that make a timer, message or HTTP request a dead letter; 0 returns to 12.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub delivery_attempts: Option<u64>,
+    /// URL prefixes that the guest may call from now on.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub allow_http: Vec<String>,
+    /// URL prefixes to remove from those.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub deny_http: Vec<String>,
     /// Configuration to set, each as `KEY=VALUE`. A query repeats the parameter.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub set: Vec<String>,

@@ -45,8 +45,13 @@ pub fn has_rows(runtime: &Runtime) -> bool {
     partitions.any(|partition| local_size(runtime, partition).bytes > 0) || has_strong_rows(runtime)
 }
 
-/// Whether a copy of a strong range here has keys.
+/// Whether a copy of a strong range here has keys, timers or messages.
 pub fn has_strong_rows(runtime: &Runtime) -> bool {
+    let view = runtime.view();
+    let mut strong = runtime.services().filter(|service| service.is_strong());
+    if strong.any(|service| vnode_runtime::tasks::backlog(&view, service) != Default::default()) {
+        return true;
+    }
     let mut cells = runtime.scheduler.cells().views(runtime.ring_size());
     cells.any(|cell| {
         cell.figures.store.live > 0

@@ -14,7 +14,7 @@ pub mod catalog;
 pub mod codec;
 mod command_docs;
 pub mod facts;
-mod glob;
+pub mod glob;
 pub mod session;
 mod syntax;
 pub mod value;

@@ -1,19 +1,26 @@
-//! Rows that the host keeps among those of a strong service. Guests neither see nor count them.
+//! Rows that the host keeps among those of a service. Guests neither see nor count them.
 
 use vnode_ring::{Dot, Hlc, ObjectRef, VersionRef, encode_successor};
 use vnode_store::{Liveness, RowKey, StoreError};
 
-use crate::Replica;
+use crate::{Replica, ReplicaError, Update};
 
 /// Their keys begin with this. The schema tells them from a guest's rows with such keys.
 pub(crate) const PREFIX: &[u8] = b"\xffhost:";
 const SCHEMA: u32 = u32::MAX;
 
-/// The only version of an internal row; `None` for any other row.
+/// The latest version of an internal row that has a value; `None` for any other row.
 pub(crate) fn version<'a>(key: &[u8], object: &'a [u8]) -> Option<VersionRef<'a>> {
     key.strip_prefix(PREFIX)?;
-    let version = ObjectRef::parse(object).ok()?.single()?;
-    (version.schema == SCHEMA).then_some(version)
+    let versions = ObjectRef::parse(object).ok()?.versions();
+    let own = versions.filter(|version| version.schema == SCHEMA && version.value.is_some());
+    own.max_by_key(|version| (version.hlc, version.dot))
+}
+
+/// Whether a key looks like the host's. That is all that is known of a removed row.
+#[inline]
+pub fn is_internal_key(key: &[u8]) -> bool {
+    key.starts_with(PREFIX)
 }
 
 /// Whether a row belongs to the host.
@@ -24,8 +31,20 @@ pub fn is_internal(key: &[u8], object: &[u8]) -> bool {
 
 /// Whether a row counts as a key of the guest.
 pub(crate) fn is_live(key: &[u8], object: &[u8]) -> bool {
-    ObjectRef::parse(object).is_ok_and(|parsed| parsed.is_live()) && !is_internal(key, object)
+    ObjectRef::parse(object).is_ok_and(|object| counts(key, &object))
 }
+
+/// The same for an object that is parsed already.
+#[inline]
+pub(crate) fn counts(key: &[u8], object: &ObjectRef<'_>) -> bool {
+    let is_own = |version: VersionRef<'_>| version.schema == SCHEMA;
+    object.is_live() && !(is_internal_key(key) && object.versions().any(is_own))
+}
+
+const UNCOUNTED: Liveness = Liveness {
+    before: false,
+    after: false,
+};
 
 impl Replica {
     /// The value of an internal row.
@@ -46,11 +65,28 @@ impl Replica {
             schema: SCHEMA,
             value: Some(value),
         };
-        let uncounted = Liveness {
-            before: false,
-            after: false,
-        };
         self.staged
-            .put_with(row, uncounted, |out| encode_successor(None, version, out))
+            .put_with(row, UNCOUNTED, |out| encode_successor(None, version, out))
+    }
+
+    /// Stages a new version of an internal row, which replicates in either mode. `None` deletes it.
+    pub(crate) fn update_internal(
+        &mut self,
+        row: RowKey<'_>,
+        value: Option<&[u8]>,
+        now_ms: u64,
+    ) -> Result<(), ReplicaError> {
+        let update = Update {
+            value,
+            schema: SCHEMA,
+            now_ms,
+        };
+        let Some((object, live)) = self.successor(row, None, update)? else {
+            return Ok(());
+        };
+        if live.after && !live.before {
+            self.store.check_room(row, object.len())?;
+        }
+        Ok(self.staged.put(row, &object, UNCOUNTED)?)
     }
 }

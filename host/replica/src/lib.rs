@@ -10,6 +10,7 @@
 //! - `trees` keeps the hash trees for anti-entropy, and `changes` tracks writes during a resize.
 //! - `tags` has the digests by which a quorum read covers all rows of a tag.
 //! - `expiry` frees the rows whose deadlines have passed.
+//! - [`tasks`] stores timers and messages, and `watch` reports changes that commands wait for.
 //! - `surplus` detects rows of ranges that the partition does not replicate.
 //! - `log`, `overwrite`, `memo` and `internal` serve strong services: positions, copying without
 //!   merging, replies for safe retries, and the rows that hold those.
@@ -31,16 +32,18 @@ mod replica;
 mod restore;
 mod surplus;
 mod tags;
+pub mod tasks;
 #[cfg(test)]
 mod tests;
 mod trees;
+mod watch;
 mod writer;
 
 pub use self::error::ReplicaError;
 pub use self::expiry::ExpirySchedule;
 pub use self::gaps::Gaps;
 pub use self::id::{ReplicaId, position};
-pub use self::internal::is_internal;
+pub use self::internal::{is_internal, is_internal_key};
 pub use self::memo::{MEMO_RETENTION, Memo};
 pub use self::merge::SchemasSeen;
 pub use self::read::{Compared, Digests};

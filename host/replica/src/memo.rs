@@ -41,6 +41,12 @@ impl Memo {
     }
 }
 
+/// Whether the key of an internal row is that of a memo. Other rows have no position as their dot.
+fn is_memo(key: &[u8]) -> bool {
+    let name = key.strip_prefix(internal::PREFIX);
+    name.is_some_and(|name| name.iter().all(u8::is_ascii_hexdigit))
+}
+
 /// How far the removal of expired memos has come.
 #[derive(Default)]
 pub(crate) struct Sweep {
@@ -111,7 +117,7 @@ impl Replica {
                 term: version.dot.actor.0,
                 number: version.dot.seq,
             });
-            if written.is_some_and(|written| written < until) {
+            if is_memo(row.key) && written.is_some_and(|written| written < until) {
                 expired.pass_on(row, b"");
             }
             ControlFlow::Continue(())

@@ -4,6 +4,7 @@ use vnode_protocol::descriptor::MergePolicy;
 use vnode_ring::{Life, Merged, ObjectRef, merge_encoded};
 use vnode_store::{Liveness, RowKey};
 
+use crate::internal::{counts, is_internal};
 use crate::{Replica, ReplicaError};
 
 /// The schemas of the values in a received object. They are decoded only on request.
@@ -45,8 +46,10 @@ impl Replica {
                 }
             }
         }
-        let before = old.as_ref().is_some_and(ObjectRef::is_live);
-        if policy == MergePolicy::LastWrite && merged.versions_len() != 1 {
+        let before = old.as_ref().is_some_and(|old| counts(row.key, old));
+        // A task that was set must survive the concurrent completion of the one that it replaced.
+        let is_task = || is_internal(row.key, bytes);
+        if policy == MergePolicy::LastWrite && merged.versions_len() != 1 && !is_task() {
             let mut latest = old.map(|ours| ours.to_object()).unwrap_or_default();
             latest.merge_latest(theirs.to_object());
             let after = !latest.is_deleted();
@@ -54,7 +57,7 @@ impl Replica {
             self.staged
                 .put_with(row, live, |bytes| latest.encode(bytes))?;
         } else {
-            let after = merged.is_live();
+            let after = counts(row.key, &merged);
             self.staged.put(row, bytes, Liveness { before, after })?;
         }
         Ok(SchemasSeen(theirs))
@@ -68,7 +71,7 @@ impl Replica {
         if let Some(object) = self.store.get(row)? {
             let object = ObjectRef::parse(object)?;
             if object.digest() == digest {
-                self.staged.remove(row, object.is_live())?;
+                self.staged.remove(row, counts(row.key, &object))?;
                 self.writer.change_actor(self.store.as_mut())?;
             }
         }
@@ -85,7 +88,7 @@ impl Replica {
             // This replica may not have emptied an expired value yet.
             let is_mortal = !matches!(object.life(0, true), Life::Until(None));
             if is_mortal && object.digest() == digest {
-                self.staged.remove(row, object.is_live())?;
+                self.staged.remove(row, counts(row.key, &object))?;
             }
         }
         Ok(())

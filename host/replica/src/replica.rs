@@ -11,7 +11,9 @@ use crate::expiry::Expiry;
 use crate::log::Log;
 use crate::memo::Sweep;
 use crate::tags::TagDigests;
+use crate::tasks::{Index, Publication};
 use crate::trees::Trees;
+use crate::watch::Watched;
 use crate::writer::{Update, Writer};
 
 /// Capacity of the merge buffer that is kept between commits.
@@ -44,6 +46,10 @@ pub struct Replica {
     pub(crate) log: Option<Log>,
     pub(crate) sweep: Sweep,
     pub(crate) expiry: Expiry,
+    pub(crate) tasks: Index,
+    pub(crate) watched: Watched,
+    /// What the last command has published.
+    pub(crate) published: Vec<Publication>,
 }
 
 impl Replica {
@@ -73,6 +79,9 @@ impl Replica {
             log: None,
             sweep: Sweep::default(),
             expiry: Expiry::default(),
+            tasks: Index::default(),
+            watched: Watched::default(),
+            published: Vec::new(),
         };
         replica.check_surplus();
         Ok(replica)
@@ -140,7 +149,7 @@ impl Replica {
         // With one replica of each key, a partition holds no rows of other ranges.
         match self.n == 1 && !self.surplus && range == self.partition {
             true => Some(self.store.stats().live),
-            // Trees count internal rows too.
+            // A strong replica does not keep its tree.
             false if self.log.is_some() || self.is_dry_run() && self.n == 1 => None,
             false => self.trees.live_rows(range),
         }
@@ -273,7 +282,10 @@ impl Replica {
         self.tags.update(&self.staged, self.store.as_mut())?;
         self.changes.record_batch(&self.staged);
         self.expiry.note_batch(self.partition, &self.staged);
-        self.store.apply(&self.staged)
+        let commit = self.store.apply(&self.staged)?;
+        self.tasks.note_batch(self.ring_size, &self.staged);
+        self.watched.note_batch(&self.staged, &self.tasks.agenda);
+        Ok(commit)
     }
 
     /// Drops the hash trees and the digests of tags, which are rebuilt on demand.
@@ -297,6 +309,7 @@ impl Replica {
     /// Removes up to `max_rows` rows without leaving tombstones.
     pub fn drop_rows(&mut self, max_rows: usize) -> Result<Page, StoreError> {
         self.clear_digests();
+        self.tasks.clear();
         self.store.drop_rows(max_rows)
     }
 
@@ -318,6 +331,7 @@ impl Replica {
         mem::swap(&mut self.store, &mut other.store);
         mem::swap(&mut self.trees, &mut other.trees);
         mem::swap(&mut self.tags, &mut other.tags);
+        self.tasks.swap(&mut other.tasks);
         if self.is_dry_run() {
             self.writer.follow(&other.writer);
             self.surplus = other.surplus;

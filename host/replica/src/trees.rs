@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use vnode_ring::{Leaves, ObjectRef, PartitionId, RingSize, Tree, TreeRow};
 use vnode_store::{Batch, Change, Page, RowKey, Scan, Store, StoreError, prefetch};
 
-use crate::{ReplicaError, cursor};
+use crate::{ReplicaError, cursor, internal};
 
 /// Rows that one step of the scan adds to an incomplete tree.
 const STEP_ROWS: usize = 256;
@@ -81,8 +81,8 @@ impl Trees {
         for change in batch.changes() {
             let RowKey { hash, key } = change.row;
             if let Some(entry) = self.by_range.get_mut(&self.ring_size.range_of(hash)) {
-                let old = store.get(change.row)?.and_then(tree_row);
-                let new = change.object.and_then(tree_row);
+                let old = store.get(change.row)?.and_then(|old| tree_row(key, old));
+                let new = change.object.and_then(|new| tree_row(key, new));
                 entry.tree.update(hash, key, old, new);
             }
         }
@@ -152,7 +152,7 @@ impl RangeTree {
                 continue;
             }
             // Stop at an unreadable object. The next step reports the error.
-            let Some(tree_row) = object.and_then(tree_row) else {
+            let Some(tree_row) = object.and_then(|object| tree_row(row.key, object)) else {
                 complete = false;
                 break;
             };
@@ -173,9 +173,15 @@ impl RangeTree {
     }
 }
 
-fn tree_row(object: &[u8]) -> Option<TreeRow> {
-    let object = ObjectRef::parse(object).ok()?;
-    Some(TreeRow::from(&object))
+fn tree_row(key: &[u8], object: &[u8]) -> Option<TreeRow> {
+    Some(of_object(key, &ObjectRef::parse(object).ok()?))
+}
+
+fn of_object(key: &[u8], object: &ObjectRef<'_>) -> TreeRow {
+    TreeRow {
+        digest: object.digest(),
+        live: internal::counts(key, object),
+    }
 }
 
 /// Rows as a tree sees them, each with its cursor.
@@ -190,7 +196,10 @@ pub(crate) fn scan_tree_rows(
     let mut failed = None;
     let page = store.scan(scan, &mut |row, object| match ObjectRef::parse(object) {
         Ok(object) => {
-            rows.push((cursor::encode(row.hash, row.key), TreeRow::from(&object)));
+            rows.push((
+                cursor::encode(row.hash, row.key),
+                of_object(row.key, &object),
+            ));
             ControlFlow::Continue(())
         }
         Err(error) => {

@@ -3,6 +3,7 @@
 //! This is part of the cluster map. The versions of a service's guest are kept beside it, in
 //! [`Versions`]. Hosts of release 0.1.0 cannot decode a map that has services.
 
+mod endpoints;
 mod error;
 mod settings;
 
@@ -10,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::endpoints::Endpoints;
 pub use self::error::ServiceError;
 pub use self::settings::{CONFIG_BYTES_MAX, Change, Limits, Mode, N_MAX, Settings};
 use crate::rollout::{Release, RolloutEvent, Versions};
@@ -41,6 +43,8 @@ pub struct Entry {
     /// The replicas of each key that have existed since before its first write. 0 if it ran on some
     /// node before the cluster had it.
     pub founding_replicas: u16,
+    /// Some version of its guest could leave timers or messages, so its rows may hold some.
+    pub has_tasks: bool,
     /// The epoch at which an operator last changed its settings.
     pub(crate) changed_at: u64,
     /// The commands that it answers without its name in front.
@@ -136,6 +140,8 @@ pub enum ServiceEvent {
     /// The owner of each range of a converting service has gathered its rows. Ignored if the
     /// settings have changed after this epoch, or the ring has other owners than these.
     Converted(String, u64, Vec<MemberId>),
+    /// A node has a version of the service that can leave timers or messages.
+    UsesTasks(String),
 }
 
 /// The name under which a service's rows are stored and sent. It changes with every purge, so a
@@ -278,6 +284,7 @@ impl Services {
         }
         if let Some(kept) = known.filter(|known| known.is_hosted()) {
             entry.id = kept.id;
+            entry.has_tasks = kept.has_tasks;
             entry.settings = entry
                 .settings
                 .succeeding(&kept.settings)
@@ -326,6 +333,7 @@ impl Services {
             settings: deployment.settings.clone(),
             pinned: false,
             founding_replicas: 0,
+            has_tasks: false,
             changed_at: 0,
             short_names: self.unclaimed(name, &deployment.commands),
             upgrade: None,

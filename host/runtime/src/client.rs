@@ -9,6 +9,7 @@ pub mod info;
 mod key_order;
 mod node_commands;
 pub(crate) mod outbox;
+mod subscriptions;
 mod wait;
 
 use std::cell::RefCell;
@@ -33,6 +34,7 @@ use crate::Runtime;
 use crate::client::connection::Connection;
 use crate::client::info::NodeInfo;
 use crate::peer::net::{self, Detached, OwnedReadHalf};
+use crate::pubsub::Subscription;
 use crate::replication::wait::WriteSet;
 use crate::scheduler::executor::Executor;
 use crate::scheduler::inbox::Inbox;
@@ -89,6 +91,7 @@ pub(crate) fn start(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, moving
         runtime: Arc::clone(&now.runtime),
         info: Arc::clone(&now.info),
         connection: now.connections.open(writer, moving.session),
+        subscription: RefCell::default(),
     };
     drop(now);
     task.connection.state.borrow_mut().writes = moving.writes;
@@ -104,6 +107,7 @@ struct Task {
     runtime: Arc<Runtime>,
     info: Arc<dyn NodeInfo>,
     connection: Rc<Connection>,
+    subscription: RefCell<Option<Rc<Subscription>>>,
 }
 
 /// When commands arrived.
@@ -217,6 +221,7 @@ async fn hear_out(executor: &RefCell<Executor>, mut reader: OwnedReadHalf, mut u
 impl Task {
     async fn run(self, mut reader: OwnedReadHalf, mut buffer: BytesMut) {
         let moves_to = self.serve(&mut reader, &mut buffer).await;
+        self.subscription.take();
         self.executor
             .borrow_mut()
             .connections
@@ -256,7 +261,9 @@ impl Task {
             if connection.is_over() {
                 return None;
             }
-            let moves = connection.moves_to.get().filter(|_| skip.is_none());
+            let is_subscribed = self.subscription.borrow().is_some();
+            let moves = connection.moves_to.get();
+            let moves = moves.filter(|_| skip.is_none() && !is_subscribed);
             if moves.is_some() && connection.is_quiet() {
                 return moves;
             }
@@ -289,6 +296,7 @@ impl Task {
                 },
                 _ = connection.writer.writable(), if blocked => connection.flush(),
                 () = connection.progress.given() => {}
+                () = self.forward_publications(), if is_subscribed && !closing => {}
             }
         }
     }

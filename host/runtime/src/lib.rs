@@ -8,7 +8,8 @@
 //! 4. [`replication`] sends the rows to the other replicas and holds the reply for a quorum.
 //! 5. [`peer`] carries them to the other nodes.
 //!
-//! For a strong service, [`strong`] takes the place of steps 2 and 4.
+//! For a strong service, [`strong`] takes the place of steps 2 and 4. What commands leave for
+//! later is carried out by [`tasks`] and [`pubsub`].
 
 pub mod blocking;
 pub mod client;
@@ -17,11 +18,13 @@ mod compat;
 pub mod expiry;
 mod limits;
 pub mod peer;
+pub mod pubsub;
 pub mod registry;
 pub mod replication;
 pub mod router;
 pub mod scheduler;
 pub mod strong;
+pub mod tasks;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,6 +77,8 @@ pub struct Runtime {
     pub handover: Handover,
     /// This node as a member of the in-sync sets of strong services.
     pub strong: strong::Controller,
+    /// Subscribers and waiting commands.
+    pub pubsub: pubsub::PubSub,
     /// Limits and timeouts.
     pub limits: Limits,
     /// Decides when a commit may be acknowledged.
@@ -109,6 +114,7 @@ impl Runtime {
             clock: Clock::new(stamps.clock),
             peer_health: PeerHealth::new(Arc::clone(&engine)),
             repairs: RepairMetrics::default(),
+            pubsub: pubsub::PubSub::default(),
             strong: strong::Controller::default(),
             replica_state: Arc::new(replica_state),
             limits,

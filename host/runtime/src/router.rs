@@ -16,7 +16,9 @@ mod renumber;
 pub mod reply;
 pub mod retry;
 pub mod route;
+pub(crate) mod submit;
 pub mod trace;
+mod waiting;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -82,6 +84,8 @@ impl Router {
     /// Refuses all later commands with `TRYAGAIN`.
     pub fn drain(&self) {
         self.draining.store(true, Ordering::Relaxed);
+        // Ends the waits of commands and subscribers.
+        self.republish();
     }
 
     /// Whether the node is draining.

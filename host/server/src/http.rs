@@ -11,6 +11,7 @@ mod body;
 mod changes;
 mod cluster;
 mod command;
+mod dead_letters;
 mod deploys;
 mod events;
 mod guard;
@@ -24,6 +25,7 @@ mod rollouts;
 mod serve;
 mod services;
 mod shadow;
+mod subscribe;
 mod transfers;
 
 /// Resolves the address that a node was told to join.
@@ -106,6 +108,10 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(deploys::change_service, deploys::remove_service))
         .routes(routes!(services::list_vnodes))
         .routes(routes!(command::run_command))
+        .routes(routes!(subscribe::subscribe))
+        .routes(routes!(dead_letters::list_dead_letters))
+        .routes(routes!(dead_letters::retry_dead_letter))
+        .routes(routes!(dead_letters::delete_dead_letter))
         .routes(routes!(rollouts::start_rollout).layer(component_limit))
         .routes(routes!(rollouts::current_rollout))
         .routes(routes!(rollouts::list_writes))

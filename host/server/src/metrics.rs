@@ -3,6 +3,7 @@
 //! Counters live where they are counted, one set for each executor and service, and are added up here when somebody
 //! asks. Nothing here waits for an executor, so metrics come even while every guest loops.
 
+mod effects;
 mod strong;
 
 use std::collections::BTreeSet;
@@ -168,6 +169,7 @@ impl Collector for NodeCollector {
         self.durations(&mut encoder)?;
         self.transfers(&mut encoder)?;
         strong::encode(&self.coordinator.runtime.view(), &mut encoder)?;
+        effects::encode(&self.coordinator.runtime, &mut encoder)?;
         self.node(&mut encoder)
     }
 }

@@ -48,6 +48,10 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
         Rpc::Findings(service, id) => understood(rollouts.findings_here(&service, id)),
         Rpc::Undo(request) => understood(rollouts.undo_page(&request).await),
         Rpc::Handover(peer, stage) => understood(handover::answer(runtime, peer, stage).await),
+        Rpc::Notices(notices) => {
+            notices.iter().for_each(|one| runtime.pubsub.deliver(one));
+            understood(())
+        }
     }
 }
 

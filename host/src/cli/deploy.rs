@@ -18,8 +18,9 @@ pub(super) fn run(
     session: &mut Session<'_>,
     command: &service_args::Service,
 ) -> anyhow::Result<Exit> {
-    use service_args::Service::{Deploy, List, Remove, Set, Show};
+    use service_args::Service::{DeadLetters, Deploy, List, Remove, Set, Show};
     match command {
+        DeadLetters(args) => super::dead_letters::run(session, args),
         Deploy {
             file,
             name,

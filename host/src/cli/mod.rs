@@ -12,6 +12,7 @@ mod call;
 mod changes;
 mod client;
 mod cluster;
+mod dead_letters;
 mod deploy;
 mod dev;
 pub mod guest;

@@ -42,6 +42,8 @@ pub enum Service {
         #[command(flatten)]
         settings: ServiceSettings,
     },
+    /// List, retry or delete the timers, messages and HTTP requests that have failed too often
+    DeadLetters(DeadLetterArgs),
     /// Stop serving a service; its rows are kept for a later deploy
     Remove {
         /// Name of the service
@@ -54,6 +56,20 @@ pub enum Service {
         #[arg(long, requires = "purge")]
         yes: bool,
     },
+}
+
+/// The arguments of `host service dead-letters`.
+#[derive(Args, Debug)]
+pub struct DeadLetterArgs {
+    /// Name of the service that set the timer or sent the message
+    #[arg(value_parser = name)]
+    pub(super) name: String,
+    /// Try this dead letter again, or `all` of them; repeatable
+    #[arg(long, value_name = "ID", value_parser = id)]
+    pub(super) retry: Vec<String>,
+    /// Delete this dead letter for good; repeatable
+    #[arg(long, value_name = "ID", value_parser = id)]
+    pub(super) delete: Vec<String>,
 }
 
 /// The settings of a service.
@@ -102,6 +118,15 @@ pub struct ServiceSettings {
     /// How long deleted and expired keys leave a tombstone; 0s returns to the node's setting
     #[arg(long, value_name = "TIME", value_parser = duration)]
     tombstone_grace: Option<Duration>,
+    /// Failures that make a timer, message or HTTP request a dead letter; 0 returns to 12
+    #[arg(long, value_name = "N")]
+    delivery_attempts: Option<u64>,
+    /// Let the guest call the URLs under this prefix, such as `https://example.com/v1`; repeatable
+    #[arg(long, value_name = "URL")]
+    allow_http: Vec<String>,
+    /// Remove a prefix that was allowed; repeatable
+    #[arg(long, value_name = "URL")]
+    deny_http: Vec<String>,
 }
 
 impl ServiceSettings {
@@ -122,6 +147,9 @@ impl ServiceSettings {
             command_budget_ms: self.command_budget.map(limit),
             memory_bytes: self.memory_per_vnode.map(|size| size.as_u64()),
             tombstone_grace_ms: self.tombstone_grace.map(limit),
+            delivery_attempts: self.delivery_attempts,
+            allow_http: self.allow_http.clone(),
+            deny_http: self.deny_http.clone(),
             set: self.set.clone(),
             unset: self.unset.clone(),
         }
@@ -132,4 +160,13 @@ impl ServiceSettings {
 fn name(text: &str) -> Result<String, String> {
     check_service_name(text).map_err(|error| error.to_string())?;
     Ok(text.to_owned())
+}
+
+/// The same for the id of a dead letter.
+fn id(text: &str) -> Result<String, String> {
+    let is_part = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric());
+    match text.split('-').all(is_part) {
+        true => Ok(text.to_owned()),
+        false => Err("copy an id from `host service dead-letters NAME`".into()),
+    }
 }

@@ -130,8 +130,12 @@ pub(super) fn settings_text(service: &Service) -> String {
         limits
             .tombstone_grace_ms
             .map(|ms| format!("tombstone_grace={ms}ms")),
+        limits
+            .delivery_attempts
+            .map(|count| format!("delivery_attempts={count}")),
     ];
     line("limits", limits.into_iter().flatten().collect());
+    line("may call", service.allow_http.clone());
     for (key, value) in &service.config {
         line("config", vec![format!("{key}={}", value.escape_debug())]);
     }

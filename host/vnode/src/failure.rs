@@ -242,6 +242,15 @@ impl Failure {
         }
     }
 
+    /// Whether the guest has refused or failed the command, which therefore had no effect.
+    pub(crate) fn is_of_guest(&self) -> bool {
+        use Failure::{Deadline, Refused, TooBig, Trap};
+        matches!(
+            self,
+            Refused { .. } | Trap { .. } | Deadline { .. } | TooBig(_)
+        )
+    }
+
     /// First word of the client's error.
     pub fn code(&self) -> &str {
         match self {

@@ -40,6 +40,7 @@ struct Own {
     consistency: Consistency,
     /// It was seen to need the typed interface.
     typed: AtomicBool,
+    may_wait: bool,
 }
 
 impl GuestVersion {
@@ -57,6 +58,7 @@ impl GuestVersion {
                 position: u16::try_from(position).ok()?,
                 consistency: consistency(replication, spec.quorum, within),
                 typed: AtomicBool::new(!guest.has_batch()),
+                may_wait: guest.may_wait(&spec.name),
             })
         };
         let commands: Vec<Option<Own>> = known.iter().map(own).collect();
@@ -89,6 +91,7 @@ impl GuestVersion {
                 position: own.position,
                 consistency: consistency(replication, spec.quorum, within),
                 typed: AtomicBool::new(own.typed.load(Ordering::Relaxed)),
+                may_wait: own.may_wait,
             })
         };
         GuestVersion {
@@ -147,6 +150,12 @@ impl GuestVersion {
         }
     }
 
+    /// Whether a command may wait for its tag to change.
+    #[inline]
+    pub fn may_wait(&self, command: u16) -> bool {
+        self.own(command).is_some_and(|own| own.may_wait)
+    }
+
     /// Whether a command goes through the typed interface.
     pub fn is_typed(&self, command: u16) -> bool {
         self.own(command)
@@ -202,7 +211,7 @@ impl Counters {
     }
 }
 
-fn consistency(service: Replication, command: Quorum, within: Duration) -> Consistency {
+pub(crate) fn consistency(service: Replication, command: Quorum, within: Duration) -> Consistency {
     let requested = service.narrowed(command);
     // Where the replicas are is a matter of the whole service.
     let n = requested.n.min(service.n);

@@ -8,6 +8,7 @@ use vnode_wasm::{CoveragePage, Done, GuestError, Instance, Prepared, TypedComman
 use crate::Vnode;
 use crate::failure::Failure;
 use crate::guest_version::GuestVersion;
+use crate::origin::Origin;
 
 /// What to run. The reply to a command is treated as a page with one item.
 pub(crate) struct Job<'a> {
@@ -18,6 +19,8 @@ pub(crate) struct Job<'a> {
     pub(crate) page: Option<Option<&'a [u8]>>,
     /// Where its reply is stored, in the same commit as its writes.
     pub(crate) memo: Option<Memo>,
+    /// Why it runs, with the hash of its first key, unless it is an ordinary command.
+    pub(crate) origin: Option<(Origin, u64)>,
 }
 
 /// Why a job has no result.
@@ -52,7 +55,17 @@ impl<'a> Job<'a> {
         }
         let mut items = Vec::new();
         let prepared = instance.prepare(self.command, budget, &mut items)?;
-        if let (Ok(()), Some(memo)) = (&prepared, &self.memo) {
+        let is_final = match self.origin.filter(|_| prepared.is_ok()) {
+            Some((origin, hash)) => origin
+                .conclude(
+                    instance.state(),
+                    (hash, self.command.scope.now_ms),
+                    &mut items,
+                )
+                .map_err(|error| GuestError::TooBig(format!("cannot store a receipt: {error}")))?,
+            None => prepared.is_ok(),
+        };
+        if let Some(memo) = self.memo.as_ref().filter(|_| is_final) {
             let staged = instance.state().replica_mut().stage_memo(
                 memo,
                 &items,

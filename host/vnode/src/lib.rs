@@ -10,6 +10,7 @@
 //! - [`guard`] runs the old and the new version of a rollout on every command.
 //! - [`tag`] extends a quorum read to the rows that a command does not declare.
 //! - [`strong`] replicates the range of a strong service.
+//! - [`tasks`] hands out timers and messages, and [`origin`] marks the commands that they run.
 //! - `life` starts, restarts, upgrades and stops the guest.
 //! - [`replica`] serves other replicas, `resize` copies rows to the vnodes of a resized ring, and
 //!   `cleanup` removes surplus rows. These work on the vnode's [`Replica`] and run no guest code.
@@ -33,6 +34,7 @@ pub mod guard;
 pub mod guest_version;
 mod job;
 mod life;
+pub mod origin;
 mod outcome;
 pub mod replica;
 pub mod request;
@@ -43,8 +45,10 @@ mod shadow;
 mod shared_instances;
 pub mod strong;
 pub mod tag;
+pub mod tasks;
 mod touched;
 pub mod trace;
+mod typed;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -61,6 +65,7 @@ use self::failure::Failure;
 use self::guard::{Candidate, Guard};
 use self::guest_version::GuestVersion;
 use self::job::{Job, Stopped};
+use self::origin::Origin;
 use self::request::{Consistency, HeldReplies, Replies, ReplyTo, Request, Work, Written};
 use self::service::{CommandStats, Ended, Service};
 use self::shadow::Shadow;
@@ -159,6 +164,8 @@ impl Vnode {
     ) -> Vnode {
         let schedule = Arc::clone(&service.expiry);
         state.replica_mut().schedule_expiry_in(schedule);
+        let agenda = Arc::clone(&service.agenda);
+        state.replica_mut().report_tasks_to(agenda);
         Vnode {
             service,
             guest_version,
@@ -259,6 +266,10 @@ impl Vnode {
         if mailbox.is_empty() {
             return Some(Ran::All);
         }
+        if let Some(request) = mailbox.pop_front_if(|front| front.work == Work::Tasks) {
+            self.serve_tasks(*request, replies);
+            return Some(Ran::All);
+        }
         self.note_use();
         if self.needs_start() {
             return Some(Ran::Left(mailbox.drain(..).collect()));
@@ -291,7 +302,8 @@ impl Vnode {
     /// Whether a command goes through the typed interface.
     fn runs_typed(&self, request: &Request) -> bool {
         request.alone
-            || matches!(request.work, Work::Once | Work::Claim)
+            || matches!(request.work, Work::Once | Work::Claim | Work::Tasks)
+            || Origin::of(request).is_some()
             || self.guest_version.is_typed(request.command)
             || self.guard_needs_typed(request.command)
     }
@@ -322,81 +334,14 @@ impl Vnode {
             self.attend(&mut VecDeque::from([request]), replies);
             return None;
         }
+        if request.work == Work::Tasks {
+            self.serve_tasks(*request, replies);
+            return None;
+        }
         match self.strong {
             Some(_) => self.run_strong(request, replies, stats, budget),
             None => self.run_typed(request, replies, stats, budget),
         }
-    }
-
-    fn run_typed(
-        &mut self,
-        mut request: Box<Request>,
-        replies: &mut Replies,
-        stats: &[CommandStats],
-        budget: Duration,
-    ) -> Option<Box<Request>> {
-        self.note_version(&mut request);
-        let full = self.budget();
-        let Some(spec) = self.guest_version.command(request.command) else {
-            let failure = self.lacks();
-            finish(&self.guest_version, replies, stats, request, Err(failure));
-            return None;
-        };
-        let command = typed_command(spec, &request);
-        let partition = self.partition;
-        let dry_run = match &self.shadow {
-            Some(_) => self.dry_run_one(&request, budget),
-            None => None,
-        };
-        let begun = dry_run.is_some().then(Instant::now);
-        let job = Job {
-            number: request.command,
-            command: &command,
-            page: None,
-            memo: strong::memo_of(&request),
-        };
-        let ended = match self.execute(&job, budget) {
-            Ok(Done::Ok(reply, commit)) => Ok((reply.items, commit)),
-            Ok(Done::Refused { code, message }) => {
-                let (refusal, mut reply) = (Failure::Refused { code, message }, Vec::new());
-                refusal.write(&mut reply);
-                self.remember(&request, &reply).and(Err(refusal))
-            }
-            Ok(Done::Store(error)) => {
-                // It must not remember what did not happen.
-                self.end();
-                Err(Failure::of_store(&error, partition))
-            }
-            Err(Stopped::Down(failure)) => Err(failure),
-            Err(Stopped::Guest(error)) => {
-                self.drop_instance(&error, budget);
-                if self.needs_more_time(&error, budget) {
-                    return Some(request);
-                }
-                Err(Failure::of_guest(error, partition, &command.name, full))
-            }
-        };
-        if let (Some(dry_run), Some(begun)) = (dry_run, begun) {
-            self.compare(dry_run, &request, &ended, begun.elapsed());
-        }
-        match ended {
-            Ok((reply, Some(commit))) if request.replicates() => {
-                count(stats, &request, Ended::Ok);
-                let of = (request.range, request.consistency, request.arrived);
-                let mut written = self.written(of, commit);
-                written.replies.add(request.reply_to, &reply);
-                written.trace = request.trace;
-                replies.written.push(written);
-            }
-            ended => {
-                let done = ended.is_ok();
-                finish(&self.guest_version, replies, stats, request, ended);
-                if done {
-                    replies.rest_on(self.replica().and_then(|replica| replica.last_commit()));
-                }
-            }
-        }
-        None
     }
 
     /// Takes down for one who traces to which version a command came.
@@ -448,6 +393,7 @@ impl Vnode {
             command,
             page: Some(cursor),
             memo: None,
+            origin: None,
         };
         match self.execute(&job, budget) {
             Ok(Done::Ok(mut page, commit)) => {

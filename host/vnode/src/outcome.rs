@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_replica::tasks::{Action, Deferred};
 use vnode_ring::rollout::guard::Distance;
 use vnode_ring::rollout::shadow::{Difference, Side};
+use vnode_ring::strong::encode;
 use vnode_store::RowKey;
 use vnode_wasm::{Answer, Lifetime, Lifetimes, VnodeState, sanitize_refusal};
 
@@ -32,9 +34,34 @@ pub(super) struct Outcome {
     pub(super) effects: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
     /// How long those values last, where that is limited.
     pub(super) lifetimes: Lifetimes,
+    /// Its timers, messages and publications.
+    pub(super) deferred: Vec<Deferred>,
 }
 
 impl Outcome {
+    /// A reply without any effects.
+    pub(super) fn of_reply(reply: Reply) -> Outcome {
+        Outcome {
+            reply,
+            effects: BTreeMap::new(),
+            lifetimes: Lifetimes::new(),
+            deferred: Vec::new(),
+        }
+    }
+
+    /// What a command of the typed interface would commit. None if its writes cannot be read.
+    pub(super) fn of_pending(state: &VnodeState, reply: Reply) -> Option<Outcome> {
+        if reply.is_err() {
+            return Some(Outcome::of_reply(reply));
+        }
+        Some(Outcome {
+            reply,
+            effects: state.pending_writes().ok()?.into_iter().collect(),
+            lifetimes: state.pending_lifetimes(),
+            deferred: state.deferred(),
+        })
+    }
+
     /// What an answer of the batch interface says. Its values are as its vnode would store them:
     /// two versions may write different schemas and leave the same. None if that cannot be told.
     pub(super) fn of_answer(
@@ -43,11 +70,7 @@ impl Outcome {
         request: &Request,
         answer: &Answer<'_>,
     ) -> Option<Outcome> {
-        let mut outcome = Outcome {
-            reply: Ok(Vec::new()),
-            effects: BTreeMap::new(),
-            lifetimes: Lifetimes::new(),
-        };
+        let mut outcome = Outcome::of_reply(Ok(Vec::new()));
         match answer {
             Answer::Deferred => {}
             Answer::Error { code, message } => {
@@ -113,7 +136,8 @@ impl Outcome {
         if self.lifetimes != other.lifetimes {
             return Distance::Different;
         }
-        if same_reply(&self.reply, &other.reply) && self.effects == other.effects {
+        let same_effects = self.effects == other.effects && self.deferred == other.deferred;
+        if same_reply(&self.reply, &other.reply) && same_effects {
             return Distance::Same;
         }
         let replies = match (&self.reply, &other.reply) {
@@ -125,7 +149,12 @@ impl Outcome {
             && values.all(|(one, other)| {
                 one.len() == other.len() && is_reordering(&one.concat(), &other.concat())
             });
-        match replies && effects {
+        let deferred = self.deferred.len() == other.deferred.len()
+            && (self.deferred.iter().zip(&other.deferred)).all(|(one, other)| match (one, other) {
+                (Deferred::Add(_, Action::Timer { .. }), _) => one == other,
+                _ => is_reordering(&encode(one), &encode(other)),
+            });
+        match replies && effects && deferred {
             true => Distance::Reordered,
             false => Distance::Different,
         }
@@ -164,6 +193,14 @@ impl Outcome {
                 let (values, lifetime) = outcome.effect(key);
                 // First, because a long text is cut.
                 lifetime_text(lifetime) + &effect_text(key, values)
+            };
+            differ(Side::Effects, of(self), of(shadow));
+        } else if self.deferred != shadow.deferred {
+            let pairs = self.deferred.iter().zip(&shadow.deferred);
+            let at = pairs.take_while(|(one, other)| one == other).count();
+            let of = |outcome: &Outcome| {
+                let deferred = outcome.deferred.get(at);
+                deferred.map_or_else(|| "nothing more".into(), Deferred::to_string)
             };
             differ(Side::Effects, of(self), of(shadow));
         }
@@ -300,9 +337,8 @@ mod tests {
     #[test]
     fn a_reordered_map_is_nearer_than_a_changed_one() {
         let writing = |value: &str| Outcome {
-            reply: reply("+OK\r\n"),
             effects: BTreeMap::from([(b"k".to_vec(), vec![value.as_bytes().to_vec()])]),
-            lifetimes: Lifetimes::new(),
+            ..Outcome::of_reply(reply("+OK\r\n"))
         };
         let distance = |value| writing("a=1,b=2").distance(&writing(value));
         assert_eq!(distance("a=1,b=2"), Distance::Same);

@@ -165,7 +165,8 @@ impl Vnode {
         let told = self.actor();
         while let Some(front) = mailbox.pop_front_if(|front| !front.work.runs()) {
             match front.work {
-                Work::Command | Work::Each | Work::Once | Work::Claim | Work::Notify => {}
+                Work::Command | Work::Each | Work::Once | Work::Claim => {}
+                Work::Notify | Work::Tasks => {}
                 Work::Replicate => {
                     let partition = self.partition;
                     replies.fail(front.reply_to, &Failure::Moving { partition });

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use vnode_replica::tasks::Publication;
 use vnode_ring::quorum::Quorum;
 use vnode_ring::{PartitionId, Role};
 use vnode_store::Commit;
@@ -157,6 +158,8 @@ pub enum Work {
     Replicate,
     /// Take an [`Event`](super::strong::Event) from the vnode's own node: one word.
     Notify,
+    /// Serve a [`TaskRequest`](super::tasks::TaskRequest): one word.
+    Tasks,
 }
 
 impl Work {
@@ -166,7 +169,7 @@ impl Work {
             Work::Fetch | Work::Page | Work::Leaves | Work::Leaf | Work::Tombstones => true,
             Work::Command | Work::Each | Work::Look => false,
             Work::Merge | Work::Forget | Work::Reap => false,
-            Work::Once | Work::Claim | Work::Replicate | Work::Notify => false,
+            Work::Once | Work::Claim | Work::Replicate | Work::Notify | Work::Tasks => false,
         }
     }
 
@@ -192,7 +195,10 @@ impl Work {
 
     /// Whether it takes its turn among the commands, and may run the guest.
     pub fn runs(self) -> bool {
-        matches!(self, Work::Command | Work::Each | Work::Once | Work::Claim)
+        matches!(
+            self,
+            Work::Command | Work::Each | Work::Once | Work::Claim | Work::Tasks
+        )
     }
 }
 
@@ -393,6 +399,8 @@ pub enum ReplyTo {
     Primary(Box<Exchange>),
     /// The sender of a command that was routed around a node.
     Detour(Box<Detour>),
+    /// The subscribers of what a command has published, who get it unless the reply is an error.
+    Subscribers(Box<[Publication]>),
 }
 
 impl ReplyTo {

@@ -14,16 +14,18 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use vnode_config::Replication;
-use vnode_protocol::descriptor::CommandSpec;
+use vnode_protocol::descriptor::{CommandSpec, Quorum};
+use vnode_replica::tasks::Agenda;
 use vnode_replica::{ExpirySchedule, Gaps};
 use vnode_ring::HashId;
 use vnode_ring::service::{Entry, Mode, Settings, storage_name};
 use vnode_wasm::{Guest, Placement, Schemas};
 
-pub use self::stats::{CommandStats, DURATION_BUCKETS_US, Ended};
+pub use self::stats::{CommandStats, DURATION_BUCKETS_US, Ended, TaskCounters, TaskOutcome};
 use self::traffic::Traffic;
 use super::guard::Guard;
-use super::guest_version::{Counters, GuestVersion};
+use super::guest_version::{Counters, GuestVersion, consistency};
+use super::request::Consistency;
 use super::strong::coordination::Coordination;
 
 /// A service that this node serves. Shared by all its vnodes.
@@ -42,6 +44,10 @@ pub struct Service {
     pub gaps: Gaps,
     /// When its partitions on this node have expired rows to free.
     pub expiry: Arc<ExpirySchedule>,
+    /// When its ranges have timers and messages due.
+    pub agenda: Arc<Agenda>,
+    /// What became of those that this node has dispatched.
+    pub tasks: TaskCounters,
     /// Used while it is strong.
     pub coordination: Coordination,
     generation: u32,
@@ -138,6 +144,8 @@ impl Service {
             schemas: Arc::default(),
             gaps: Gaps::default(),
             expiry: Arc::default(),
+            agenda: Arc::default(),
+            tasks: TaskCounters::default(),
             coordination: Coordination::default(),
             mode: AtomicU8::new(known.settings.mode as u8),
             traffic: Traffic::new(first.guest.limits().value_bytes_max),
@@ -195,6 +203,13 @@ impl Service {
     /// The time for a command's reply, unless its client asks for another.
     pub fn request_timeout(&self) -> Duration {
         self.known().timeout()
+    }
+
+    /// The quorums and timeout of a request that belongs to no command.
+    pub fn consistency(&self) -> Consistency {
+        let known = self.known();
+        let replication = settings::replication(&known.settings);
+        consistency(replication, Quorum::default(), known.timeout())
     }
 
     /// The settings that the node's flags give it, if `--vnode` names it.

@@ -15,9 +15,7 @@ use tokio::time::Instant;
 use vnode_ring::PartitionId;
 use vnode_ring::rollout::shadow::{Pace, Patience};
 use vnode_store::Commit;
-use vnode_wasm::{
-    Answer, Done, FrameWriter, GuestError, Instance, Lifetimes, Scope, VnodeState, answers,
-};
+use vnode_wasm::{Answer, Done, FrameWriter, GuestError, Instance, Scope, VnodeState, answers};
 
 use super::batch::write_frame;
 use super::comparison::{Comparison, Failed, Standing, Verdict};
@@ -119,19 +117,15 @@ impl Vnode {
             }
             Err(_) => return,
         };
-        let (effects, lifetimes) = match wrote {
-            true => (
-                running.state().left(),
-                running.state().committed_lifetimes(),
-            ),
-            false => (Ok(Vec::new()), Lifetimes::new()),
-        };
-        let Ok(effects) = effects else { return };
-        let outcome = Outcome {
-            reply,
-            effects: effects.into_iter().collect(),
-            lifetimes,
-        };
+        let (mut outcome, state) = (Outcome::of_reply(reply), running.state());
+        if wrote {
+            let Ok(effects) = state.left() else { return };
+            outcome.effects = effects.into_iter().collect();
+            outcome.lifetimes = state.committed_lifetimes();
+        }
+        if outcome.reply.is_ok() {
+            outcome.deferred = state.deferred();
+        }
         let Some(spec) = self.guest_version.command(request.command) else {
             return;
         };
@@ -468,22 +462,13 @@ fn one(
     let done = instance.handle(&command, budget, &mut reply)?;
     // Values are migrated only until a version is final.
     let took = begun.elapsed().saturating_sub(instance.state().waited());
-    let (reply, effects) = match done {
-        Done::Ok((), _) => (Ok(reply), instance.state().pending_writes()),
-        Done::Refused { code, message } => (Err((code, message)), Ok(Vec::new())),
+    let reply = match done {
+        Done::Ok((), _) => Ok(reply),
+        Done::Refused { code, message } => Err((code, message)),
         Done::Store(_) => return Ok(None),
     };
-    Ok(effects.ok().map(|effects| DryRun {
-        outcome: Outcome {
-            lifetimes: match reply.is_ok() {
-                true => instance.state().pending_lifetimes(),
-                false => Lifetimes::new(),
-            },
-            reply,
-            effects: effects.into_iter().collect(),
-        },
-        took,
-    }))
+    let outcome = Outcome::of_pending(instance.state(), reply);
+    Ok(outcome.map(|outcome| DryRun { outcome, took }))
 }
 
 /// The name of the commands, if all have the same.

@@ -134,6 +134,12 @@ pub fn with_steps(reply: &[u8], steps: &[Step]) -> Vec<u8> {
     answer
 }
 
+/// Whether an answer is an error, traced or not. The answer must not be an array of its own.
+pub fn is_error(answer: &[u8]) -> bool {
+    let answer = steps_of(answer).unwrap_or(answer);
+    answer.starts_with(b"-") || answer.starts_with(b"*2\r\n-")
+}
+
 /// The traced reply in an answer that says itself who had a part in it.
 pub fn steps_of(answer: &[u8]) -> Option<&[u8]> {
     answer

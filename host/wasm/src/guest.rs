@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use vnode_protocol::descriptor::{Descriptor, DescriptorError, MergePolicy};
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_ring::Release;
-use vnode_ring::service::Settings;
+use vnode_ring::service::{Endpoints, Settings};
 use wasmtime::Store;
 use wasmtime::component::{Component, Instance, InstancePre, Linker};
 
@@ -121,10 +121,11 @@ pub struct Guest {
     origin: Option<Arc<Guest>>,
     limits: Arc<Limits>,
     config: Arc<BTreeMap<String, String>>,
+    endpoints: Arc<Endpoints>,
     engine: Engine,
     pre: InstancePre<VnodeState>,
-    indices: bindings::GuestStoreIndices,
-    scratch: bindings::GuestStorePre<Scratch>,
+    indices: bindings::GuestEffectsIndices,
+    scratch: bindings::GuestEffectsPre<Scratch>,
     batch: Option<optional_exports::BatchExportIndices>,
     lifecycle: Option<optional_exports::LifecycleExportIndices>,
     migration: Option<Migration>,
@@ -172,9 +173,9 @@ impl Guest {
         check_exports(&exports)?;
 
         let pre = link::<VnodeState>(engine, &component, imports::add_to_linker)?;
-        let indices = bindings::GuestStoreIndices::new(&pre).map_err(types)?;
+        let indices = bindings::GuestEffectsIndices::new(&pre).map_err(types)?;
         let scratch = link::<Scratch>(engine, &component, imports::add_scratch_to_linker)?;
-        let scratch = bindings::GuestStorePre::new(scratch).map_err(types)?;
+        let scratch = bindings::GuestEffectsPre::new(scratch).map_err(types)?;
         let descriptor = describe(engine, &scratch)?;
         descriptor.check()?;
         let has = |interface: &str| exports.iter().any(|name| name == interface);
@@ -197,6 +198,7 @@ impl Guest {
             declared: declared.unwrap_or_default(),
             limits: Arc::clone(engine.limits()),
             config: Arc::default(),
+            endpoints: Arc::default(),
             engine: engine.clone(),
             pre,
             indices,
@@ -227,6 +229,7 @@ impl Guest {
             origin: Some(Arc::clone(origin)),
             limits: Arc::new(limits),
             config: Arc::new(settings.config.clone()),
+            endpoints: Arc::new(settings.endpoints.clone()),
             ..Guest::clone(origin)
         };
         if guest.descriptor.name != name {
@@ -263,6 +266,10 @@ impl Guest {
 
     pub(super) fn config(&self) -> &BTreeMap<String, String> {
         &self.config
+    }
+
+    pub(super) fn endpoints(&self) -> &Endpoints {
+        &self.endpoints
     }
 
     /// What it says of itself; checked.
@@ -347,7 +354,7 @@ impl Guest {
         self.migration.as_ref()
     }
 
-    pub(super) fn scratch(&self) -> &bindings::GuestStorePre<Scratch> {
+    pub(super) fn scratch(&self) -> &bindings::GuestEffectsPre<Scratch> {
         &self.scratch
     }
 
@@ -521,7 +528,7 @@ fn link<T: wasi::Stderr + 'static>(
 
 fn declarations(
     engine: &Engine,
-    pre: &bindings::GuestStorePre<Scratch>,
+    pre: &bindings::GuestEffectsPre<Scratch>,
 ) -> Result<Declared, LoadError> {
     let indices = optional_exports::ServiceExportIndices::new(pre.instance_pre()).map_err(types)?;
     let mut scratch = Scratch::store(engine, engine.limits().command_budget);
@@ -547,7 +554,7 @@ fn declarations(
 
 fn describe(
     engine: &Engine,
-    pre: &bindings::GuestStorePre<Scratch>,
+    pre: &bindings::GuestEffectsPre<Scratch>,
 ) -> Result<Descriptor, LoadError> {
     let mut scratch = Scratch::store(engine, engine.limits().command_budget);
     let call = |scratch: &mut Store<Scratch>| {

@@ -1,5 +1,6 @@
 //! What a guest may ask of its host while it runs: `store` and `log` of the contract, and memory.
 
+mod effects;
 mod expiry;
 mod ranges;
 
@@ -28,6 +29,7 @@ const PAGE_ROWS_MAX: u32 = 10_000;
 
 pub(super) fn add_to_linker(linker: &mut Linker<VnodeState>) -> wasmtime::Result<()> {
     contract::log::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
+    contract::effects::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::expiry::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::ranges::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::store::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)

@@ -84,7 +84,7 @@ pub struct Instance {
 
 /// The exports of one instance.
 pub(super) struct Bound {
-    pub(super) vnode: bindings::GuestStore,
+    pub(super) vnode: bindings::GuestEffects,
     pub(super) batch: Option<optional_exports::BatchExport>,
     /// The batch interface may be given the commands of any vnode.
     pub(super) serves_any: bool,
@@ -351,6 +351,9 @@ impl Instance {
             seed: command.request_id,
             ..command.scope
         });
+        if state.guest().uses_effects() {
+            state.allow_effects(command);
+        }
         contract::Command {
             name: command.name.clone(),
             args: command.args.clone(),

@@ -31,7 +31,7 @@ pub use engine::{Engine, Limits};
 pub use guest::{Guest, LoadError, digest_of, interface};
 pub use instance::{CoveragePage, Done, Hook, Instance, Prepared, TypedCommand};
 pub use refusal::Refusal;
-pub use state::{Lifetime, Lifetimes, Placement, Scope, VnodeState, Written};
+pub use state::{EffectError, Lifetime, Lifetimes, Placement, Scope, VnodeState, Written};
 pub use values::{Schemas, Values};
 pub use vnode_replica::{Compared, Digests};
 
@@ -49,7 +49,7 @@ use vnode_protocol::resp::wire::is_code;
 mod bindings {
     wasmtime::component::bindgen!({
         path: "../../wit",
-        world: "guest-store",
+        world: "guest-effects",
         imports: { default: trappable },
     });
 }

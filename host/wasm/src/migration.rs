@@ -30,7 +30,7 @@ impl Migration {
     /// Asks a guest what it can.
     pub(super) fn probe(
         engine: &Engine,
-        pre: &bindings::GuestStorePre<Scratch>,
+        pre: &bindings::GuestEffectsPre<Scratch>,
         descriptor: &Descriptor,
     ) -> Result<Migration, LoadError> {
         let indices =

@@ -4,7 +4,7 @@ use vnode_replica::ReplicaError;
 use vnode_ring::PartitionId;
 use vnode_store::StoreError;
 
-use super::GuestError;
+use super::{EffectError, GuestError};
 
 /// Why a guest's request to its store was refused; becomes `error` of the contract.
 #[derive(Debug, thiserror::Error)]
@@ -54,8 +54,10 @@ pub enum Refusal {
         /// The prefix.
         prefix: String,
     },
-    /// Some member may not be able to read a deadline.
-    #[error("expiry needs host 0.1.1 on every member; `host cluster status` shows their versions")]
+    /// Some member may not be able to read a deadline or a task.
+    #[error(
+        "expiry and effects are available once the cluster has adopted the service, which needs host 0.1.1 on every member; see `host cluster status`"
+    )]
     ExpiryUnavailable,
     /// The descriptor says that the command does not write.
     #[error("this command was declared as one that does not write")]
@@ -122,6 +124,9 @@ pub enum Refusal {
         /// What happened.
         error: GuestError,
     },
+    /// A timer, message, publication or wait is refused.
+    #[error("{0}")]
+    Effect(#[from] EffectError),
 }
 
 impl From<ReplicaError> for Refusal {
@@ -154,6 +159,8 @@ impl Refusal {
             | Refusal::ValueTooBig { .. }
             | Refusal::WritesTooBig { .. } => "TOOBIG",
             Refusal::Object(vnode_ring::ObjectError::TooManyVersions { .. }) => "TOOBIG",
+            Refusal::Effect(EffectError::TooBig(..)) => "TOOBIG",
+            Refusal::Effect(EffectError::Backlog) => "BUSY",
             Refusal::Store(StoreError::OutOfMemory { .. }) => "OOM",
             _ => "ERR",
         }

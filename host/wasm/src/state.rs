@@ -3,9 +3,10 @@
 //! The state outlives the guest's instances: a trap discards the guest's memory and keeps this.
 //! Nothing reaches the store before [`VnodeState::commit`]. The typed interface buffers its writes
 //! in [`transaction`], while the batch interface stages them directly in the replica. [`dry_run`]
-//! lets a second guest run on the same rows without changing them. [`expiry`] has deadlines, and
-//! [`range`] ordered reads within a tag.
+//! lets a second guest run on the same rows without changing them. [`expiry`] has deadlines,
+//! [`range`] ordered reads within a tag, and [`deferred`] timers, messages and publications.
 
+mod deferred;
 mod dry_run;
 mod expiry;
 mod range;
@@ -29,6 +30,8 @@ use super::values::Values;
 pub(crate) use self::range::KeyRange;
 pub(crate) use self::transaction::Write;
 
+use self::deferred::Deferrals;
+pub use self::deferred::EffectError;
 pub use self::dry_run::Written;
 pub use self::expiry::{Lifetime, Lifetimes};
 
@@ -86,6 +89,7 @@ pub struct VnodeState {
     writes: BTreeMap<Vec<u8>, Write>,
     /// Total size of the keys and objects put into `writes`, overwritten ones included.
     written_bytes: usize,
+    deferrals: Deferrals,
     pub(super) memory: Allowance,
     pub(super) said: Said,
 }
@@ -120,6 +124,7 @@ impl VnodeState {
             sibling_bytes: 0,
             writes: BTreeMap::new(),
             written_bytes: 0,
+            deferrals: Deferrals::default(),
             said: Said::new(),
         })
     }
@@ -251,6 +256,7 @@ impl VnodeState {
     pub fn roll_back(&mut self) {
         self.writes.clear();
         self.written_bytes = 0;
+        self.deferrals.clear();
         self.replica.roll_back();
     }
 
@@ -347,7 +353,7 @@ impl VnodeState {
             self.replica
                 .stage_object(cursor::row(&at), &write.object, write.live)?;
         }
-        self.replica.commit()
+        self.commit_with_deferred()
     }
 
     /// Refuses a write that the contract does not allow. `hash` is that of the key.

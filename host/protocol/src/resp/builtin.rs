@@ -80,6 +80,8 @@ pub enum NodeCommand {
     Ring,
     /// `VNODE.STATUS`
     Status,
+    /// `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE`, `PUNSUBSCRIBE`
+    Subscription,
 }
 
 impl NodeCommand {

@@ -94,7 +94,9 @@ impl Catalog {
             services,
             names: HashMap::default(),
         };
-        for builtin in builtin::TABLE {
+        // Guests of release 0.1.0 may have commands with these names, and keep them.
+        let yields = |builtin: &&Builtin| builtin.group == "pubsub";
+        for builtin in builtin::TABLE.iter().filter(|builtin| !yields(builtin)) {
             catalog.claim(builtin.name, Target::Builtin(builtin));
         }
         for short in [false, true] {
@@ -111,6 +113,9 @@ impl Catalog {
                     catalog.claim(&name, Target::Guest(guest));
                 }
             }
+        }
+        for builtin in builtin::TABLE.iter().filter(yields) {
+            catalog.claim(builtin.name, Target::Builtin(builtin));
         }
         catalog
     }

@@ -1,9 +1,14 @@
-//! Redis' glob patterns: `*`, `?`, `[a-z]`, `[^a]` and backslash, as CONFIG GET and COMMAND LIST take them.
+//! Redis' glob patterns: `*`, `?`, `[a-z]`, `[^a]` and backslash, as in CONFIG GET and PSUBSCRIBE.
 //!
 //! Never recurses: the time is bounded by pattern times text, whatever the pattern.
 
 /// Whether the whole text matches, whatever its case.
 pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
+    matches_exactly(&pattern.to_ascii_lowercase(), &text.to_ascii_lowercase())
+}
+
+/// Whether the whole text matches, case included.
+pub fn matches_exactly(pattern: &[u8], text: &[u8]) -> bool {
     let (mut pattern, mut text) = (pattern, text);
     // Where to go on when a later part fails: after the last star, one more byte of text given to it.
     let mut star: Option<(&[u8], &[u8])> = None;
@@ -29,13 +34,11 @@ pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
 
 /// What is left of the pattern when its first element takes that byte.
 fn step(pattern: &[u8], byte: Option<u8>) -> Option<&[u8]> {
-    let byte = byte?.to_ascii_lowercase();
+    let byte = byte?;
     match pattern {
         [b'?', rest @ ..] => Some(rest),
         [b'[', rest @ ..] => class(rest, byte),
-        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => {
-            (literal.to_ascii_lowercase() == byte).then_some(rest)
-        }
+        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte).then_some(rest),
         [] => None,
     }
 }
@@ -52,16 +55,16 @@ fn class(pattern: &[u8], byte: u8) -> Option<&[u8]> {
             [b']', after @ ..] => return (found != negated).then_some(after),
             [] => return (found != negated).then_some(rest),
             [b'\\', literal, after @ ..] => {
-                found |= literal.to_ascii_lowercase() == byte;
+                found |= *literal == byte;
                 after
             }
             [from, b'-', to, after @ ..] => {
-                let (from, to) = (from.to_ascii_lowercase(), to.to_ascii_lowercase());
+                let (from, to) = (*from, *to);
                 found |= (from.min(to)..=from.max(to)).contains(&byte);
                 after
             }
             [literal, after @ ..] => {
-                found |= literal.to_ascii_lowercase() == byte;
+                found |= *literal == byte;
                 after
             }
         };

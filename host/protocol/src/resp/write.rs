@@ -90,6 +90,12 @@ pub fn array(out: &mut Vec<u8>, members: usize) {
     header(out, b'*', members);
 }
 
+/// The next `members` values form a message that no command has asked for; an array in RESP2.
+pub fn push(out: &mut Vec<u8>, members: usize, proto: Protocol) {
+    let kind = if proto == Protocol::Resp3 { b'>' } else { b'*' };
+    header(out, kind, members);
+}
+
 /// The next `members` values form a set; an array in RESP2.
 pub fn set(out: &mut Vec<u8>, members: usize, proto: Protocol) {
     let kind = if proto == Protocol::Resp3 { b'~' } else { b'*' };

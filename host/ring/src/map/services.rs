@@ -123,6 +123,7 @@ impl ClusterMap {
                 self.services.begin_upgrade(service, rollout, commands)?;
             }
             ServiceEvent::GuardLifted(name, rollout) => self.services.lift_guard(name, *rollout)?,
+            ServiceEvent::UsesTasks(name) => self.services.hosted_mut(name)?.has_tasks = true,
             ServiceEvent::Converted(name, epoch, holders) => {
                 resize::check_none(self)?;
                 let is_current = self.transfers.is_empty() && *holders == self.owner_ids();

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::Endpoints;
+
 /// The most replicas of a key.
 pub const N_MAX: u16 = 8;
 
@@ -37,6 +39,8 @@ pub struct Settings {
     pub config: BTreeMap<String, String>,
     /// How it is replicated. A strong service ignores the quorums.
     pub mode: Mode,
+    /// What its guest may call by HTTP.
+    pub endpoints: Endpoints,
 }
 
 /// How a service is replicated.
@@ -62,6 +66,8 @@ pub struct Limits {
     pub memory_bytes: Option<u64>,
     /// How long deleted and expired keys leave a tombstone.
     pub tombstone_grace_ms: Option<u64>,
+    /// How often a timer, message or HTTP request may fail before it becomes a dead letter.
+    pub delivery_attempts: Option<u64>,
 }
 
 /// A change to some of the [`Settings`]. `None` leaves a setting as it is.
@@ -80,6 +86,8 @@ pub struct Change {
     /// `None` removes a key.
     pub config: BTreeMap<String, Option<String>>,
     pub mode: Option<Mode>,
+    /// Whether each prefix is to be allowed.
+    pub endpoints: BTreeMap<String, bool>,
 }
 
 impl Settings {
@@ -103,6 +111,10 @@ impl Settings {
                 None => config.remove(key),
             };
         }
+        let mut endpoints = self.endpoints.clone();
+        for (prefix, is_allowed) in &change.endpoints {
+            endpoints.set(prefix, *is_allowed)?;
+        }
         let changed = Settings {
             n,
             r: change.r.unwrap_or_else(|| quorum(self.r)),
@@ -117,9 +129,11 @@ impl Settings {
                 command_budget_ms: limit(new.command_budget_ms, old.command_budget_ms),
                 memory_bytes: limit(new.memory_bytes, old.memory_bytes),
                 tombstone_grace_ms: limit(new.tombstone_grace_ms, old.tombstone_grace_ms),
+                delivery_attempts: limit(new.delivery_attempts, old.delivery_attempts),
             },
             config,
             mode: change.mode.unwrap_or(self.mode),
+            endpoints,
         };
         changed.check_replication()?;
         changed.check_config()?;

@@ -41,7 +41,7 @@ enum Waits {
     Others(GuestCommand, Place),
     /// That vnodes say what a command of the node shows.
     Vnodes(NodeCommand),
-    /// That several vnodes run it.
+    /// That several vnodes run it, or that its tag changes.
     Replies(GuestCommand),
     /// That replicas have the writes of the connection: `WAIT`.
     Replicas,
@@ -98,6 +98,9 @@ impl Task {
         time: Time,
     ) -> Dispatched {
         let view = codec::Words::new(ranges, buffer);
+        if self.subscription.borrow().is_some() && self.intercept(view) {
+            return Dispatched::Sent;
+        }
         let mut reply = Vec::new();
         let command_table = self.executor.borrow().command_table();
         let (next, silent) = {
@@ -124,6 +127,10 @@ impl Task {
                     false => Dispatched::Goodbye,
                 }
             }
+            Next::Node(NodeCommand::Subscription) => {
+                self.change_subscription(&words());
+                Dispatched::Sent
+            }
             Next::Node(command) if command.asks_vnodes() => {
                 Dispatched::Waits(Waits::Vnodes(command), words(), silent)
             }
@@ -135,7 +142,7 @@ impl Task {
             Next::Guest(target) => {
                 let words = words();
                 match self.route(&command_table, target, &words) {
-                    Ok(Route::One { partition, hash }) => {
+                    Ok(Route::One { partition, hash }) if !command_table.may_wait(target) => {
                         let place = Place {
                             partition,
                             hash,
@@ -146,7 +153,7 @@ impl Task {
                         }
                         self.submit(&command_table, target, place, words, time, silent);
                     }
-                    Ok(Route::EachKey | Route::Coverage) => {
+                    Ok(_) => {
                         return Dispatched::Waits(Waits::Replies(target), words, silent);
                     }
                     Err(failure) => {
@@ -210,10 +217,19 @@ impl Task {
         if writes {
             self.note_writes(&command);
         }
-        let wants_trace = command.traced;
-        let (reply, steps) = self
-            .meanwhile(call::execute_once(&self.runtime, command, token))
-            .await;
+        let (wants_trace, may_wait) = (command.traced, command_table.may_wait(command.target));
+        let call = async {
+            tokio::select! {
+                biased;
+                // First, so that a command does not take something for a client that has left.
+                () = self.left_while_waiting(), if may_wait => None,
+                called = call::execute_once(&self.runtime, command, token) => Some(called),
+            }
+        };
+        let Some((reply, steps)) = self.meanwhile(call).await else {
+            self.connection.state.borrow_mut().dead = true;
+            return Failure::Draining.into();
+        };
         if writes {
             let pipeline = &mut self.connection.state.borrow_mut().pipeline;
             pipeline.write_answered(reply.error().unwrap_or_default());

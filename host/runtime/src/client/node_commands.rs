@@ -66,7 +66,7 @@ pub(crate) fn run(
     let value = match command {
         NodeCommand::Preflist => replicas(runtime, words),
         // It has to wait, so it is run elsewhere.
-        NodeCommand::Wished | NodeCommand::Replicas => {
+        NodeCommand::Wished | NodeCommand::Replicas | NodeCommand::Subscription => {
             Err(Failure::Usage("nothing is asked here".into()))
         }
         NodeCommand::Ring => Ok(ring(runtime)),

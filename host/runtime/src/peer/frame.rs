@@ -210,6 +210,7 @@ impl<'a> Reader<'a> {
             [11] => Work::Once,
             [12] => Work::Claim,
             [13] => Work::Replicate,
+            [14] => Work::Tasks,
             _ => return Err(BadFrame("a request is for no known work")),
         };
         let traced = self.array()? == [1];
@@ -448,6 +449,7 @@ pub(crate) fn put_command(
             Work::Once => 11,
             Work::Claim => 12,
             Work::Replicate => 13,
+            Work::Tasks => 14,
             // It never leaves its node.
             Work::Notify => u8::MAX,
         };

@@ -13,6 +13,7 @@ use self::messages::{UndoRpc, Verify};
 use crate::Runtime;
 use crate::peer::health::PeerReport;
 use crate::peer::rpc::messages::{ComponentRpc, Receive};
+use crate::pubsub::Notice;
 use crate::replication::state::Manifest;
 use crate::replication::{handover, lineage};
 use crate::router::remote_coverage::PageRpc;
@@ -65,6 +66,8 @@ pub enum Rpc {
     Undo(UndoRpc),
     /// To take part in the handover of this node's ranges.
     Handover(NodeName, handover::Stage),
+    /// To pass these on to its subscribers and waiting commands.
+    Notices(Vec<Notice>),
 }
 
 /// Asks another node for something that it knows. `None` when it does not answer soon, or does not understand.

@@ -121,6 +121,13 @@ impl CommandTable {
         guest_version.command(number(target))
     }
 
+    /// Whether a command may wait for its tag to change.
+    #[inline]
+    pub fn may_wait(&self, target: GuestCommand) -> bool {
+        let offer = self.offers.get(target.service);
+        offer.is_some_and(|offer| offer.versions().any(|one| one.may_wait(number(target))))
+    }
+
     /// How many replicas a command has and waits for, unless its client wishes otherwise.
     pub fn consistency(&self, target: GuestCommand) -> Option<Consistency> {
         let guest_version = self.offers.get(target.service)?.of(number(target))?;

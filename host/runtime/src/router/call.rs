@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::request::{Consistency, ReplyTo, Request, Work};
+use vnode::request::{Consistency, Work};
 use vnode::service::Ended;
 use vnode::service::traffic::{Traffic, outcome_of};
 use vnode::trace::Step;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_ring::{PartitionId, Role};
+use vnode_ring::PartitionId;
 
 use crate::registry::command_table::CommandTable;
 use crate::router::aggregation::Aggregation;
@@ -20,10 +19,10 @@ use crate::router::once::{self, Token};
 use crate::router::options::{RequestOptions, WithOptions};
 use crate::router::reply::{self, Reply};
 use crate::router::route::{self, Route};
+use crate::router::submit::{Submission, submit};
 use crate::router::trace::{self, Recorder};
-use crate::router::{coverage, retry};
-use crate::scheduler::inbox::Message;
-use crate::{PATIENCE, Runtime, join_all};
+use crate::router::{coverage, retry, waiting};
+use crate::{Runtime, join_all};
 
 /// Most keys of one command that are in flight at once.
 const KEYS_AT_ONCE: usize = 64;
@@ -150,6 +149,14 @@ async fn dispatch(
         }
     }
     match route {
+        // A trace shows one run, which therefore does not wait.
+        Route::One { partition, hash }
+            if command_table.may_wait(target) && call.recorder.is_none() =>
+        {
+            let run = |words| running.on_vnode((partition, hash), 0, words);
+            let waited = Box::pin(waiting::until_final(runtime, (hash, words), run));
+            Ok(Reply::Whole(waited.await))
+        }
         Route::One { partition, hash } => Ok(Reply::Whole(
             running.on_vnode((partition, hash), 0, words).await,
         )),
@@ -299,49 +306,18 @@ impl Running<'_> {
         (work, id): (Work, u64),
         words: CommandArgs,
     ) -> Result<Vec<u8>, Failure> {
-        let (runtime, target) = (self.runtime, self.target);
-        let (reply_to, reply) = oneshot::channel();
-        let request = Box::new(Request {
-            service: u16::try_from(target.service).unwrap_or(u16::MAX),
-            command: u16::try_from(target.command).unwrap_or(u16::MAX),
-            partition,
+        let submission = Submission {
+            service: self.target.service,
+            command: self.target.command,
+            work,
+            id,
             range: partition,
             hash,
             words,
-            now_ms: runtime.clock.now_ms(),
-            id,
-            alone: false,
-            role: Role::Primary,
-            work,
             consistency: self.consistency,
-            trace: (self.call.recorder.is_some() && work.is_named()).then(Box::default),
-            tries: 0,
-            arrived: Instant::now(),
-            reply_to: ReplyTo::Task(reply_to),
-        });
-        let executor = runtime
-            .scheduler
-            .executor_of(runtime.scheduler.cell(target.service, partition));
-        let inbox = runtime
-            .scheduler
-            .inboxes()
-            .get(executor)
-            .ok_or(Failure::Draining)?;
-        inbox.send(Message::Request(request));
-        // The vnode's own node gives up first, and can explain why.
-        let within = self.consistency.within();
-        match tokio::time::timeout(within + PATIENCE, reply).await {
-            Ok(Ok(reply)) => Ok(reply),
-            // The executor stopped with the request in hand.
-            Ok(Err(_)) if self.spec.writes() => Err(Failure::PeerGone {
-                node: runtime.view().me().to_string(),
-            }),
-            Ok(Err(_)) => Err(Failure::Draining),
-            Err(_) => Err(Failure::Timeout {
-                within,
-                limit: "request_timeout",
-            }),
-        }
+            is_traced: self.call.recorder.is_some() && work.is_named(),
+        };
+        submit(self.runtime, submission, self.spec.writes()).await
     }
 }
 

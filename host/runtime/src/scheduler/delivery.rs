@@ -2,10 +2,12 @@
 
 use vnode::replica::is_done;
 use vnode::request::{Entrusted, Entruster, ReplyTo};
+use vnode::trace::is_error;
 
 use crate::client::connection::Connections;
 use crate::peer::inbound::InboundLinks;
 use crate::peer::outbound::OutboundLinks;
+use crate::pubsub::PubSub;
 use crate::replication::quorum::Replicator;
 use crate::scheduler::inbox::{ReplyBatch, Waiter};
 use crate::strong::routing::Waiting;
@@ -13,6 +15,7 @@ use crate::strong::routing::Waiting;
 /// Puts a reply where it belongs.
 pub(super) struct Delivery<'a> {
     pub(super) index: usize,
+    pub(super) pubsub: &'a PubSub,
     pub(super) connections: &'a mut Connections,
     pub(super) inbound: &'a mut InboundLinks,
     pub(super) outbound: &'a OutboundLinks,
@@ -57,7 +60,8 @@ impl Delivery<'_> {
             },
             ReplyTo::Primary(exchange) => self.strong.on_answer(&exchange, reply),
             ReplyTo::Detour(detour) => self.deliver(detour.to, reply),
-            ReplyTo::Nobody => {}
+            ReplyTo::Subscribers(published) if !is_error(reply) => self.pubsub.publish(published),
+            ReplyTo::Subscribers(_) | ReplyTo::Nobody => {}
         }
     }
 

@@ -397,6 +397,7 @@ impl Executor {
     fn settle(&mut self, replies: &mut Replies) {
         let mut delivery = Delivery {
             index: self.index,
+            pubsub: &self.runtime.pubsub,
             connections: &mut self.connections,
             inbound: &mut self.inbound,
             outbound: &self.outbound,
@@ -448,6 +449,7 @@ impl Executor {
         }
         let mut delivery = Delivery {
             index: self.index,
+            pubsub: &self.runtime.pubsub,
             connections: &mut self.connections,
             inbound: &mut self.inbound,
             outbound: &self.outbound,
@@ -482,6 +484,7 @@ impl Executor {
     pub(crate) fn deliver(&mut self, to: ReplyTo, reply: &[u8]) {
         let mut delivery = Delivery {
             index: self.index,
+            pubsub: &self.runtime.pubsub,
             connections: &mut self.connections,
             inbound: &mut self.inbound,
             outbound: &self.outbound,

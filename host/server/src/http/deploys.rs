@@ -245,6 +245,8 @@ fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
             other.as_str()
         ))),
     });
+    let allowed = asked.allow_http.iter().map(|url| (url.clone(), true));
+    let denied = asked.deny_http.iter().map(|url| (url.clone(), false));
     Ok(Change {
         mode: mode.transpose()?,
         n: asked.n,
@@ -259,7 +261,9 @@ fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
             command_budget_ms: asked.command_budget_ms,
             memory_bytes: asked.memory_bytes,
             tombstone_grace_ms: asked.tombstone_grace_ms,
+            delivery_attempts: asked.delivery_attempts,
         },
+        endpoints: allowed.chain(denied).collect(),
         config: unset.chain(set).collect::<Result<_, _>>()?,
     })
 }

@@ -123,6 +123,7 @@ pub(super) fn describe(node: &Shared, service: &Service) -> api::Service {
             command_budget_ms: settings.limits.command_budget_ms,
             memory_bytes: settings.limits.memory_bytes,
             tombstone_grace_ms: settings.limits.tombstone_grace_ms,
+            delivery_attempts: settings.limits.delivery_attempts,
         },
         consistency: match settings.mode {
             Mode::Causal => api::Consistency::Causal,
@@ -130,6 +131,7 @@ pub(super) fn describe(node: &Shared, service: &Service) -> api::Service {
             Mode::Strong => api::Consistency::Strong,
         },
         in_sync: in_sync_sets(&view, service),
+        allow_http: settings.endpoints.iter().map(Into::into).collect(),
         config: settings.config,
         qualified_commands: qualified.map(|spec| spec.name.clone()).collect(),
     }

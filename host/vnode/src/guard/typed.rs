@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use vnode_protocol::resp::write;
 use vnode_ring::rollout::guard::Distance;
 use vnode_store::RowKey;
-use vnode_wasm::{CoveragePage, Done, GuestError, Instance, Lifetimes, Prepared, VnodeState};
+use vnode_wasm::{CoveragePage, Done, GuestError, Instance, Prepared, VnodeState};
 
 use super::candidate::Mismatch;
 use super::{Guard, Role, undo};
@@ -207,29 +207,18 @@ fn attempt(
     let begun = Instant::now();
     let prepared = job.prepare(instance, budget)?;
     let took = begun.elapsed().saturating_sub(instance.state().waited());
-    let (reply, effects, next) = match &prepared {
+    let (reply, next) = match &prepared {
         Ok(page) => {
             let mut reply = Vec::new();
             if job.page.is_some() {
                 write::array(&mut reply, page.count);
             }
             reply.extend_from_slice(&page.items);
-            (
-                Ok(reply),
-                instance.state().pending_writes(),
-                page.next.clone(),
-            )
+            (Ok(reply), page.next.clone())
         }
-        Err(refusal) => (Err(refusal.clone()), Ok(Vec::new()), None),
+        Err(refusal) => (Err(refusal.clone()), None),
     };
-    let outcome = effects.ok().map(|effects| Outcome {
-        lifetimes: match reply.is_ok() {
-            true => instance.state().pending_lifetimes(),
-            false => Lifetimes::new(),
-        },
-        reply,
-        effects: effects.into_iter().collect(),
-    });
+    let outcome = Outcome::of_pending(instance.state(), reply);
     Ok((
         prepared,
         Attempt {

@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use vnode_replica::tasks::Kind;
+
 /// Upper bounds of the buckets of command durations, microseconds; the last bucket has none.
 pub use vnode_ring::rollout::gate::DURATION_BUCKETS_US;
 
@@ -58,5 +60,48 @@ impl CommandStats {
             bucket.fetch_add(1, Ordering::Relaxed);
         }
         self.duration_us.fetch_add(us, Ordering::Relaxed);
+    }
+}
+
+/// What became of an attempt to run a timer, message or HTTP request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TaskOutcome {
+    /// It succeeded, or the task had changed.
+    Done,
+    /// The task was at fault.
+    Rejected,
+    /// The cluster could not run it, or did not say whether it had.
+    Deferred,
+}
+
+impl TaskOutcome {
+    /// All outcomes, with their labels.
+    pub const ALL: [(TaskOutcome, &str); 3] = [
+        (TaskOutcome::Done, "done"),
+        (TaskOutcome::Rejected, "rejected"),
+        (TaskOutcome::Deferred, "deferred"),
+    ];
+}
+
+/// Attempts by kind and outcome.
+#[derive(Default)]
+pub struct TaskCounters([[AtomicU64; 3]; 3]);
+
+impl TaskCounters {
+    /// Counts an attempt.
+    pub fn count(&self, kind: Kind, outcome: TaskOutcome) {
+        if let Some(counter) = self.of(kind, outcome) {
+            counter.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// The attempts so far.
+    pub fn get(&self, kind: Kind, outcome: TaskOutcome) -> u64 {
+        let counter = self.of(kind, outcome);
+        counter.map_or(0, |counter| counter.load(Ordering::Relaxed))
+    }
+
+    fn of(&self, kind: Kind, outcome: TaskOutcome) -> Option<&AtomicU64> {
+        self.0.get(kind as usize)?.get(outcome as usize)
     }
 }

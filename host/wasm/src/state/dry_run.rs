@@ -89,11 +89,7 @@ impl VnodeState {
     /// The writes of the last commit.
     pub fn left(&self) -> Result<Written, Refusal> {
         let changes = self.replica.committed().changes();
-        let is_internal = |key, object| vnode_replica::is_internal(key, object);
-        let changes = changes.filter(|one| {
-            !one.object
-                .is_some_and(|object| is_internal(one.row.key, object))
-        });
+        let changes = changes.filter(|one| !vnode_replica::is_internal_key(one.row.key));
         let written = changes.map(|one| {
             Ok((
                 one.row.key.to_vec(),

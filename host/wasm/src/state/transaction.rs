@@ -206,13 +206,18 @@ impl VnodeState {
         Ok(object.map(Object::decode).transpose()?.unwrap_or_default())
     }
 
-    /// Buffers a write. The buffer is host memory, so it has the same limit as the guest's memory.
-    fn buffer(&mut self, row: RowKey<'_>, write: Write) -> Result<(), Refusal> {
-        self.written_bytes += row.key.len() + write.object.len();
+    /// Counts buffered bytes. They are host memory, so they have the limit of the guest's memory.
+    pub(super) fn count_written(&mut self, bytes: usize) -> Result<(), Refusal> {
+        self.written_bytes += bytes;
         let max = self.limits().memory_bytes_max;
-        if self.written_bytes > max {
-            return Err(Refusal::WritesTooBig { max });
+        match self.written_bytes > max {
+            true => Err(Refusal::WritesTooBig { max }),
+            false => Ok(()),
         }
+    }
+
+    fn buffer(&mut self, row: RowKey<'_>, write: Write) -> Result<(), Refusal> {
+        self.count_written(row.key.len() + write.object.len())?;
         match self.writes.entry(cursor::encode(row.hash, row.key)) {
             Entry::Occupied(mut earlier) => {
                 let earlier = earlier.get_mut();

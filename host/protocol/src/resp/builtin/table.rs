@@ -24,6 +24,12 @@ const SERVER: Builtin = Builtin {
     ..BASE
 };
 
+const PUBSUB: Builtin = Builtin {
+    group: "pubsub",
+    run: Run::Node(NodeCommand::Subscription),
+    ..BASE
+};
+
 const VNODE: Builtin = Builtin {
     group: "vnode",
     ..BASE
@@ -45,6 +51,10 @@ pub static TABLE: &[Builtin] = &[
     Builtin { name: "time", arity: 1, summary: "Return the node's time", run: Run::Here(connection::time), ..SERVER },
     Builtin { name: "config", arity: -2, summary: "Look at the node's settings", subcommands: CONFIG, ..SERVER },
     Builtin { name: "wait", arity: 3, group: "generic", syntax: "numreplicas timeout", summary: "Wait until replicas have this connection's writes, and count them", run: Run::Here(connection::wait), ..BASE },
+    Builtin { name: "subscribe", arity: -2, syntax: "channel [channel ...]", summary: "Receive what guests publish to these channels", ..PUBSUB },
+    Builtin { name: "psubscribe", arity: -2, syntax: "pattern [pattern ...]", summary: "Receive what guests publish to matching channels", ..PUBSUB },
+    Builtin { name: "unsubscribe", arity: -1, syntax: "[channel [channel ...]]", summary: "Stop receiving from these channels, or from all", ..PUBSUB },
+    Builtin { name: "punsubscribe", arity: -1, syntax: "[pattern [pattern ...]]", summary: "Stop receiving by these patterns, or by all", ..PUBSUB },
     Builtin { name: "multi", arity: 1, group: "transactions", summary: "Refused, and all that belongs to it: there are no transactions", run: Run::Here(connection::multi), ..BASE },
     Builtin { name: "cluster", arity: -2, group: "cluster", summary: "Tells clients that this is no Redis Cluster", subcommands: CLUSTER, ..BASE },
     Builtin { name: "vnode.preflist", arity: -2, key: Some(1), syntax: "key [SERVICE service]", summary: "The vnodes that are responsible for a key", run: Run::Node(NodeCommand::Preflist), ..VNODE },

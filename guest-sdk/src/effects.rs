@@ -1,0 +1,198 @@
+//! What a command leaves for later: timers, messages, HTTP requests and publications.
+//!
+//! Each is part of the command's transaction, so it is dropped if the command fails. The command
+//! must be a `write` with a key, whose `{tag}` owns the timers and sends the messages. Guests that
+//! use this module need host 0.1.1.
+//!
+//! ```
+//! use std::time::Duration;
+//! use guest_sdk::effects::{self, Call};
+//! use guest_sdk::prelude::*;
+//! use guest_sdk::testing::TestVnode;
+//!
+//! #[derive(Default)]
+//! struct Oven;
+//!
+//! impl Vnode for Oven {
+//!     const NAME: &'static str = "oven";
+//!     const CONSISTENCY: Consistency = Consistency::Strong;
+//!     const COMMANDS: &'static [CommandSpec] =
+//!         &[write("BAKE").arity(2).key(1), write("RING").arity(2).key(1)];
+//!
+//!     fn handle(&mut self, command: &Command) -> Result<Reply> {
+//!         let (oven, now_ms) = (command.bytes(1)?, command.context().now_ms);
+//!         match command.name() {
+//!             "BAKE" => effects::set_timer("bell", now_ms + 60_000, Call::new("RING").arg(oven))?,
+//!             _ => effects::publish("kitchen", oven)?,
+//!         }
+//!         Ok(Reply::ok())
+//!     }
+//! }
+//!
+//! let mut oven = TestVnode::<Oven>::new();
+//! oven.call("BAKE left")?;
+//! oven.advance(Duration::from_secs(60));
+//! assert_eq!(oven.take_published(), [("kitchen".into(), "left".into())]);
+//! # Ok::<(), Error>(())
+//! ```
+
+use std::time::Duration;
+
+use crate::Result;
+use crate::store::{beyond_frame, rows};
+
+/// A write command to run later.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Call {
+    /// Its name.
+    pub command: String,
+    /// The arguments after the name.
+    pub args: Vec<Vec<u8>>,
+}
+
+impl Call {
+    /// A command without arguments yet.
+    pub fn new(command: impl Into<String>) -> Call {
+        Call {
+            command: command.into(),
+            args: Vec::new(),
+        }
+    }
+
+    /// Adds an argument.
+    #[must_use]
+    pub fn arg(mut self, arg: impl AsRef<[u8]>) -> Call {
+        self.args.push(arg.as_ref().to_vec());
+        self
+    }
+}
+
+/// A request to an endpoint that the operator has allowed with `--allow-http`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Http {
+    /// Such as `POST`.
+    pub method: String,
+    /// Redirects are not followed.
+    pub url: String,
+    /// The host adds `Idempotency-Key`, which is the same in every attempt.
+    pub headers: Vec<(String, String)>,
+    /// Only `POST`, `PUT` and `PATCH` have one.
+    pub body: Vec<u8>,
+    /// A command of this tag that gets the status and the body as two more arguments.
+    pub on_response: Option<Call>,
+}
+
+impl Http {
+    /// A request without headers and body.
+    pub fn new(method: impl Into<String>, url: impl Into<String>) -> Http {
+        Http {
+            method: method.into(),
+            url: url.into(),
+            headers: Vec::new(),
+            body: Vec::new(),
+            on_response: None,
+        }
+    }
+
+    /// Adds a header.
+    #[must_use]
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Http {
+        self.headers.push((name.into(), value.into()));
+        self
+    }
+
+    /// Sets the body.
+    #[must_use]
+    pub fn body(self, body: impl AsRef<[u8]>) -> Http {
+        let body = body.as_ref().to_vec();
+        Http { body, ..self }
+    }
+
+    /// Sets [`on_response`](Self::on_response).
+    #[must_use]
+    pub fn then(self, call: Call) -> Http {
+        let on_response = Some(call);
+        Http {
+            on_response,
+            ..self
+        }
+    }
+}
+
+/// One call of the host's `effects` interface.
+#[derive(Clone, Debug)]
+pub(crate) enum Effect {
+    /// Its name, when it is due, its period and its command.
+    SetTimer(Vec<u8>, u64, Option<u64>, Call),
+    CancelTimer(Vec<u8>),
+    Send(Option<String>, Call),
+    Http(Http),
+    Publish(Vec<u8>, Vec<u8>),
+    Wait(u64),
+}
+
+/// Runs a command of this tag at `due_ms`, in milliseconds since 1970 like
+/// [`now_ms`](crate::Context::now_ms). It replaces the tag's timer of the same name. Its effects
+/// commit exactly once in a strong service, and at least once in a causal one.
+pub fn set_timer(name: impl AsRef<[u8]>, due_ms: u64, call: Call) -> Result<()> {
+    apply(Effect::SetTimer(name.as_ref().into(), due_ms, None, call))
+}
+
+/// [`set_timer`] for a command that runs again after each `period`, of at least 10 ms, until it is
+/// cancelled. Runs that were missed while the cluster was down are skipped.
+pub fn repeat_timer(
+    name: impl AsRef<[u8]>,
+    due_ms: u64,
+    period: Duration,
+    call: Call,
+) -> Result<()> {
+    let (name, every_ms) = (name.as_ref().into(), Some(milliseconds(period)));
+    apply(Effect::SetTimer(name, due_ms, every_ms, call))
+}
+
+/// Removes the tag's timer of this name, if there is one.
+pub fn cancel_timer(name: impl AsRef<[u8]>) -> Result<()> {
+    apply(Effect::CancelTimer(name.as_ref().into()))
+}
+
+/// Runs a command of this service, whose first argument is its key, after the commit. Messages from
+/// one tag to another run in order, and exactly once between strong services. Fails with `BUSY`
+/// when 1000 are pending for that receiver.
+pub fn send(call: Call) -> Result<()> {
+    apply(Effect::Send(None, call))
+}
+
+/// [`send`] to another service.
+pub fn send_to(service: impl Into<String>, call: Call) -> Result<()> {
+    apply(Effect::Send(Some(service.into()), call))
+}
+
+/// Makes a request after the commit, at least once.
+pub fn call_http(request: Http) -> Result<()> {
+    apply(Effect::Http(request))
+}
+
+/// Sends a message to the subscribers of `channel` on all nodes, after the commit and at most once.
+pub fn publish(channel: impl AsRef<[u8]>, message: impl AsRef<[u8]>) -> Result<()> {
+    apply(Effect::Publish(
+        channel.as_ref().into(),
+        message.as_ref().into(),
+    ))
+}
+
+/// Has this command run again when a row of its tag changes, in place of replying. Return the reply
+/// for a timeout afterwards: it counts only in the last run, `timeout` after the client's request.
+/// Zero waits for ever. The command may be a `read`, and must be in [`WAITS`](crate::Vnode::WAITS).
+pub fn wait(timeout: Duration) -> Result<()> {
+    apply(Effect::Wait(milliseconds(timeout)))
+}
+
+fn apply(effect: Effect) -> Result<()> {
+    beyond_frame()?;
+    rows::effect(effect)
+}
+
+/// Rounds up, since 0 has a meaning of its own.
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,83 @@
+//! The `effects` interface of a native build: checks each effect as the host does, and keeps it.
+
+use super::{ROWS, hash};
+use crate::effects::{Call, Effect};
+use crate::spec::{CommandSpec, Kind};
+use crate::{Error, Result};
+
+const PERIOD_MIN_MS: u64 = 10;
+const EFFECTS_MAX: usize = 1024;
+
+/// The running command, as far as effects depend on it.
+#[derive(Clone, Debug)]
+pub(crate) struct Owner {
+    /// The hash of its first key.
+    pub(crate) tag: u64,
+    pub(crate) kind: Kind,
+    pub(crate) may_wait: bool,
+    /// All commands of its guest.
+    pub(crate) commands: &'static [CommandSpec],
+}
+
+pub(crate) fn effect(effect: Effect) -> Result<()> {
+    ROWS.with_borrow_mut(|memory| {
+        let owner = memory
+            .owner
+            .as_ref()
+            .ok_or("only a command with a key can do this")?;
+        owner.check(&effect)?;
+        if memory.effects.len() >= EFFECTS_MAX {
+            let why = format!("a command has at most {EFFECTS_MAX} effects");
+            return Err(Error::new("TOOBIG", why));
+        }
+        memory.effects.push(effect);
+        Ok(())
+    })
+}
+
+impl Owner {
+    fn check(&self, effect: &Effect) -> Result<()> {
+        let own = |call: &Call, more| match self.tag_of(call, more)? == self.tag {
+            true => Ok(()),
+            false => Err(cannot(
+                call,
+                "its key must have the {tag} of the running command",
+            )),
+        };
+        match effect {
+            Effect::Wait(_) if self.may_wait => Ok(()),
+            Effect::Wait(_) => Err("only a command that is listed in WAITS may wait".into()),
+            _ if self.kind != Kind::Write => Err("only a command of kind write can do this".into()),
+            Effect::SetTimer(_, _, Some(..PERIOD_MIN_MS), _) => {
+                Err(format!("a timer repeats every {PERIOD_MIN_MS} ms at most").into())
+            }
+            Effect::SetTimer(.., call) => own(call, 0),
+            Effect::Http(request) => request.on_response.iter().try_for_each(|call| own(call, 2)),
+            Effect::Send(service, call) => match call.args.first() {
+                Some(key) if service.is_some() || self.tag_of(call, 0)? == hash(key) => Ok(()),
+                _ => Err(cannot(call, "its first argument must be its key")),
+            },
+            Effect::CancelTimer(_) | Effect::Publish(..) => Ok(()),
+        }
+    }
+
+    /// The tag of a command of this guest, once it has `more` arguments.
+    fn tag_of(&self, call: &Call, more: usize) -> Result<u64> {
+        let mut commands = self.commands.iter();
+        let spec = commands.find(|spec| spec.name.eq_ignore_ascii_case(&call.command));
+        let spec = spec.ok_or_else(|| cannot(call, "the guest has no such command"))?;
+        let words = call.args.len() + 1 + more;
+        if !spec.takes(words) {
+            return Err(cannot(call, "wrong number of arguments"));
+        }
+        let keys = spec.key_positions(words).map(|at| call.args.get(at - 1));
+        let mut tags = keys.map(|key| key.map(|key| hash(key)));
+        let first = tags.next().flatten().filter(|_| spec.kind == Kind::Write);
+        let tag = first.filter(|_| tags.all(|other| other == first));
+        tag.ok_or_else(|| cannot(call, "it must be of kind write, with keys of one {tag}"))
+    }
+}
+
+fn cannot(call: &Call, why: &str) -> Error {
+    Error::err(format!("cannot run {} later: {why}", call.command))
+}

@@ -1,0 +1,181 @@
+//! The timers, messages, requests and publications of a [`TestVnode`].
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use super::TestVnode;
+use crate::effects::{Call, Effect, Http};
+use crate::memory::hash;
+use crate::{Error, Reply, Result, Vnode};
+
+/// As in a host with default settings.
+const ATTEMPTS: u32 = 12;
+const BACKOFF_FIRST_MS: u64 = 100;
+const BACKOFF_MAX_MS: u64 = 60_000;
+
+/// A timer by its tag and name, or a message by its sender, receiver and number.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Id {
+    Timer(u64, Vec<u8>),
+    Message(u64, u64, u64),
+}
+
+#[derive(Clone, Debug)]
+struct Task {
+    due_ms: u64,
+    /// For a timer that repeats: its next run and its period.
+    repeats: Option<(u64, u64)>,
+    failures: u32,
+    call: Call,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Later {
+    tasks: BTreeMap<Id, Task>,
+    messages: u64,
+    sent: Vec<(String, Call)>,
+    requests: Vec<Http>,
+    published: Vec<(String, String)>,
+    dead: Vec<(Call, Error)>,
+    pub(super) waited: Option<Duration>,
+}
+
+impl Later {
+    /// Takes an effect of a command of this tag that has committed.
+    pub(super) fn commit(&mut self, (service, tag): (&str, u64), now_ms: u64, effect: Effect) {
+        let task = |due_ms: u64, every_ms: Option<u64>, call| Task {
+            due_ms,
+            repeats: every_ms.map(|every_ms| (due_ms, every_ms)),
+            failures: 0,
+            call,
+        };
+        let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
+        match effect {
+            Effect::SetTimer(name, due_ms, every_ms, call) => {
+                self.tasks
+                    .insert(Id::Timer(tag, name), task(due_ms, every_ms, call));
+            }
+            Effect::CancelTimer(name) => drop(self.tasks.remove(&Id::Timer(tag, name))),
+            Effect::Send(Some(other), call) if !other.eq_ignore_ascii_case(service) => {
+                self.sent.push((other, call));
+            }
+            Effect::Send(_, call) => {
+                self.messages += 1;
+                let receiver = call.args.first().map_or(0, |key| hash(key));
+                let id = Id::Message(tag, receiver, self.messages);
+                self.tasks.insert(id, task(now_ms, None, call));
+            }
+            Effect::Http(request) => self.requests.push(request),
+            Effect::Publish(channel, message) => {
+                self.published.push((text(channel), text(message)))
+            }
+            Effect::Wait(timeout_ms) => self.waited = Some(Duration::from_millis(timeout_ms)),
+        }
+    }
+
+    /// Removes the task that runs next, if that is by `until_ms`.
+    fn take_due(&mut self, until_ms: u64) -> Option<(Id, Task)> {
+        let is_first = |id: &Id| match *id {
+            Id::Message(from, to, _) => {
+                self.tasks.range(&Id::Message(from, to, 0)..id).count() == 0
+            }
+            Id::Timer(..) => true,
+        };
+        let due = self
+            .tasks
+            .iter()
+            .filter(|(_, task)| task.due_ms <= until_ms);
+        let (id, _) = due
+            .filter(|(id, _)| is_first(id))
+            .min_by_key(|(_, task)| task.due_ms)?;
+        self.tasks.remove_entry(&id.clone())
+    }
+}
+
+impl<T: Vnode> TestVnode<T> {
+    /// Moves the clock forward; it stands still otherwise. On the way rows expire, timers fire and
+    /// the messages to this service arrive. Those that fail are retried as in a host.
+    /// `Duration::ZERO` runs what is due now.
+    pub fn advance(&mut self, time: Duration) {
+        let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let until_ms = self.memory.now_ms.saturating_add(ms);
+        while let Some((id, task)) = self.later.take_due(until_ms) {
+            self.set_now(self.memory.now_ms.max(task.due_ms));
+            self.run_task(id, task);
+        }
+        self.set_now(until_ms);
+    }
+
+    fn run_task(&mut self, id: Id, mut task: Task) {
+        let now_ms = self.memory.now_ms;
+        // First, so that the command can cancel or replace it.
+        if let Some((at_ms, every_ms)) = task.repeats {
+            let due_ms = now_ms.saturating_add(every_ms - (now_ms - at_ms) % every_ms);
+            let next = Task {
+                due_ms,
+                repeats: Some((due_ms, every_ms)),
+                failures: 0,
+                call: task.call.clone(),
+            };
+            self.later.tasks.insert(id.clone(), next);
+        }
+        let Err(error) = self.call(&*words(&task.call)) else {
+            return;
+        };
+        task.due_ms = now_ms + (BACKOFF_FIRST_MS << task.failures).min(BACKOFF_MAX_MS);
+        task.failures += 1;
+        if task.failures < ATTEMPTS {
+            self.later.tasks.insert(id, task);
+        } else {
+            self.later.tasks.remove(&id);
+            self.later.dead.push((task.call, error));
+        }
+    }
+
+    /// Removes the channels and messages that commands have published, as text.
+    pub fn take_published(&mut self) -> Vec<(String, String)> {
+        mem::take(&mut self.later.published)
+    }
+
+    /// Removes the messages to other services, each with the name of its service.
+    pub fn take_sent(&mut self) -> Vec<(String, Call)> {
+        mem::take(&mut self.later.sent)
+    }
+
+    /// Removes the HTTP requests. None is really made; see [`respond`](Self::respond).
+    pub fn take_requests(&mut self) -> Vec<Http> {
+        mem::take(&mut self.later.requests)
+    }
+
+    /// Runs the command that a request has named for its response.
+    pub fn respond(
+        &mut self,
+        request: &Http,
+        status: u16,
+        body: impl AsRef<[u8]>,
+    ) -> Result<Reply> {
+        let call = request
+            .on_response
+            .clone()
+            .ok_or("the request wants no response")?;
+        self.call(&*words(&call.arg(status.to_string()).arg(body)))
+    }
+
+    /// The timers and messages that have failed too often, with their last errors.
+    pub fn dead_letters(&self) -> &[(Call, Error)] {
+        &self.later.dead
+    }
+
+    /// The timeout with which the last command asked to wait. Here it has timed out at once.
+    pub fn waited(&self) -> Option<Duration> {
+        self.later.waited
+    }
+}
+
+fn words(call: &Call) -> Vec<Vec<u8>> {
+    let name = call.command.as_bytes().to_vec();
+    std::iter::once(name)
+        .chain(call.args.iter().cloned())
+        .collect()
+}

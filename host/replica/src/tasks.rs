@@ -1,0 +1,209 @@
+//! Tasks: the timers, messages and HTTP requests that commands leave for later.
+//!
+//! A task is an internal row under the tag of the command that made it, written in that command's
+//! commit. So it is replicated, handed off and resized like the tag's other rows.
+//!
+//! - This file writes tasks, and `task` defines them.
+//! - `index` and `queues` find those that are due, and `agenda` tells the node's dispatcher.
+//! - `inbox` lets a receiver recognise a message that it has had.
+
+mod agenda;
+mod inbox;
+mod index;
+mod queues;
+mod task;
+
+use std::collections::BTreeMap;
+
+use bincode::{Decode, Encode};
+use vnode_ring::ObjectRef;
+use vnode_ring::strong::{decode, encode};
+use vnode_store::RowKey;
+
+pub use self::agenda::{Agenda, Schedule};
+pub use self::inbox::{Receipt, Ticket};
+pub(crate) use self::index::Index;
+pub use self::index::Listing;
+pub use self::queues::Backlog;
+pub use self::task::{
+    Action, Deferred, HttpRequest, Invocation, Kind, Publication, Task, TaskId, digest,
+};
+use crate::{Replica, ReplicaError, internal};
+
+/// The key of the row with the number of a tag's last message.
+const LAST_SEQ_KEY: &[u8] = b"\xffhost:sent";
+
+/// One version of a task's row. Whatever was decided about it lapses when the row changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct TaskVersion {
+    /// The task.
+    pub id: TaskId,
+    /// The digest of its row.
+    pub digest: u64,
+}
+
+/// A task as it was read.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct StoredTask {
+    /// Its row.
+    pub version: TaskVersion,
+    /// Its content.
+    pub task: Task,
+}
+
+/// What has become of a task. Variant order is wire format.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Settlement {
+    /// It has run.
+    Succeeded,
+    /// An attempt has failed. If the task was at fault, with the number of such failures that make
+    /// it a dead letter.
+    Failed(String, Option<u32>),
+    /// An operator wants a dead letter tried again. A message goes to the end of its queue.
+    Revived,
+    /// An operator drops a dead letter.
+    Discarded,
+}
+
+/// The changes of one commit to the tasks of a tag. A commit may change a row only once.
+type Changes = BTreeMap<TaskId, Option<Task>>;
+
+fn read(key: &[u8], object: &[u8]) -> Option<Task> {
+    decode(internal::version(key, object)?.value?)
+}
+
+impl Replica {
+    /// Whether a task's row still has this version.
+    pub fn has_task(&mut self, version: TaskVersion) -> Result<bool, ReplicaError> {
+        Ok(self.task_at(version)?.is_some())
+    }
+
+    /// Stages what a command of the tag with this hash has deferred. If the command ran for a task,
+    /// that has succeeded; the command may have replaced or cancelled it.
+    pub fn stage_deferred(
+        &mut self,
+        (hash, ran_for): (u64, Option<TaskVersion>),
+        deferred: &[Deferred],
+        now_ms: u64,
+    ) -> Result<(), ReplicaError> {
+        let (mut changes, mut last_seq) = (Changes::new(), None);
+        if let Some(version) = ran_for
+            && let Some(task) = self.task_at(version)?
+        {
+            changes.insert(version.id, task.succeeded(now_ms));
+        }
+        for one in deferred {
+            let (id, action) = match one {
+                Deferred::Publish(_) => continue,
+                Deferred::Cancel(name) => (TaskId::of_timer(hash, name), None),
+                Deferred::Add(_, timer @ Action::Timer { name, .. }) => {
+                    (TaskId::of_timer(hash, name), Some(timer))
+                }
+                Deferred::Add(queue, action) => {
+                    let id = TaskId {
+                        hash,
+                        kind: action.kind(),
+                        queue: *queue,
+                        seq: self.next_seq(hash, &mut last_seq)?,
+                        nonce: self.next_nonce()?,
+                    };
+                    (id, Some(action))
+                }
+            };
+            changes.insert(id, action.map(|action| self.new_task(action.clone())));
+        }
+        self.stage_tasks(hash, changes, last_seq, now_ms)
+    }
+
+    /// Stages what has become of a task, unless its row has changed since.
+    pub fn stage_settlement(
+        &mut self,
+        version: TaskVersion,
+        settlement: Settlement,
+        now_ms: u64,
+    ) -> Result<(), ReplicaError> {
+        let Some(task) = self.task_at(version)? else {
+            return Ok(());
+        };
+        let (mut id, mut last_seq) = (version.id, None);
+        let mut changes = Changes::from([(id, None)]);
+        let next = match settlement {
+            Settlement::Succeeded => task.succeeded(now_ms),
+            Settlement::Failed(error, most) => Some(task.failed(error, most, now_ms)),
+            Settlement::Discarded => None,
+            Settlement::Revived => {
+                if id.kind != Kind::Timer {
+                    id.seq = self.next_seq(id.hash, &mut last_seq)?;
+                }
+                Some(self.new_task(task.action))
+            }
+        };
+        changes.insert(id, next);
+        self.stage_tasks(id.hash, changes, last_seq, now_ms)
+    }
+
+    /// Keeps the publications of a command that has committed.
+    pub fn note_published(&mut self, deferred: &[Deferred]) {
+        for one in deferred {
+            if let Deferred::Publish(publication) = one {
+                self.published.push(publication.clone());
+            }
+        }
+    }
+
+    /// Removes those publications.
+    pub fn take_published(&mut self) -> Vec<Publication> {
+        std::mem::take(&mut self.published)
+    }
+
+    /// A task and the size of its row.
+    pub fn stored_task(&mut self, id: TaskId) -> Result<Option<(StoredTask, usize)>, ReplicaError> {
+        let (hash, key) = (id.hash, &id.key());
+        let Some(object) = self.store.get(RowKey { hash, key })? else {
+            return Ok(None);
+        };
+        let digest = ObjectRef::parse(object)?.digest();
+        let version = TaskVersion { id, digest };
+        Ok(read(key, object).map(|task| (StoredTask { version, task }, object.len())))
+    }
+
+    fn task_at(&mut self, version: TaskVersion) -> Result<Option<Task>, ReplicaError> {
+        let stored = self.stored_task(version.id)?;
+        Ok(stored.and_then(|(stored, _)| (stored.version == version).then_some(stored.task)))
+    }
+
+    fn new_task(&self, action: Action) -> Task {
+        Task::new(action, self.log.is_some())
+    }
+
+    /// Advances the number of a tag's last message, which is read on first use.
+    fn next_seq(&mut self, hash: u64, last: &mut Option<u64>) -> Result<u64, ReplicaError> {
+        let key = LAST_SEQ_KEY;
+        let known = match *last {
+            None => self.get_internal(RowKey { hash, key })?.and_then(decode),
+            known => known,
+        };
+        Ok(*last.insert(known.unwrap_or(0) + 1))
+    }
+
+    /// A number that no other task has, because no dot is used twice.
+    fn next_nonce(&mut self) -> Result<u64, ReplicaError> {
+        let dot = self.next_dot()?;
+        Ok(digest(&dot.actor.0.to_le_bytes(), &dot.seq.to_le_bytes()))
+    }
+
+    fn stage_tasks(
+        &mut self,
+        hash: u64,
+        changes: Changes,
+        last_seq: Option<u64>,
+        now_ms: u64,
+    ) -> Result<(), ReplicaError> {
+        let tasks = changes.into_iter();
+        let tasks = tasks.map(|(id, task)| (id.key(), task.as_ref().map(encode)));
+        let last_seq = last_seq.map(|seq| (LAST_SEQ_KEY.to_vec(), Some(encode(&seq))));
+        tasks.chain(last_seq).try_for_each(|(key, value)| {
+            self.update_internal(RowKey { hash, key: &key }, value.as_deref(), now_ms)
+        })
+    }
+}

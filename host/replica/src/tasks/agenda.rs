@@ -1,0 +1,90 @@
+//! What the replicas of a service tell the node's dispatcher: which ranges have tasks due, and
+//! which awaited tags have changed.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use vnode_ring::PartitionId;
+
+use super::{Backlog, Kind};
+
+/// Shared by the replicas of one service on one node.
+#[derive(Default)]
+pub struct Agenda {
+    timers: Schedule,
+    messages: Schedule,
+    calls: Schedule,
+    backlogs: Mutex<BTreeMap<PartitionId, Backlog>>,
+    changed: Mutex<Vec<u64>>,
+    has_changed: Notify,
+}
+
+impl Agenda {
+    /// The schedule of one kind of tasks.
+    pub fn of(&self, kind: Kind) -> &Schedule {
+        match kind {
+            Kind::Timer => &self.timers,
+            Kind::Message => &self.messages,
+            Kind::Http => &self.calls,
+        }
+    }
+
+    /// The backlog of a range, as of the last time that this node led it.
+    pub fn backlog(&self, range: PartitionId) -> Backlog {
+        let backlogs = self.backlogs.lock();
+        backlogs.get(&range).copied().unwrap_or_default()
+    }
+
+    pub(super) fn set_backlog(&self, range: PartitionId, backlog: Backlog) {
+        self.backlogs.lock().insert(range, backlog);
+    }
+
+    pub(crate) fn note_changed(&self, hash: u64) {
+        self.changed.lock().push(hash);
+        self.has_changed.notify_one();
+    }
+
+    /// Waits for the hashes of tags that commands wait for and that have changed.
+    pub async fn changed_tags(&self) -> Vec<u64> {
+        self.has_changed.notified().await;
+        mem::take(&mut self.changed.lock())
+    }
+}
+
+/// When each range has to be asked for tasks next. Asking too early does no harm.
+#[derive(Default)]
+pub struct Schedule {
+    due: Mutex<BTreeMap<PartitionId, u64>>,
+    has_advanced: Notify,
+}
+
+impl Schedule {
+    /// Has a range asked at this time, unless it is due earlier.
+    pub fn add(&self, range: PartitionId, due_ms: u64) {
+        let mut due = self.due.lock();
+        if due.get(&range).is_none_or(|known| due_ms < *known) {
+            due.insert(range, due_ms);
+            self.has_advanced.notify_one();
+        }
+    }
+
+    /// Removes the ranges that are due, and says when the next is. Busy ranges do not count.
+    pub fn take_due(
+        &self,
+        now_ms: u64,
+        is_busy: impl Fn(&PartitionId) -> bool,
+    ) -> (Vec<PartitionId>, Option<u64>) {
+        let mut due = self.due.lock();
+        let taken = due.extract_if(.., |range, due_ms| *due_ms <= now_ms && !is_busy(range));
+        let taken = taken.map(|(range, _)| range).collect();
+        let idle = due.iter().filter(|(range, _)| !is_busy(range));
+        (taken, idle.map(|(_, due_ms)| *due_ms).min())
+    }
+
+    /// Waits until some range has become due earlier than it was.
+    pub async fn advanced(&self) {
+        self.has_advanced.notified().await;
+    }
+}

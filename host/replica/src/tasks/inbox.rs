@@ -1,0 +1,102 @@
+//! How a strong receiver applies each message once.
+//!
+//! A sender offers the messages of a queue one at a time, with rising numbers. So the receiver only
+//! has to remember the last attempt that it ran, which it stores in that command's own commit.
+
+use std::cmp::Ordering;
+
+use bincode::{Decode, Encode};
+use vnode_ring::strong::{decode, encode};
+use vnode_store::RowKey;
+
+use crate::internal::PREFIX;
+use crate::{Replica, ReplicaError};
+
+/// Names one attempt to deliver a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Ticket {
+    /// A digest of the sending service, tag and queue.
+    pub stream: u64,
+    /// See [`TaskId::seq`](super::TaskId::seq).
+    pub seq: u64,
+    /// See [`TaskId::nonce`](super::TaskId::nonce).
+    pub nonce: u64,
+    /// The number of earlier attempts.
+    pub attempt: u32,
+}
+
+/// The command was applied, or why it was rejected.
+pub type Receipt = Result<(), String>;
+
+impl Ticket {
+    fn key(&self) -> Vec<u8> {
+        [PREFIX, format!("seen:{:x}", self.stream).as_bytes()].concat()
+    }
+
+    /// The receipt for this attempt, unless it has to run. A rejection also stops earlier attempts
+    /// that arrive late, so a dead letter is never applied behind its sender's back.
+    fn after(&self, last: &Ticket, receipt: Receipt) -> Option<Receipt> {
+        match self.seq.cmp(&last.seq) {
+            Ordering::Greater => None,
+            Ordering::Equal if self.nonce == last.nonce => {
+                (receipt.is_ok() || self.attempt <= last.attempt).then_some(receipt)
+            }
+            // A late copy, whose sender no longer listens; or the sender has lost writes.
+            _ => Some(Err(
+                "the receiver has had a later message of this sender".into()
+            )),
+        }
+    }
+}
+
+impl Replica {
+    /// The receipt for a message to the tag with this hash, unless its command has to run.
+    pub fn earlier_receipt(
+        &mut self,
+        hash: u64,
+        ticket: &Ticket,
+    ) -> Result<Option<Receipt>, ReplicaError> {
+        let key = &ticket.key();
+        let last = self.get_internal(RowKey { hash, key })?.and_then(decode);
+        Ok(last.and_then(|(last, receipt)| ticket.after(&last, receipt)))
+    }
+
+    /// Stages what became of an attempt. A causal replica remembers nothing.
+    pub fn stage_receipt(
+        &mut self,
+        (hash, ticket): (u64, &Ticket),
+        receipt: &Receipt,
+        now_ms: u64,
+    ) -> Result<(), ReplicaError> {
+        if self.log.is_none() {
+            return Ok(());
+        }
+        let (key, value) = (&ticket.key(), encode(&(ticket, receipt)));
+        self.update_internal(RowKey { hash, key }, Some(&value), now_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_attempt_runs_only_after_an_earlier_message_or_an_earlier_rejection() {
+        let ticket = |seq, nonce, attempt| Ticket {
+            stream: 1,
+            seq,
+            nonce,
+            attempt,
+        };
+        let (last, no) = (ticket(5, 9, 1), || Err("no".to_owned()));
+        assert_eq!(ticket(6, 8, 0).after(&last, Ok(())), None);
+        assert_eq!(ticket(5, 9, 2).after(&last, no()), None);
+        assert_eq!(ticket(5, 9, 2).after(&last, Ok(())), Some(Ok(())));
+        for attempt in [0, 1] {
+            assert_eq!(ticket(5, 9, attempt).after(&last, no()), Some(no()));
+        }
+        for other in [ticket(4, 9, 3), ticket(5, 8, 3)] {
+            assert!(matches!(other.after(&last, Ok(())), Some(Err(_))));
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! Finds the tasks that are due, without reading rows that are not.
+//!
+//! Only a replica that is asked for the tasks of a range indexes them. It scans the range once, and
+//! follows every commit from then on.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+use vnode_ring::{PartitionId, RingSize};
+use vnode_store::{Batch, Page, Scan};
+
+use super::queues::{Queues, Turn};
+use super::{Agenda, Kind, StoredTask, TaskId, read};
+use crate::{Replica, ReplicaError, cursor};
+
+/// The limits of one step of a scan.
+const STEP_ROWS: usize = 2048;
+const STEP_BYTES: usize = 1024 * 1024;
+/// The limits of one [`Listing`].
+const LISTED_MAX: usize = 64;
+const LISTED_BYTES_MAX: usize = 1024 * 1024;
+
+/// Some tasks of a range.
+#[derive(Debug, Default, Encode, Decode)]
+pub struct Listing {
+    /// The tasks.
+    pub tasks: Vec<StoredTask>,
+    /// When to ask for more; `None` if there are none.
+    pub more_at_ms: Option<u64>,
+}
+
+#[derive(Default)]
+pub(crate) struct Index {
+    pub(crate) agenda: Arc<Agenda>,
+    ranges: BTreeMap<PartitionId, RangeIndex>,
+}
+
+#[derive(Default)]
+struct RangeIndex {
+    queues: Queues,
+    /// The cursor of the scan.
+    reached: Vec<u8>,
+    /// Until then a queue may lack its first task, so nothing may run.
+    is_complete: bool,
+}
+
+fn turn_of(key: &[u8], object: Option<&[u8]>) -> Turn {
+    match object.and_then(|object| read(key, object)) {
+        Some(task) => task.due_ms.map_or(Turn::Dead, Turn::At),
+        None => Turn::Gone,
+    }
+}
+
+impl Index {
+    /// Follows a batch that has been applied.
+    pub(crate) fn note_batch(&mut self, ring_size: RingSize, batch: &Batch) {
+        for change in batch.changes() {
+            let Some(id) = TaskId::of_row(change.row) else {
+                continue;
+            };
+            let (range, turn) = (
+                ring_size.range_of(id.hash),
+                turn_of(change.row.key, change.object),
+            );
+            let due_ms = match (self.ranges.get_mut(&range), turn) {
+                (Some(RangeIndex { queues, .. }), _) => {
+                    queues.set(id, turn);
+                    self.agenda.set_backlog(range, queues.backlog());
+                    queues.next(id.kind).map(|(due_ms, _)| due_ms)
+                }
+                (None, Turn::At(_)) => Some(0),
+                (None, Turn::Dead | Turn::Gone) => None,
+            };
+            if let Some(due_ms) = due_ms {
+                self.agenda.of(id.kind).add(range, due_ms);
+            }
+        }
+    }
+
+    /// Forgets all tasks, after rows were dropped without a batch.
+    pub(crate) fn clear(&mut self) {
+        self.ranges.clear();
+    }
+
+    /// Exchanges what is known of the rows, along with those.
+    pub(crate) fn swap(&mut self, other: &mut Index) {
+        std::mem::swap(&mut self.ranges, &mut other.ranges);
+    }
+}
+
+impl Replica {
+    /// Reports the tasks of later writes to `agenda`.
+    pub fn report_tasks_to(&mut self, agenda: Arc<Agenda>) {
+        self.tasks.agenda = agenda;
+    }
+
+    /// The number of tasks in a tag's queue, dead letters included, as far as they are indexed.
+    pub fn queue_len(&self, hash: u64, kind: Kind, queue: u64) -> usize {
+        let index = self.tasks.ranges.get(&self.ring_size.range_of(hash));
+        let id = TaskId {
+            hash,
+            kind,
+            queue,
+            seq: 0,
+            nonce: 0,
+        };
+        index.map_or(0, |index| index.queues.len_of(id))
+    }
+
+    /// The next tasks that may run at `now_ms`. Unless they change, they are not offered again
+    /// before `lease_ms` have passed.
+    pub fn take_tasks(
+        &mut self,
+        (range, kind): (PartitionId, Kind),
+        now_ms: u64,
+        lease_ms: u64,
+    ) -> Result<Listing, ReplicaError> {
+        let leased = Turn::At(now_ms.saturating_add(lease_ms));
+        let lease = |queues: &mut Queues, id| queues.set(id, leased);
+        self.list(range, now_ms, |queues| queues.next(kind), lease)
+    }
+
+    /// The next dead letters, in the order of their ids.
+    pub fn dead_letters(
+        &mut self,
+        range: PartitionId,
+        after: Option<TaskId>,
+    ) -> Result<Listing, ReplicaError> {
+        let after = std::cell::Cell::new(after);
+        let next = |queues: &Queues| Some((0, queues.dead_after(after.get()).next()?));
+        self.list(range, 0, next, |_, id| after.set(Some(id)))
+    }
+
+    /// Reads the tasks that `next` names, as long as they are due. `pass` moves on from each.
+    fn list(
+        &mut self,
+        range: PartitionId,
+        now_ms: u64,
+        next: impl Fn(&Queues) -> Option<(u64, TaskId)>,
+        pass: impl Fn(&mut Queues, TaskId),
+    ) -> Result<Listing, ReplicaError> {
+        let (mut tasks, mut bytes) = (Vec::new(), 0);
+        let more_at_ms = loop {
+            let Some(queues) = self.complete_index(range)? else {
+                break Some(0);
+            };
+            let is_full = tasks.len() >= LISTED_MAX || bytes > LISTED_BYTES_MAX;
+            let id = match next(queues) {
+                Some((due_ms, id)) if due_ms <= now_ms && !is_full => id,
+                later => break later.map(|(due_ms, _)| due_ms),
+            };
+            pass(queues, id);
+            if let Some((task, size)) = self.stored_task(id)? {
+                tasks.push(task);
+                bytes += size;
+            }
+        };
+        Ok(Listing { tasks, more_at_ms })
+    }
+
+    /// The index of a range, if one more step of its scan completes it.
+    fn complete_index(&mut self, range: PartitionId) -> Result<Option<&mut Queues>, ReplicaError> {
+        let index = self.tasks.ranges.entry(range).or_default();
+        if !index.is_complete {
+            let ((first, to_hash), from) =
+                (self.ring_size.hash_range(range), index.reached.clone());
+            let scan = Scan {
+                from: cursor::resume(&from, first),
+                to_hash,
+                max_rows: STEP_ROWS,
+                max_bytes: STEP_BYTES,
+            };
+            let page = self.store.scan(&scan, &mut |row, object| {
+                index.reached = cursor::encode(row.hash, row.key);
+                if let Some(id) = TaskId::of_row(row) {
+                    index.queues.set(id, turn_of(row.key, Some(object)));
+                }
+                ControlFlow::Continue(())
+            })?;
+            index.is_complete = page == Page::Last;
+            self.tasks.agenda.set_backlog(range, index.queues.backlog());
+        }
+        Ok(index.is_complete.then_some(&mut index.queues))
+    }
+}

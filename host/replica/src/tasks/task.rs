@@ -1,0 +1,323 @@
+//! What a task is, and how its row is named and encoded. Field and variant order is stored format.
+
+use std::fmt;
+
+use bincode::{Decode, Encode};
+use vnode_ring::HashId;
+use vnode_store::RowKey;
+
+use crate::internal::PREFIX;
+
+const TASK_PREFIX: &[u8] = b"task:";
+/// The delay after the first failure. It doubles with each further one.
+const BACKOFF_FIRST_MS: u64 = 100;
+const BACKOFF_MAX_MS: u64 = 60_000;
+/// The longest delay while the cluster, and not the task, is at fault.
+const OUTAGE_BACKOFF_MAX_MS: u64 = 2_000;
+
+/// The kinds of tasks. Each is dispatched on its own, so that a backlog of one delays no other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub enum Kind {
+    /// A command of the same tag.
+    Timer,
+    /// A command of any tag or service.
+    Message,
+    /// An HTTP request.
+    Http,
+}
+
+impl Kind {
+    /// All kinds, in order.
+    pub const ALL: [Kind; 3] = [Kind::Timer, Kind::Message, Kind::Http];
+
+    /// Its name in metrics and listings.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Timer => "timer",
+            Kind::Message => "message",
+            Kind::Http => "http",
+        }
+    }
+}
+
+/// Names a task. The tasks of one queue sort in the order in which they must run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct TaskId {
+    /// The hash of the tag that owns it.
+    pub hash: u64,
+    /// Its kind.
+    pub kind: Kind,
+    /// A digest of its receiver. A timer is alone in its queue.
+    pub queue: u64,
+    /// Rises with each message of the tag.
+    pub seq: u64,
+    /// Tells apart messages that two causal coordinators gave one `seq`.
+    pub nonce: u64,
+}
+
+impl TaskId {
+    /// The id of a tag's timer.
+    pub fn of_timer(hash: u64, name: &[u8]) -> TaskId {
+        TaskId {
+            hash,
+            kind: Kind::Timer,
+            queue: digest(b"timer", name),
+            seq: 0,
+            nonce: digest(b"nonce", name),
+        }
+    }
+
+    /// The lowest and the highest id in its queue.
+    pub(super) fn queue_bounds(self) -> std::ops::RangeInclusive<TaskId> {
+        let at = |seq| TaskId {
+            seq,
+            nonce: seq,
+            ..self
+        };
+        at(0)..=at(u64::MAX)
+    }
+
+    /// The key of its row. It has no braces, so no guest's key can be the same row.
+    pub(super) fn key(self) -> Vec<u8> {
+        [PREFIX, TASK_PREFIX, self.to_string().as_bytes()].concat()
+    }
+
+    /// The task that a row holds, if any.
+    #[inline]
+    pub(super) fn of_row(row: RowKey<'_>) -> Option<TaskId> {
+        let text = row.key.strip_prefix(PREFIX)?.strip_prefix(TASK_PREFIX)?;
+        TaskId::parse(std::str::from_utf8(text).ok()?).filter(|id| id.hash == row.hash)
+    }
+
+    /// Reads the form that operators see.
+    pub fn parse(text: &str) -> Option<TaskId> {
+        let mut fields = text.split('-').map(|hex| u64::from_str_radix(hex, 16).ok());
+        let id = TaskId {
+            hash: fields.next()??,
+            kind: *Kind::ALL.get(usize::try_from(fields.next()??).ok()?)?,
+            queue: fields.next()??,
+            seq: fields.next()??,
+            nonce: fields.next()??,
+        };
+        fields.next().is_none().then_some(id)
+    }
+}
+
+impl fmt::Display for TaskId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (hash, kind, queue) = (self.hash, self.kind as u8, self.queue);
+        write!(
+            f,
+            "{hash:x}-{kind}-{queue:x}-{:x}-{:x}",
+            self.seq, self.nonce
+        )
+    }
+}
+
+/// 64 bits of a cryptographic hash, since clients choose what goes in.
+pub fn digest(domain: &[u8], bytes: &[u8]) -> u64 {
+    HashId::EtfSha1.hash(domain, bytes).prefix()
+}
+
+/// A command to run later.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Invocation {
+    /// Its name in the descriptor.
+    pub command: String,
+    /// The arguments after the name.
+    pub args: Vec<Vec<u8>>,
+}
+
+/// An HTTP request of a guest.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[allow(missing_docs, reason = "the fields are those of HTTP")]
+pub struct HttpRequest {
+    pub method: String,
+    pub url: String,
+    pub headers: Vec<(String, String)>,
+    pub body: Vec<u8>,
+}
+
+/// What a task does.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Action {
+    /// Runs a command of the owning tag.
+    Timer {
+        /// Unique within the tag.
+        name: Vec<u8>,
+        /// When it is to run, whatever retries have done to [`Task::due_ms`].
+        at_ms: u64,
+        /// Its period, if it repeats.
+        every_ms: Option<u64>,
+        /// The command.
+        run: Invocation,
+    },
+    /// Runs a command whose first argument is its key.
+    Message {
+        /// The receiving service.
+        service: String,
+        /// The command.
+        run: Invocation,
+    },
+    /// Makes a request.
+    Http {
+        /// The request.
+        request: HttpRequest,
+        /// A command of the owning tag, which gets the status and the body.
+        on_response: Option<Invocation>,
+    },
+}
+
+impl Action {
+    /// The kind of its task.
+    pub fn kind(&self) -> Kind {
+        match self {
+            Action::Timer { .. } => Kind::Timer,
+            Action::Message { .. } => Kind::Message,
+            Action::Http { .. } => Kind::Http,
+        }
+    }
+
+    /// The command that it runs in the end, if any.
+    pub fn invocation(&self) -> Option<&Invocation> {
+        match self {
+            Action::Timer { run, .. } | Action::Message { run, .. } => Some(run),
+            Action::Http { on_response, .. } => on_response.as_ref(),
+        }
+    }
+}
+
+/// The value of a task's row.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Task {
+    /// When to try it next; `None` for a dead letter.
+    pub due_ms: Option<u64>,
+    /// Failed attempts, whatever the cause.
+    pub attempts: u32,
+    /// Those in which the task itself was at fault.
+    pub rejections: u32,
+    /// Why the last attempt failed.
+    pub error: String,
+    /// A strong service numbered it, so no other message of its tag has its `seq`.
+    pub is_sequenced: bool,
+    /// What it does.
+    pub action: Action,
+}
+
+impl Task {
+    pub(super) fn new(action: Action, is_sequenced: bool) -> Task {
+        let due_ms = match action {
+            Action::Timer { at_ms, .. } => at_ms,
+            // Not the present, or a successor with a slower clock would hold it back.
+            Action::Message { .. } | Action::Http { .. } => 0,
+        };
+        Task {
+            due_ms: Some(due_ms),
+            attempts: 0,
+            rejections: 0,
+            error: String::new(),
+            is_sequenced,
+            action,
+        }
+    }
+
+    /// What is left of it after a success: the next run of a repeating timer. Runs that were missed
+    /// are skipped.
+    pub(super) fn succeeded(mut self, now_ms: u64) -> Option<Task> {
+        let Action::Timer {
+            at_ms,
+            every_ms: Some(every_ms),
+            ..
+        } = &mut self.action
+        else {
+            return None;
+        };
+        let periods = now_ms.saturating_sub(*at_ms).checked_div(*every_ms)? + 1;
+        *at_ms = at_ms.saturating_add(periods.saturating_mul(*every_ms));
+        Some(Task::new(self.action, self.is_sequenced))
+    }
+
+    /// The task after a failed attempt. With `rejections_max` the task was at fault, and becomes a
+    /// dead letter at that count.
+    pub(super) fn failed(
+        mut self,
+        error: String,
+        rejections_max: Option<u32>,
+        now_ms: u64,
+    ) -> Task {
+        let backoff = |earlier: u32, most: u64| (BACKOFF_FIRST_MS << earlier.min(16)).min(most);
+        let delay_ms = match rejections_max {
+            None => Some(backoff(self.attempts, OUTAGE_BACKOFF_MAX_MS)),
+            Some(most) => {
+                self.rejections += 1;
+                (self.rejections < most).then(|| backoff(self.rejections - 1, BACKOFF_MAX_MS))
+            }
+        };
+        self.attempts = self.attempts.saturating_add(1);
+        self.due_ms = delay_ms.map(|delay_ms| now_ms.saturating_add(delay_ms));
+        Task { error, ..self }
+    }
+}
+
+/// A message for subscribers.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Publication {
+    /// Its channel.
+    pub channel: Vec<u8>,
+    /// Its content.
+    pub message: Vec<u8>,
+}
+
+/// What a command asks for besides its writes.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Deferred {
+    /// A new task, in this queue unless it is a timer.
+    Add(u64, Action),
+    /// The removal of the timer with this name.
+    Cancel(Vec<u8>),
+    /// A publication.
+    Publish(Publication),
+}
+
+impl fmt::Display for Invocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.command.escape_debug())?;
+        let mut args = self.args.iter();
+        args.try_for_each(|arg| write!(f, " {}", arg.escape_ascii()))
+    }
+}
+
+/// Without the headers and the body of a request, which may hold secrets.
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Action::Timer {
+                name,
+                at_ms,
+                every_ms,
+                run,
+            } => {
+                write!(f, "timer {} at {at_ms}", name.escape_ascii())?;
+                every_ms
+                    .iter()
+                    .try_for_each(|ms| write!(f, " every {ms} ms"))?;
+                write!(f, ": {run}")
+            }
+            Action::Message { service, run } => write!(f, "message to {service}: {run}"),
+            Action::Http { request, .. } => write!(f, "{} {}", request.method, request.url),
+        }
+    }
+}
+
+impl fmt::Display for Deferred {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Deferred::Add(_, action) => action.fmt(f),
+            Deferred::Cancel(name) => write!(f, "cancels timer {}", name.escape_ascii()),
+            Deferred::Publish(Publication { channel, message }) => {
+                let (channel, message) = (channel.escape_ascii(), message.escape_ascii());
+                write!(f, "publishes to {channel}: {message}")
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Reports the next change of a tag for which a command waits.
+
+use std::collections::BTreeSet;
+
+use vnode_store::Batch;
+
+use crate::Replica;
+use crate::tasks::Agenda;
+
+/// With more tags, all are reported. Those that are still awaited come back.
+const WATCHED_MAX: usize = 64 * 1024;
+
+/// The hashes of the awaited tags.
+#[derive(Default)]
+pub(crate) struct Watched(BTreeSet<u64>);
+
+impl Watched {
+    /// Follows a batch that has been applied. The host's own rows do not count.
+    #[inline]
+    pub(crate) fn note_batch(&mut self, batch: &Batch, agenda: &Agenda) {
+        if self.0.is_empty() {
+            return;
+        }
+        for row in batch.changes().map(|change| change.row) {
+            if !crate::is_internal_key(row.key) && self.0.remove(&row.hash) {
+                agenda.note_changed(row.hash);
+            }
+        }
+    }
+}
+
+impl Replica {
+    /// Has the next change of the tag with this hash reported to the agenda, once.
+    pub fn watch(&mut self, hash: u64) {
+        if self.is_dry_run() {
+            return;
+        }
+        if self.watched.0.len() >= WATCHED_MAX {
+            let all = std::mem::take(&mut self.watched.0).into_iter();
+            all.for_each(|hash| self.tasks.agenda.note_changed(hash));
+        }
+        self.watched.0.insert(hash);
+    }
+}

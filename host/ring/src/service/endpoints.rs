@@ -1,0 +1,116 @@
+//! The HTTP endpoints that an operator allows a service to call.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+/// The limits on a service's endpoints. Every map carries them.
+const ENDPOINTS_MAX: usize = 32;
+const PREFIX_BYTES_MAX: usize = 512;
+
+/// URL prefixes, without a final slash. A service starts with none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Endpoints(BTreeSet<String>);
+
+impl Endpoints {
+    /// Allows the URLs under a prefix, or no longer.
+    ///
+    /// # Errors
+    /// Says what is wrong with the prefix.
+    pub fn set(&mut self, prefix: &str, is_allowed: bool) -> Result<(), String> {
+        let prefix = prefix.trim_end_matches('/');
+        if !is_allowed {
+            return match self.0.remove(prefix) {
+                true => Ok(()),
+                false => Err(format!("{prefix:.128} is not among the allowed endpoints")),
+            };
+        }
+        let rest = prefix.strip_prefix("http://");
+        let rest = rest.or(prefix.strip_prefix("https://"));
+        let is_prefix = rest.is_some_and(|rest| {
+            !rest.starts_with(['/', ':']) && !rest.contains(['@', '?', '*']) && is_plain(rest)
+        });
+        if !is_prefix || prefix.len() > PREFIX_BYTES_MAX {
+            return Err(format!(
+                "{prefix:.128} is not an endpoint; write http[s]://HOST[:PORT][/PATH] in up to \
+                 {PREFIX_BYTES_MAX} bytes, without user, query or wildcards"
+            ));
+        }
+        if self.0.len() >= ENDPOINTS_MAX && !self.0.contains(prefix) {
+            return Err(format!("a service has at most {ENDPOINTS_MAX} endpoints"));
+        }
+        self.0.insert(prefix.to_owned());
+        Ok(())
+    }
+
+    /// Whether a URL is one of the prefixes or lies under one.
+    #[must_use]
+    pub fn allows(&self, url: &str) -> bool {
+        let mut rests = self.iter().filter_map(|prefix| url.strip_prefix(prefix));
+        is_plain(url) && rests.any(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
+    }
+
+    /// The prefixes, in order.
+    pub fn iter(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(String::as_str)
+    }
+}
+
+/// Whether a URL has nothing by which a server could leave the path that it appears to name.
+fn is_plain(url: &str) -> bool {
+    let path = url.split('?').next().unwrap_or(url).to_ascii_lowercase();
+    let escapes = ["/..", "%2e", "%2f", "%5c", "%25"];
+    url.bytes()
+        .all(|byte| byte.is_ascii_graphic() && !b"\\#".contains(&byte))
+        && !escapes.iter().any(|escape| path.contains(escape))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_ends_at_a_whole_host_or_segment() {
+        let mut endpoints = Endpoints::default();
+        assert!(!endpoints.allows("http://a.test/"));
+        endpoints.set("http://a.test/", true).unwrap();
+        endpoints.set("https://b.test:8443/v1", true).unwrap();
+        for url in [
+            "http://a.test",
+            "http://a.test/x?y=%2f",
+            "https://b.test:8443/v1/z",
+        ] {
+            assert!(endpoints.allows(url), "{url}");
+        }
+        for url in [
+            "http://a.test.other.test/",
+            "http://a.test@other.test/",
+            "http://a.test:81/",
+            "https://a.test/",
+            "http://a.test/x y",
+            "https://b.test:8443/v10",
+            "https://b.test:8443/v1/../admin",
+            "https://b.test:8443/v1/%2E%2e/admin",
+            "https://b.test:8443/v1/..\\admin",
+        ] {
+            assert!(!endpoints.allows(url), "{url}");
+        }
+        endpoints.set("http://a.test", false).unwrap();
+        assert!(!endpoints.allows("http://a.test/"));
+    }
+
+    #[test]
+    fn what_is_no_prefix_is_refused() {
+        for prefix in [
+            "",
+            "http://",
+            "a.test",
+            "ftp://a.test",
+            "http://u@a.test",
+            "http://*.test",
+        ] {
+            assert!(Endpoints::default().set(prefix, true).is_err(), "{prefix}");
+        }
+        assert!(Endpoints::default().set("http://a.test", false).is_err());
+    }
+}

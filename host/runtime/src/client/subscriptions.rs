@@ -1,0 +1,130 @@
+//! `SUBSCRIBE`, `PSUBSCRIBE` and their opposites, and the messages that follow, as in Redis.
+
+use std::rc::Rc;
+
+use vnode::args::CommandArgs;
+use vnode_protocol::resp::codec::Words;
+use vnode_protocol::resp::{Protocol, write};
+
+use crate::client::Task;
+use crate::pubsub::{Received, Subscription, Topic};
+
+/// What a RESP2 client may send while it subscribes, since it could not tell replies from messages.
+const ALLOWED: [&str; 6] = [
+    "subscribe",
+    "psubscribe",
+    "unsubscribe",
+    "punsubscribe",
+    "quit",
+    "reset",
+];
+
+impl Task {
+    /// The client's subscription, while it has any topic.
+    pub(super) fn subscription(&self) -> Option<Rc<Subscription>> {
+        self.subscription.borrow().clone()
+    }
+
+    /// Answers a subscriber's command if its subscription changes what that does.
+    pub(super) fn intercept(&self, words: Words<'_>) -> bool {
+        let name = String::from_utf8_lossy(words.get(0).unwrap_or_default()).to_lowercase();
+        if name == "reset" {
+            self.subscription.take();
+        }
+        let mut state = self.connection.state.borrow_mut();
+        if state.session.protocol() == Protocol::Resp3 || ALLOWED.contains(&name.as_str()) {
+            return false;
+        }
+        state.reply(|out| match name.as_str() {
+            "ping" => {
+                write::array(out, 2);
+                write::bulk(out, b"pong");
+                write::bulk(out, words.get(1).unwrap_or_default());
+            }
+            _ => {
+                let why = format!(
+                    "Can't execute '{name:.64}': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT \
+                     / RESET are allowed in this context"
+                );
+                write::error(out, "ERR", &why);
+            }
+        });
+        true
+    }
+
+    /// Runs one of the four commands, which confirm each topic separately.
+    pub(super) fn change_subscription(&self, words: &CommandArgs) {
+        let name = words.get(0).to_ascii_lowercase();
+        let (is_pattern, adds) = (name.starts_with(b"p"), !name.ends_with(b"unsubscribe"));
+        let subscription = self.subscription();
+        let subscription = subscription.unwrap_or_else(|| Subscription::new(&self.runtime).into());
+        let topic = |name: &[u8]| match is_pattern {
+            true => Topic::Pattern(name.into()),
+            false => Topic::Channel(name.into()),
+        };
+        let mut topics: Vec<_> = words.args().map(topic).collect();
+        if topics.is_empty() {
+            topics = subscription.topics();
+            topics.retain(|topic| matches!(topic, Topic::Pattern(_)) == is_pattern);
+        }
+        let mut state = self.connection.state.borrow_mut();
+        let protocol = state.session.protocol();
+        let confirm = |out: &mut Vec<u8>, topic: Option<&Topic>| {
+            write::push(out, 3, protocol);
+            write::bulk(out, &name);
+            match topic {
+                Some(topic) => write::bulk(out, topic.name()),
+                None => write::nil(out, protocol),
+            }
+            write::count(out, subscription.count());
+        };
+        if topics.is_empty() {
+            state.reply(|out| confirm(out, None));
+        }
+        for topic in &topics {
+            if !adds {
+                subscription.remove(topic);
+            } else if let Err(why) = subscription.add(topic) {
+                state.reply(|out| write::error(out, "TOOBIG", &why));
+                break;
+            }
+            state.reply(|out| confirm(out, Some(topic)));
+        }
+        let is_subscribed = subscription.count() > 0;
+        self.subscription
+            .replace(is_subscribed.then_some(subscription));
+    }
+
+    /// Waits for publications and writes them. It never returns without a subscription.
+    pub(super) async fn forward_publications(&self) {
+        let Some(subscription) = self.subscription() else {
+            return std::future::pending().await;
+        };
+        let has_room = self.connection.state.borrow().blocked_since.is_none();
+        let batch = subscription.receive(has_room).await;
+        let mut state = self.connection.state.borrow_mut();
+        let protocol = state.session.protocol();
+        match batch {
+            Some(batch) => state.reply(|out| batch.iter().for_each(|one| push(out, one, protocol))),
+            None => state.drop_replies(),
+        }
+        drop(state);
+        // At once, so that a client that reads nothing is noticed before the next batch.
+        self.connection.flush();
+        self.finish_batch();
+    }
+}
+
+fn push(out: &mut Vec<u8>, received: &Received, protocol: Protocol) {
+    let head: &[&[u8]] = match &received.topic {
+        Topic::Channel(_) => &[b"message"],
+        Topic::Pattern(pattern) => &[b"pmessage", pattern],
+    };
+    write::push(out, head.len() + 2, protocol);
+    for word in head
+        .iter()
+        .chain([&&*received.channel, &&*received.message])
+    {
+        write::bulk(out, word);
+    }
+}

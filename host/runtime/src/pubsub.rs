@@ -1,0 +1,184 @@
+//! Takes what commands publish to the subscribers of all nodes, and wakes the commands that wait.
+//!
+//! Nothing here is stored or acknowledged: a publication arrives at most once. Those of one tag
+//! keep their order while the tag keeps its leader.
+//!
+//! - `subscription` is one client's topics, and `queue` what waits for a client or a peer.
+//! - [`relay`] sends each notice to every other node.
+
+mod queue;
+pub mod relay;
+mod subscription;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use vnode_protocol::resp::glob;
+use vnode_replica::tasks::Publication;
+use vnode_ring::NodeName;
+
+use self::queue::Queue;
+pub use self::subscription::{Received, Subscription, Topic};
+
+/// What one node tells all others. Variant order is wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Notice {
+    /// A channel and a message.
+    Published(Arc<[u8]>, Arc<[u8]>),
+    /// The tag with this hash has changed, and some command may wait for that.
+    Changed(u64),
+}
+
+/// The subscribers of each topic, by their numbers.
+type Subscribers = BTreeMap<Topic, BTreeMap<u64, Arc<Queue<Received>>>>;
+
+/// This node's subscribers and waiting commands.
+#[derive(Default)]
+pub struct PubSub {
+    subscribers: RwLock<Subscribers>,
+    waiters: Mutex<BTreeMap<u64, watch::Sender<()>>>,
+    peers: RwLock<BTreeMap<NodeName, Arc<Queue<Notice>>>>,
+    subscriptions: AtomicU64,
+    published: AtomicU64,
+    dropped_subscribers: AtomicU64,
+    lost_notices: AtomicU64,
+}
+
+/// What the metrics show.
+#[derive(Clone, Copy, Debug)]
+pub struct Figures {
+    /// Publications of commands that ran on this node.
+    pub published: u64,
+    /// Notices that a node which was up may have missed.
+    pub lost_notices: u64,
+    /// Subscribers that were dropped because they were too slow.
+    pub dropped_subscribers: u64,
+    /// The channels and patterns of all subscribers.
+    pub subscriptions: u64,
+    /// Commands that wait.
+    pub waiting: u64,
+}
+
+impl PubSub {
+    /// Sends the publications of a committed command.
+    pub(crate) fn publish(&self, publications: Box<[Publication]>) {
+        for Publication { channel, message } in publications {
+            self.published.fetch_add(1, Ordering::Relaxed);
+            self.broadcast(Notice::Published(channel.into(), message.into()));
+        }
+    }
+
+    pub(crate) fn announce_changes(&self, hashes: &[u64]) {
+        let notices = hashes.iter().copied().map(Notice::Changed);
+        notices.for_each(|notice| self.broadcast(notice));
+    }
+
+    fn broadcast(&self, notice: Notice) {
+        for peer in self.peers.read().values() {
+            if !peer.push(notice.clone(), notice.bytes()) {
+                self.lost_notices.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        self.deliver(&notice);
+    }
+
+    /// Gives a notice to this node's subscribers or waiters.
+    pub fn deliver(&self, notice: &Notice) {
+        let (channel, message) = match notice {
+            Notice::Published(channel, message) => (channel, message),
+            Notice::Changed(hash) => {
+                let waiters = self.waiters.lock();
+                return waiters
+                    .get(hash)
+                    .into_iter()
+                    .for_each(|tag| tag.send_replace(()));
+            }
+        };
+        let subscribers = self.subscribers.read();
+        let exact = subscribers.get_key_value(&Topic::Channel(Arc::clone(channel)));
+        let patterns = subscribers.range(Topic::Pattern(Arc::default())..);
+        let patterns = patterns.filter(|(topic, _)| glob::matches_exactly(topic.name(), channel));
+        for (topic, queues) in exact.into_iter().chain(patterns) {
+            for queue in queues.values() {
+                let received = Received {
+                    topic: topic.clone(),
+                    channel: Arc::clone(channel),
+                    message: Arc::clone(message),
+                };
+                queue.push(received, notice.bytes());
+            }
+        }
+    }
+
+    /// Follows the changes of the tag with this hash that vnodes announce.
+    pub(crate) fn watch_tag(&self, hash: u64) -> TagWatch<'_> {
+        let changes = self.waiters.lock().entry(hash).or_default().subscribe();
+        TagWatch {
+            pubsub: self,
+            hash,
+            changes,
+        }
+    }
+
+    /// The figures as they are now.
+    pub fn figures(&self) -> Figures {
+        let subscriptions: usize = self.subscribers.read().values().map(BTreeMap::len).sum();
+        let waiting: usize = self
+            .waiters
+            .lock()
+            .values()
+            .map(watch::Sender::receiver_count)
+            .sum();
+        Figures {
+            published: self.published.load(Ordering::Relaxed),
+            lost_notices: self.lost_notices.load(Ordering::Relaxed),
+            dropped_subscribers: self.dropped_subscribers.load(Ordering::Relaxed),
+            subscriptions: subscriptions as u64,
+            waiting: waiting as u64,
+        }
+    }
+}
+
+impl Notice {
+    /// About the memory that it takes in a queue.
+    fn bytes(&self) -> usize {
+        const OVERHEAD: usize = 64;
+        match self {
+            Notice::Published(channel, message) => OVERHEAD + channel.len() + message.len(),
+            Notice::Changed(_) => OVERHEAD,
+        }
+    }
+}
+
+/// One waiting command's interest in a tag.
+pub(crate) struct TagWatch<'a> {
+    pubsub: &'a PubSub,
+    hash: u64,
+    changes: watch::Receiver<()>,
+}
+
+impl TagWatch<'_> {
+    /// Waits for a change since the last call.
+    pub(crate) async fn changed(&mut self) {
+        // The sender lives as long as any receiver.
+        let _ = self.changes.changed().await;
+    }
+}
+
+impl Drop for TagWatch<'_> {
+    fn drop(&mut self) {
+        let mut waiters = self.pubsub.waiters.lock();
+        // Under the lock, so that of two that leave together one sees that it is the last.
+        drop(std::mem::replace(&mut self.changes, watch::channel(()).1));
+        if waiters
+            .get(&self.hash)
+            .is_some_and(watch::Sender::is_closed)
+        {
+            waiters.remove(&self.hash);
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! The topics of one client, and the publications that wait for it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::queue::Queue;
+use crate::Runtime;
+
+/// The limits on one client's channels and patterns.
+const TOPICS_MAX: usize = 4096;
+const NAME_BYTES_MAX: usize = 1024;
+
+/// What a client subscribes to. Channels sort before patterns.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topic {
+    /// One channel.
+    Channel(Arc<[u8]>),
+    /// The channels that match a glob pattern.
+    Pattern(Arc<[u8]>),
+}
+
+impl Topic {
+    /// The channel or the pattern.
+    pub fn name(&self) -> &[u8] {
+        match self {
+            Topic::Channel(name) | Topic::Pattern(name) => name,
+        }
+    }
+}
+
+/// A publication for one subscriber.
+pub struct Received {
+    /// Why it gets it.
+    pub topic: Topic,
+    /// Where it was published.
+    pub channel: Arc<[u8]>,
+    /// Its content.
+    pub message: Arc<[u8]>,
+}
+
+/// One client's subscription. It ends when it is dropped.
+pub struct Subscription {
+    runtime: Arc<Runtime>,
+    number: u64,
+    topics: parking_lot::Mutex<BTreeSet<Topic>>,
+    queue: Arc<Queue<Received>>,
+}
+
+impl Subscription {
+    /// A subscription to nothing yet.
+    pub fn new(runtime: &Arc<Runtime>) -> Subscription {
+        Subscription {
+            number: runtime.pubsub.subscriptions.fetch_add(1, Ordering::Relaxed),
+            runtime: Arc::clone(runtime),
+            topics: parking_lot::Mutex::default(),
+            queue: Arc::new(Queue::new()),
+        }
+    }
+
+    /// Adds a topic.
+    ///
+    /// # Errors
+    /// Names the limit that it would exceed.
+    pub fn add(&self, topic: &Topic) -> Result<(), String> {
+        let mut topics = self.topics.lock();
+        if topic.name().len() > NAME_BYTES_MAX {
+            return Err(format!(
+                "a channel or pattern has at most {NAME_BYTES_MAX} bytes"
+            ));
+        }
+        if topics.len() >= TOPICS_MAX && !topics.contains(topic) {
+            return Err(format!(
+                "a client has at most {TOPICS_MAX} subscriptions; use a pattern"
+            ));
+        }
+        topics.insert(topic.clone());
+        let mut subscribers = self.runtime.pubsub.subscribers.write();
+        let queues = subscribers.entry(topic.clone()).or_default();
+        queues.insert(self.number, Arc::clone(&self.queue));
+        Ok(())
+    }
+
+    /// Removes a topic, if it has it.
+    pub fn remove(&self, topic: &Topic) {
+        self.topics.lock().remove(topic);
+        let mut subscribers = self.runtime.pubsub.subscribers.write();
+        if let Some(queues) = subscribers.get_mut(topic) {
+            queues.remove(&self.number);
+            if queues.is_empty() {
+                subscribers.remove(topic);
+            }
+        }
+    }
+
+    /// Its topics.
+    pub fn topics(&self) -> Vec<Topic> {
+        self.topics.lock().iter().cloned().collect()
+    }
+
+    /// Their number.
+    pub fn count(&self) -> usize {
+        self.topics.lock().len()
+    }
+
+    /// Waits for the next publications, or for ever unless the client `has_room`. `None` means that
+    /// the client was too slow and has missed one, so it must be disconnected.
+    pub async fn receive(&self, has_room: bool) -> Option<Vec<Received>> {
+        tokio::select! {
+            biased;
+            () = self.queue.overflowed() => {
+                self.runtime.pubsub.dropped_subscribers.fetch_add(1, Ordering::Relaxed);
+                None
+            }
+            mut batch = self.queue.next_batch(), if has_room => {
+                let topics = self.topics.lock();
+                batch.retain(|received| topics.contains(&received.topic));
+                Some(batch)
+            }
+        }
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.topics().iter().for_each(|topic| self.remove(topic));
+    }
+}

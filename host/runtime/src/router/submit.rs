@@ -1,0 +1,67 @@
+//! Hands one request to an executor from a task, and waits for its reply.
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::request::{Consistency, ReplyTo, Request, Work};
+use vnode_ring::{PartitionId, Role};
+
+use crate::scheduler::inbox::Message;
+use crate::{PATIENCE, Runtime};
+
+/// The fields of a [`Request`] that its sender chooses.
+pub(crate) struct Submission {
+    pub(crate) service: usize,
+    pub(crate) command: usize,
+    pub(crate) work: Work,
+    pub(crate) id: u64,
+    pub(crate) range: PartitionId,
+    pub(crate) hash: u64,
+    pub(crate) words: CommandArgs,
+    pub(crate) consistency: Consistency,
+    pub(crate) is_traced: bool,
+}
+
+/// Returns the reply, which may be an error. `writes` decides how a lost one is reported.
+pub(crate) async fn submit(
+    runtime: &Runtime,
+    submission: Submission,
+    writes: bool,
+) -> Result<Vec<u8>, Failure> {
+    let (scheduler, (reply_to, reply)) = (&runtime.scheduler, oneshot::channel());
+    let executor = scheduler.executor_of(scheduler.cell(submission.service, submission.range));
+    let inbox = scheduler.inboxes().get(executor).ok_or(Failure::Draining)?;
+    let within = submission.consistency.within();
+    inbox.send(Message::Request(Box::new(Request {
+        service: u16::try_from(submission.service).unwrap_or(u16::MAX),
+        command: u16::try_from(submission.command).unwrap_or(u16::MAX),
+        partition: submission.range,
+        range: submission.range,
+        hash: submission.hash,
+        words: submission.words,
+        now_ms: runtime.clock.now_ms(),
+        id: submission.id,
+        alone: false,
+        role: Role::Primary,
+        work: submission.work,
+        consistency: submission.consistency,
+        trace: submission.is_traced.then(Box::default),
+        tries: 0,
+        arrived: Instant::now(),
+        reply_to: ReplyTo::Task(reply_to),
+    })));
+    // The vnode's own node gives up first, and can explain why.
+    match tokio::time::timeout(within + PATIENCE, reply).await {
+        Ok(Ok(reply)) => Ok(reply),
+        // The executor stopped with the request in hand.
+        Ok(Err(_)) if writes => Err(Failure::PeerGone {
+            node: runtime.view().me().to_string(),
+        }),
+        Ok(Err(_)) => Err(Failure::Draining),
+        Err(_) => Err(Failure::Timeout {
+            within,
+            limit: "request_timeout",
+        }),
+    }
+}

@@ -1,0 +1,55 @@
+//! Runs a command that may wait for its tag to change.
+//!
+//! The wait happens on the client's node. The vnode only remembers to announce the tag's next
+//! change, so a failover or a resize has nothing to move, and a client that leaves takes nothing.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until};
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::origin::{Origin, timeout_of_wait};
+
+use super::{reply, retry};
+use crate::Runtime;
+
+/// The command runs again after so long in any case, since an announcement can be lost.
+const RECHECK_EVERY: Duration = Duration::from_secs(5);
+/// The pause after a refusal that a failover explains.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+
+/// Calls `run` until its reply is final. `hash` is that of the command's tag.
+pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
+    runtime: &Runtime,
+    (hash, words): (u64, CommandArgs),
+    run: impl Fn(CommandArgs) -> F,
+) -> Vec<u8> {
+    let (begun, as_waiter) = (Instant::now(), Origin::Waiter.words(words.args()));
+    // Before the first run, so that no change after it is missed.
+    let (mut tag, mut views) = (runtime.pubsub.watch_tag(hash), runtime.router.views());
+    let mut timeout = None;
+    while !runtime.router.is_draining() {
+        let reply = run(as_waiter.clone()).await;
+        let pause = match timeout_of_wait(&reply) {
+            Some(ms) => {
+                timeout = Some(Duration::from_millis(ms));
+                RECHECK_EVERY
+            }
+            None if timeout.is_some() && retry::is_retried(&reply) => RETRY_AFTER,
+            None => return reply,
+        };
+        let limited = timeout.filter(|timeout| !timeout.is_zero());
+        let deadline = limited.and_then(|timeout| begun.checked_add(timeout));
+        tokio::select! {
+            biased;
+            () = sleep_until(deadline.unwrap_or(begun)), if deadline.is_some() => {
+                return run(words).await;
+            }
+            () = tag.changed() => {}
+            // The tag may have another vnode now, which knows of no waiter.
+            Ok(()) = views.changed() => {}
+            () = sleep(pause) => {}
+        }
+    }
+    reply::encode(&Failure::Draining)
+}

@@ -1,0 +1,197 @@
+//! Dispatches the timers, messages and HTTP requests of the ranges that this node leads.
+//!
+//! The dispatcher keeps nothing that matters. It takes due tasks from a vnode, tries each, and
+//! tells the vnode what happened. Whatever it drops is offered again when its lease ends, or by the
+//! range's next leader.
+//!
+//! - `attempt` tries one task, and `http` makes requests.
+//! - [`dead_letters`] lists, retries and discards the tasks that have failed too often.
+
+mod attempt;
+pub mod dead_letters;
+mod http;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::request::Work;
+use vnode::service::Service;
+use vnode::tasks::{TaskRequest, listing_of};
+pub use vnode_replica::tasks::Kind;
+use vnode_replica::tasks::{Backlog, Listing};
+use vnode_ring::service::{Mode, ServiceEvent};
+use vnode_ring::strong::encode;
+use vnode_ring::{MapEvent, PartitionId, View};
+
+use crate::Runtime;
+use crate::router::submit::{Submission, submit};
+
+/// The pause before a range that did not answer is asked again.
+const RETRY_AFTER_MS: u64 = 100;
+/// The longest sleep while a task is pending, in case the wall clock jumps.
+const SLEEP_MAX_MS: u64 = 1_000;
+
+/// How many tasks of one kind and service a node tries at once, and how long each is leased for.
+fn limits_of(kind: Kind) -> (usize, u64) {
+    match kind {
+        Kind::Timer | Kind::Message => (256, 5_000),
+        Kind::Http => (32, 60_000),
+    }
+}
+
+/// Runs a dispatcher for each service that may have tasks, for as long as the node runs.
+pub async fn dispatch(runtime: Arc<Runtime>) {
+    let (mut views, mut started) = (runtime.router.views(), BTreeSet::new());
+    let mut loops = JoinSet::new();
+    loop {
+        let view = Arc::clone(&views.borrow_and_update());
+        for service in runtime.services() {
+            let entry = view.map().services().get(service.name());
+            let mut versions = service.guest_versions().into_iter();
+            let has_tasks = entry.is_some_and(|entry| {
+                entry.has_tasks || versions.any(|version| version.guest.uses_effects())
+            });
+            if has_tasks && started.insert(service.index) {
+                let of = || (Arc::clone(&runtime), Arc::clone(service));
+                loops.spawn(record_use(of()));
+                loops.spawn(announce_changes(of()));
+                for kind in Kind::ALL {
+                    loops.spawn(dispatch_kind(of(), kind));
+                }
+            }
+        }
+        tokio::select! {
+            biased;
+            // The supervisor starts all loops again.
+            Some(Err(error)) = loops.join_next() => std::panic::resume_unwind(error.into_panic()),
+            changed = views.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// Has the map remember that a service may have tasks, since a later version may leave none.
+async fn record_use((runtime, service): (Arc<Runtime>, Arc<Service>)) {
+    let is_recorded = || {
+        let view = runtime.view();
+        let entry = view.map().services().get(service.name());
+        service.is_retired() || entry.is_some_and(|entry| entry.has_tasks)
+    };
+    while !is_recorded() {
+        let event = Box::new(ServiceEvent::UsesTasks(service.name().to_owned()));
+        drop(runtime.cluster.propose(MapEvent::Service(event)).await);
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Wakes the commands on all nodes that wait for a tag of this service.
+async fn announce_changes((runtime, service): (Arc<Runtime>, Arc<Service>)) {
+    loop {
+        let hashes = service.agenda.changed_tags().await;
+        runtime.pubsub.announce_changes(&hashes);
+    }
+}
+
+/// The ranges whose commands this node runs.
+fn led_ranges(view: &View, service: &Service) -> BTreeSet<PartitionId> {
+    let is_led = |range: &PartitionId| match service.mode() {
+        Mode::Strong => view.map().in_sync(service.name(), *range).next() == Some(view.me()),
+        Mode::Converting => false,
+        Mode::Causal => {
+            let coordinator = view.coordinator(*range, service.n());
+            coordinator.is_some_and(|holder| view.is_here(&holder))
+        }
+    };
+    let is_served = !service.is_retired() && !view.map().services().is_removed(service.name());
+    let ranges = view.ring().size().partitions().filter(|_| is_served);
+    ranges.filter(is_led).collect()
+}
+
+/// The tasks in the ranges that this node leads.
+pub fn backlog(view: &View, service: &Service) -> Backlog {
+    let ranges = led_ranges(view, service).into_iter();
+    ranges.map(|range| service.agenda.backlog(range)).sum()
+}
+
+async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: Kind) {
+    let (schedule, mut views) = (service.agenda.of(kind), runtime.router.views());
+    let permits = Arc::new(Semaphore::new(limits_of(kind).0));
+    let (mut led, mut busy, mut polls) = (BTreeSet::new(), BTreeSet::new(), JoinSet::new());
+    views.mark_changed();
+    while !runtime.router.is_draining() && !service.is_retired() {
+        let now_ms = runtime.clock.now_ms();
+        let (due, next_ms) = schedule.take_due(now_ms, |range| busy.contains(range));
+        for range in due.into_iter().filter(|range| led.contains(range)) {
+            busy.insert(range);
+            let of = (Arc::clone(&runtime), Arc::clone(&service));
+            polls.spawn(poll(of, (range, kind), Arc::clone(&permits)));
+        }
+        let pause_ms = next_ms.map(|next_ms| next_ms.saturating_sub(now_ms).min(SLEEP_MAX_MS));
+        tokio::select! {
+            biased;
+            Ok(()) = views.changed() => {
+                // A range may have had another leader in a view that was skipped.
+                led = led_ranges(&views.borrow_and_update(), &service);
+                led.iter().for_each(|range| schedule.add(*range, 0));
+            }
+            Some(polled) = polls.join_next() => match polled {
+                Ok(range) => drop(busy.remove(&range)),
+                Err(error) => std::panic::resume_unwind(error.into_panic()),
+            },
+            () = schedule.advanced() => {}
+            () = sleep(Duration::from_millis(pause_ms.unwrap_or(0))), if pause_ms.is_some() => {}
+        }
+    }
+}
+
+/// Starts an attempt for the next due tasks of a range, and schedules its next poll.
+async fn poll(
+    (runtime, service): (Arc<Runtime>, Arc<Service>),
+    (range, kind): (PartitionId, Kind),
+    permits: Arc<Semaphore>,
+) -> PartitionId {
+    let take = TaskRequest::Take(kind, limits_of(kind).1);
+    let listing = ask(&runtime, &service, range, &take).await;
+    let listing = listing.unwrap_or_else(|_| Listing {
+        tasks: Vec::new(),
+        more_at_ms: Some(runtime.clock.now_ms() + RETRY_AFTER_MS),
+    });
+    for task in listing.tasks {
+        let permit = Arc::clone(&permits).acquire_owned().await;
+        let (runtime, service) = (Arc::clone(&runtime), Arc::clone(&service));
+        tokio::spawn(async move {
+            attempt::run(&runtime, &service, task).await;
+            drop(permit);
+        });
+    }
+    if let Some(due_ms) = listing.more_at_ms {
+        service.agenda.of(kind).add(range, due_ms);
+    }
+    range
+}
+
+/// Sends a request to the vnode that runs a range's commands, on whichever node.
+async fn ask(
+    runtime: &Runtime,
+    service: &Service,
+    range: PartitionId,
+    request: &TaskRequest,
+) -> Result<Listing, Failure> {
+    let submission = Submission {
+        service: service.index.into(),
+        command: 0,
+        work: Work::Tasks,
+        id: runtime.router.next_id(),
+        range,
+        hash: 0,
+        words: CommandArgs::one(encode(request).into()),
+        consistency: service.consistency(),
+        is_traced: false,
+    };
+    listing_of(&submit(runtime, submission, false).await?)
+}

@@ -1,0 +1,170 @@
+//! One attempt to run a task, and the record of how it went.
+
+use vnode::failure::Failure;
+use vnode::origin::{Origin, receipt_of};
+use vnode::request::Work;
+use vnode::service::{Service, TaskOutcome};
+use vnode::tasks::TaskRequest;
+use vnode_protocol::descriptor::CommandKind;
+use vnode_protocol::resp::catalog::Target;
+use vnode_replica::tasks::{Action, Invocation, Settlement, StoredTask, TaskId, Ticket, digest};
+
+use super::{ask, http};
+use crate::Runtime;
+use crate::router::route::{self, Route};
+use crate::router::submit::{Submission, submit};
+
+/// The rejections that make a dead letter, unless the service says otherwise. With the backoff
+/// between them they take about three minutes.
+const ATTEMPTS_DEFAULT: u32 = 12;
+/// The part of an error that is stored with a task.
+const ERROR_CHARS_MAX: usize = 512;
+
+/// Why an attempt has not succeeded.
+enum Failed {
+    /// The task, its command or its endpoint is at fault.
+    Rejected(String),
+    /// The cluster is, so the attempt does not count.
+    Deferred(Failure),
+}
+
+impl From<Failure> for Failed {
+    fn from(failure: Failure) -> Failed {
+        Failed::Deferred(failure)
+    }
+}
+
+pub(super) async fn run(runtime: &Runtime, service: &Service, stored: StoredTask) {
+    let StoredTask { version, task } = &stored;
+    let (outcome, settlement) = match attempt(runtime, service, &stored).await {
+        Ok(settlement) => (TaskOutcome::Done, settlement),
+        Err(Failed::Deferred(failure)) => {
+            let failed = Settlement::Failed(failure.to_string(), None);
+            (TaskOutcome::Deferred, Some(failed))
+        }
+        Err(Failed::Rejected(why)) => {
+            let most = service.settings().limits.delivery_attempts;
+            let most = most.map_or(ATTEMPTS_DEFAULT, |most| most.try_into().unwrap_or(u32::MAX));
+            let why: String = why.chars().take(ERROR_CHARS_MAX).collect();
+            if task.rejections + 1 >= most {
+                let (service, id, kind) = (service.name(), version.id, version.id.kind.name());
+                tracing::warn!(service, kind, %id, why, "a task has become a dead letter");
+            }
+            (
+                TaskOutcome::Rejected,
+                Some(Settlement::Failed(why, Some(most))),
+            )
+        }
+    };
+    service.tasks.count(version.id.kind, outcome);
+    if let Some(settlement) = settlement {
+        let range = runtime.ring_size().range_of(version.id.hash);
+        // If this is lost, the task is tried again when its lease ends.
+        let settle = TaskRequest::Settle(*version, settlement);
+        drop(ask(runtime, service, range, &settle).await);
+    }
+}
+
+/// Returns what is left to record: a command of the task's own tag completes it by itself.
+async fn attempt(
+    runtime: &Runtime,
+    service: &Service,
+    StoredTask { version, task }: &StoredTask,
+) -> Result<Option<Settlement>, Failed> {
+    let (id, own) = (version.id, (Origin::Task(*version), version.id.hash));
+    match &task.action {
+        Action::Timer { run, .. } => invoke(runtime, service, run, own).await.map(|()| None),
+        Action::Message { service: to, run } => {
+            let receiver = receiver(runtime, to)?;
+            let ticket = task.is_sequenced.then(|| Ticket {
+                stream: stream_of(service, id),
+                seq: id.seq,
+                nonce: id.nonce,
+                attempt: task.attempts,
+            });
+            let key = run.args.first().map_or(&[][..], Vec::as_slice);
+            let to = (Origin::Message(ticket), receiver.placement.hash_of(key));
+            invoke(runtime, receiver, run, to).await?;
+            Ok(Some(Settlement::Succeeded))
+        }
+        Action::Http {
+            request,
+            on_response,
+        } => {
+            if !service.settings().endpoints.allows(&request.url) {
+                return Err(Failed::Rejected("the endpoint is no longer allowed".into()));
+            }
+            let key = format!("{:016x}{:016x}", stream_of(service, id), id.nonce);
+            let response = http::send(request.clone(), key).await;
+            let http::Response { status, body } = response.map_err(Failed::Rejected)?;
+            match on_response {
+                Some(run) if !http::is_transient(status) => {
+                    let mut run = run.clone();
+                    run.args.extend([status.to_string().into_bytes(), body]);
+                    invoke(runtime, service, &run, own).await.map(|()| None)
+                }
+                None if (200..300).contains(&status) => Ok(Some(Settlement::Succeeded)),
+                _ => Err(Failed::Rejected(format!("the endpoint answered {status}"))),
+            }
+        }
+    }
+}
+
+/// Names a queue in the whole cluster. A service that is purged and deployed again has other ones.
+fn stream_of(service: &Service, id: TaskId) -> u64 {
+    let queue = [id.hash, id.queue].map(u64::to_le_bytes);
+    digest(service.storage_name().as_bytes(), queue.as_flattened())
+}
+
+fn receiver<'a>(runtime: &'a Runtime, name: &str) -> Result<&'a Service, Failed> {
+    let view = runtime.view();
+    let services = view.map().services();
+    let mut hosted = services.hosted().into_iter().map(|(known, _)| known);
+    if !hosted.any(|known| known.eq_ignore_ascii_case(name) && !services.is_removed(known)) {
+        return Err(Failed::Rejected(format!("there is no service {name}")));
+    }
+    let service = runtime.registry.service(name).map(|service| &**service);
+    service.ok_or_else(|| Failure::NotActive(format!("{name} is not loaded here yet")).into())
+}
+
+/// Runs a command, which must be a write to the tag with this hash.
+async fn invoke(
+    runtime: &Runtime,
+    service: &Service,
+    run: &Invocation,
+    (origin, hash): (Origin, u64),
+) -> Result<(), Failed> {
+    let name = format!("{}.{}", service.name(), run.command);
+    let reject = |why: &str| Failed::Rejected(format!("{name:.80} {why}"));
+    let commands = runtime.registry.command_table();
+    let Some(Target::Guest(target)) = commands.catalog().find(name.as_bytes()) else {
+        return Err(reject("does not exist"));
+    };
+    let words = origin.words(run.args.iter().map(Vec::as_slice));
+    let spec = commands.spec(target);
+    if !spec.is_some_and(|spec| spec.kind == CommandKind::Write && spec.takes(words.len())) {
+        return Err(reject("is not a write with that number of arguments"));
+    }
+    let range = match route::locate(runtime, &commands, target, &words) {
+        Ok(Route::One {
+            partition,
+            hash: found,
+        }) if found == hash => partition,
+        Err(failure) if !matches!(failure, Failure::Usage(_) | Failure::TooBig(_)) => {
+            return Err(failure.into());
+        }
+        _ => return Err(reject("has keys of another tag")),
+    };
+    let submission = Submission {
+        service: target.service,
+        command: target.command,
+        work: Work::Command,
+        id: runtime.router.next_id(),
+        range,
+        hash,
+        words,
+        consistency: runtime.registry.consistency(&commands, target),
+        is_traced: false,
+    };
+    receipt_of(&submit(runtime, submission, true).await?)?.map_err(Failed::Rejected)
+}

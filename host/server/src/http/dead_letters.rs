@@ -1,0 +1,132 @@
+//! Lists, retries and deletes the timers, messages and HTTP requests that have failed too often.
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use vnode::failure::Failure;
+use vnode_api::tasks::{DeadLetter, DeadLetters, DeadLettersQuery, Settled};
+use vnode_runtime::tasks::dead_letters::{self, Settlement, StoredTask, TaskId};
+
+use super::Node;
+use super::problem::Problem;
+use super::services::find;
+use crate::shared::Shared;
+
+const PAGE_MAX: usize = 100;
+const ACTION_CHARS_MAX: usize = 1024;
+
+/// List the dead letters of a service
+#[utoipa::path(
+    get,
+    path = "/v1/services/{service}/dead-letters",
+    tag = "services",
+    params(("service" = String, Path, description = "Name of the service"), DeadLettersQuery),
+    responses(
+        (status = 200, description = "A page of dead letters", body = DeadLetters),
+        (status = 404, description = "The service does not exist"),
+        (status = 503, description = "Some range does not answer"),
+    ),
+)]
+pub(super) async fn list_dead_letters(
+    State(node): Node,
+    Path(service): Path<String>,
+    Query(query): Query<DeadLettersQuery>,
+) -> Result<Json<DeadLetters>, Problem> {
+    let service = find(&node, &service)?;
+    let after = query.after.as_deref().map(parse_id).transpose()?;
+    let found = dead_letters::list(node.runtime(), &service, after, PAGE_MAX).await;
+    let dead_letters: Vec<_> = found.map_err(unavailable)?.iter().map(describe).collect();
+    let next = dead_letters.get(PAGE_MAX - 1).map(|last| last.id.clone());
+    Ok(Json(DeadLetters { dead_letters, next }))
+}
+
+/// Retry a dead letter
+///
+/// It gets all its attempts again. A message goes behind those that its sender has pending.
+#[utoipa::path(
+    post,
+    path = "/v1/services/{service}/dead-letters/{id}/retry",
+    tag = "services",
+    params(
+        ("service" = String, Path, description = "Name of the service"),
+        ("id" = String, Path, description = "Id of the dead letter"),
+    ),
+    responses(
+        (status = 200, description = "It is pending again", body = Settled),
+        (status = 404, description = "The service or the dead letter does not exist"),
+        (status = 503, description = "Its range does not answer"),
+    ),
+)]
+pub(super) async fn retry_dead_letter(
+    State(node): Node,
+    Path(names): Path<(String, String)>,
+) -> Result<Json<Settled>, Problem> {
+    settle(&node, names, Settlement::Revived).await
+}
+
+/// Delete a dead letter
+#[utoipa::path(
+    delete,
+    path = "/v1/services/{service}/dead-letters/{id}",
+    tag = "services",
+    params(
+        ("service" = String, Path, description = "Name of the service"),
+        ("id" = String, Path, description = "Id of the dead letter"),
+    ),
+    responses(
+        (status = 200, description = "It is gone for good", body = Settled),
+        (status = 404, description = "The service or the dead letter does not exist"),
+        (status = 503, description = "Its range does not answer"),
+    ),
+)]
+pub(super) async fn delete_dead_letter(
+    State(node): Node,
+    Path(names): Path<(String, String)>,
+) -> Result<Json<Settled>, Problem> {
+    settle(&node, names, Settlement::Discarded).await
+}
+
+async fn settle(
+    node: &Shared,
+    (service, id): (String, String),
+    settlement: Settlement,
+) -> Result<Json<Settled>, Problem> {
+    let service = find(node, &service)?;
+    let settled = dead_letters::settle(node.runtime(), &service, parse_id(&id)?, settlement).await;
+    match settled.map_err(unavailable)? {
+        true => Ok(Json(Settled { id })),
+        false => Err(unknown(&id)),
+    }
+}
+
+fn describe(StoredTask { version, task }: &StoredTask) -> DeadLetter {
+    DeadLetter {
+        id: version.id.to_string(),
+        kind: version.id.kind.name().into(),
+        action: task
+            .action
+            .to_string()
+            .chars()
+            .take(ACTION_CHARS_MAX)
+            .collect(),
+        attempts: task.attempts,
+        error: task.error.clone(),
+    }
+}
+
+fn parse_id(id: &str) -> Result<TaskId, Problem> {
+    TaskId::parse(id).ok_or_else(|| unknown(id))
+}
+
+fn unknown(id: &str) -> Problem {
+    Problem::new(
+        StatusCode::NOT_FOUND,
+        format!("there is no dead letter {id:.80}"),
+    )
+    .hint("`host service dead-letters SERVICE` lists them")
+}
+
+fn unavailable(failure: Failure) -> Problem {
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, failure.to_string())
+        .hint("try again; `host status` shows what is down")
+}

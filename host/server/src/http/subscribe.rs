@@ -1,0 +1,101 @@
+//! What guests publish, as server-sent events.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{RawQuery, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt;
+use tokio_stream::wrappers::ReceiverStream;
+use vnode_api::tasks::SubscribeQuery;
+use vnode_protocol::resp::value::Value;
+use vnode_runtime::Runtime;
+use vnode_runtime::pubsub::{Received, Subscription, Topic};
+
+use super::Node;
+use super::problem::Problem;
+
+/// A comment after so much silence keeps proxies from closing the stream.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+
+/// Subscribe to channels
+///
+/// The stream begins with a comment, once the subscription holds. The `data` of each event is a
+/// JSON object with `channel` and `message`. A client that falls 8 MiB behind is disconnected.
+#[utoipa::path(
+    get,
+    path = "/v1/subscribe",
+    tag = "services",
+    params(SubscribeQuery),
+    responses(
+        (
+            status = 200,
+            description = "Server-sent events",
+            body = String,
+            content_type = "text/event-stream",
+        ),
+        (status = 400, description = "No channel or pattern is given, or too many"),
+    ),
+)]
+pub(super) async fn subscribe(
+    State(node): Node,
+    RawQuery(query): RawQuery,
+) -> Result<Response, Problem> {
+    let bad = |why: String| {
+        Problem::new(StatusCode::BAD_REQUEST, why).hint("add ?channel=NAME or ?pattern=GLOB")
+    };
+    let query = serde_html_form::from_str(&query.unwrap_or_default());
+    let SubscribeQuery { channel, pattern } = query.map_err(|error| bad(error.to_string()))?;
+    let channels = channel
+        .iter()
+        .map(|name| Topic::Channel(name.as_bytes().into()));
+    let patterns = pattern
+        .iter()
+        .map(|name| Topic::Pattern(name.as_bytes().into()));
+    let subscription = Subscription::new(node.runtime());
+    for topic in channels.chain(patterns) {
+        subscription.add(&topic).map_err(bad)?;
+    }
+    if subscription.count() == 0 {
+        return Err(bad("there is nothing to subscribe to".into()));
+    }
+    let (events, stream) = mpsc::channel(1);
+    tokio::spawn(forward(Arc::clone(node.runtime()), subscription, events));
+    let body = Body::from_stream(ReceiverStream::new(stream).map(Ok::<_, Infallible>));
+    let headers = [
+        (header::CONTENT_TYPE, "text/event-stream"),
+        (header::CACHE_CONTROL, "no-cache"),
+    ];
+    Ok((headers, body).into_response())
+}
+
+/// Sends events until the client leaves or falls behind, or the node drains.
+async fn forward(runtime: Arc<Runtime>, subscription: Subscription, events: mpsc::Sender<String>) {
+    let (mut views, mut next) = (runtime.router.views(), ": subscribed\n\n".to_owned());
+    while !runtime.router.is_draining() {
+        tokio::select! {
+            batch = subscription.receive(next.is_empty()) => match batch {
+                Some(batch) => next = batch.iter().map(event).collect(),
+                None => return,
+            },
+            room = events.reserve(), if !next.is_empty() => match room {
+                Ok(room) => room.send(std::mem::take(&mut next)),
+                Err(_) => return,
+            },
+            () = tokio::time::sleep(KEEP_ALIVE), if next.is_empty() => next = ":\n\n".into(),
+            () = events.closed() => return,
+            _ = views.changed() => {}
+        }
+    }
+}
+
+fn event(received: &Received) -> String {
+    let text = |bytes: &[u8]| Value::Bulk(bytes.to_vec()).to_json();
+    let (channel, message) = (text(&received.channel), text(&received.message));
+    let data = serde_json::json!({ "channel": channel, "message": message });
+    format!("data: {data}\n\n")
+}

@@ -1,0 +1,145 @@
+//! Commands that the host runs on its own, or runs again: what marks them, and what they answer.
+//!
+//! Such a command is routed, queued and replicated like a client's. Its [`Origin`] takes the place
+//! of its name, which no vnode needs because a request also has the command's number.
+
+use bincode::{Decode, Encode};
+use vnode_protocol::resp::value::Value;
+use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_protocol::resp::write;
+use vnode_replica::tasks::{Receipt, TaskVersion, Ticket};
+use vnode_ring::strong::{decode, encode};
+use vnode_wasm::{Refusal, VnodeState};
+
+use crate::Vnode;
+use crate::args::CommandArgs;
+use crate::failure::Failure;
+use crate::request::{Replies, Request};
+
+/// No name of a command starts with this byte.
+const MARK: u8 = 0xff;
+/// The start of the reply to a command that waits. No valid simple string is like it.
+const WAITS: &[u8] = b"+\r";
+
+/// Why a command runs. Variant order is wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Origin {
+    /// A client sent it, and can keep waiting.
+    Waiter,
+    /// For a task of its own tag, which its commit completes. It answers with a [`Receipt`].
+    Task(TaskVersion),
+    /// It is a message, which may run more than once without a ticket. It answers likewise.
+    Message(Option<Ticket>),
+}
+
+impl Origin {
+    /// The words of a command with this origin.
+    pub fn words<'a>(self, args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
+        let name = [&[MARK], &*encode(&self)].concat();
+        let mut words = vec![name.as_slice()];
+        for arg in args {
+            words.push(arg);
+        }
+        CommandArgs::copy(words)
+    }
+
+    /// The origin of a command; `None` for an ordinary one.
+    #[inline]
+    pub(crate) fn of(request: &Request) -> Option<Origin> {
+        decode(request.words.get(0).strip_prefix(&[MARK])?)
+    }
+
+    /// Adds what this origin needs to the commit of a command that has succeeded, and replaces its
+    /// reply. Returns false if the command waits instead.
+    pub(crate) fn conclude(
+        self,
+        state: &mut VnodeState,
+        (hash, now_ms): (u64, u64),
+        reply: &mut Vec<u8>,
+    ) -> Result<bool, Refusal> {
+        match self {
+            Origin::Waiter => {
+                let timeout_ms = state.begin_wait();
+                if let Some(timeout_ms) = timeout_ms {
+                    *reply = [WAITS, &timeout_ms.to_le_bytes()].concat();
+                }
+                return Ok(timeout_ms.is_none());
+            }
+            Origin::Task(task) => state.complete_task(task),
+            Origin::Message(None) => {}
+            Origin::Message(Some(ticket)) => {
+                let replica = state.replica_mut();
+                replica.stage_receipt((hash, &ticket), &Ok(()), now_ms)?;
+            }
+        }
+        *reply = encode_receipt(&Ok(()));
+        Ok(true)
+    }
+}
+
+/// The timeout of a command, if its reply says that it waits.
+pub fn timeout_of_wait(reply: &[u8]) -> Option<u64> {
+    let timeout_ms = reply.strip_prefix(WAITS)?.try_into().ok()?;
+    Some(u64::from_le_bytes(timeout_ms))
+}
+
+/// A receipt is never a RESP error, so errors are left to mean that the outcome is unknown.
+fn encode_receipt(receipt: &Receipt) -> Vec<u8> {
+    let mut reply = Vec::new();
+    match receipt {
+        Ok(()) => write::ok(&mut reply),
+        Err(why) => write::bulk(&mut reply, why.as_bytes()),
+    }
+    reply
+}
+
+/// The receipt in the reply to a task's command, or the error that leaves its outcome unknown.
+pub fn receipt_of(reply: &[u8]) -> Result<Receipt, Failure> {
+    match Value::parse(reply, &ReplyLimits::default()) {
+        Ok(Value::Simple(_)) => Ok(Ok(())),
+        Ok(Value::Bulk(why)) => Ok(Err(String::from_utf8_lossy(&why).into_owned())),
+        _ => Err(Failure::of_answer(reply)),
+    }
+}
+
+impl Vnode {
+    /// The reply to a command that must not run, because it has already or its task has changed.
+    pub(crate) fn earlier_receipt(
+        &mut self,
+        request: &Request,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let (Some(origin), Some(replica)) = (Origin::of(request), self.replica()) else {
+            return Ok(None);
+        };
+        let receipt = match origin {
+            Origin::Waiter | Origin::Message(None) => None,
+            Origin::Task(task) => (!replica.has_task(task)?).then_some(Ok(())),
+            Origin::Message(Some(ticket)) => replica.earlier_receipt(request.hash, &ticket)?,
+        };
+        Ok(receipt.as_ref().map(encode_receipt))
+    }
+
+    /// Answers a task's command that the guest has failed. Returns any other request.
+    pub(crate) fn reject_task(
+        &mut self,
+        request: Box<Request>,
+        failure: &Failure,
+        replies: &mut Replies,
+    ) -> Option<Box<Request>> {
+        let ticket = match Origin::of(&request).filter(|_| failure.is_of_guest()) {
+            None | Some(Origin::Waiter) => return Some(request),
+            Some(Origin::Task(_)) => None,
+            Some(Origin::Message(ticket)) => ticket,
+        };
+        let receipt = Err(format!("{} {failure}", failure.code()));
+        let stored = ticket.map(|ticket| {
+            let of = (request.hash, &ticket);
+            self.commit_staged(|replica| Ok(replica.stage_receipt(of, &receipt, request.now_ms)?))
+        });
+        match stored.transpose() {
+            Ok(_) => replies.answer(request.reply_to, None, false, &encode_receipt(&receipt)),
+            Err(failure) => replies.fail(request.reply_to, &failure),
+        }
+        None
+    }
+}

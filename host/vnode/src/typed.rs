@@ -1,0 +1,133 @@
+//! Runs one command through the typed interface, and answers it.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode_store::Commit;
+use vnode_wasm::Done;
+
+use crate::failure::Failure;
+use crate::job::{Job, Stopped};
+use crate::origin::Origin;
+use crate::replica::DONE;
+use crate::request::{Replies, ReplyTo, Request};
+use crate::service::{CommandStats, Ended};
+use crate::{Vnode, count, finish, strong, typed_command};
+
+/// A command's reply and commit.
+type Ending = Result<(Vec<u8>, Option<Commit>), Failure>;
+
+impl Vnode {
+    /// Returns the request if it has to run again with more time.
+    pub(crate) fn run_typed(
+        &mut self,
+        mut request: Box<Request>,
+        replies: &mut Replies,
+        stats: &[CommandStats],
+        budget: Duration,
+    ) -> Option<Box<Request>> {
+        self.note_version(&mut request);
+        let ending = match self.earlier_receipt(&request).transpose() {
+            Some(receipt) => receipt.map(|receipt| (receipt, None)),
+            None => match self.call_typed(&request, budget) {
+                Some(ending) => ending,
+                None => return Some(request),
+            },
+        };
+        match ending {
+            Ok(done) => self.answer_typed(request, done, replies, stats),
+            Err(failure) => {
+                count(stats, &request, failure.ended());
+                if let Some(request) = self.reject_task(request, &failure, replies) {
+                    crate::fail(&self.guest_version, replies, request, &failure);
+                }
+            }
+        }
+        None
+    }
+
+    /// Calls the guest and commits. `None` if the command needs more time.
+    fn call_typed(&mut self, request: &Request, budget: Duration) -> Option<Ending> {
+        let Some(spec) = self.guest_version.command(request.command) else {
+            return Some(Err(self.lacks()));
+        };
+        let (command, origin) = (typed_command(spec, request), Origin::of(request));
+        let (partition, full) = (self.partition, self.budget());
+        // A shadow would not know of the origin, which changes a command's reply.
+        let dry_run = match (&self.shadow, origin) {
+            (Some(_), None) => self.dry_run_one(request, budget),
+            _ => None,
+        };
+        let begun = dry_run.is_some().then(Instant::now);
+        let job = Job {
+            number: request.command,
+            command: &command,
+            page: None,
+            memo: strong::memo_of(request),
+            origin: origin.map(|origin| (origin, request.hash)),
+        };
+        let ending = match self.execute(&job, budget) {
+            Ok(Done::Ok(reply, commit)) => Ok((reply.items, commit)),
+            Ok(Done::Refused { code, message }) => {
+                let (refusal, mut reply) = (Failure::Refused { code, message }, Vec::new());
+                refusal.write(&mut reply);
+                self.remember(request, &reply).and(Err(refusal))
+            }
+            Ok(Done::Store(error)) => {
+                // The instance must not remember what did not happen.
+                self.end();
+                Err(Failure::of_store(&error, partition))
+            }
+            Err(Stopped::Down(failure)) => Err(failure),
+            Err(Stopped::Guest(error)) => {
+                self.drop_instance(&error, budget);
+                if self.needs_more_time(&error, budget) {
+                    return None;
+                }
+                Err(Failure::of_guest(error, partition, &command.name, full))
+            }
+        };
+        if let (Some(dry_run), Some(begun)) = (dry_run, begun) {
+            self.compare(dry_run, request, &ending, begun.elapsed());
+        }
+        Some(ending)
+    }
+
+    /// Sends the reply of a command that has succeeded. Its publications wait for the same.
+    fn answer_typed(
+        &mut self,
+        request: Box<Request>,
+        (reply, commit): (Vec<u8>, Option<Commit>),
+        replies: &mut Replies,
+        stats: &[CommandStats],
+    ) {
+        let Some(replica) = self.replica() else {
+            return replies.fail(request.reply_to, &Failure::Draining);
+        };
+        let (published, seen) = (replica.take_published(), replica.last_commit());
+        let subscribers = (!published.is_empty()).then(|| ReplyTo::Subscribers(published.into()));
+        if let Some(commit) = commit.filter(|_| request.replicates()) {
+            count(stats, &request, Ended::Ok);
+            let of = (request.range, request.consistency, request.arrived);
+            let mut written = self.written(of, commit);
+            written.replies.add(request.reply_to, &reply);
+            if let Some(subscribers) = subscribers {
+                written.replies.add(subscribers, DONE);
+            }
+            written.trace = request.trace;
+            return replies.written.push(written);
+        }
+        finish(
+            &self.guest_version,
+            replies,
+            stats,
+            request,
+            Ok((reply, commit)),
+        );
+        replies.rest_on(seen);
+        if let Some(subscribers) = subscribers {
+            replies.answer(subscribers, commit, false, DONE);
+            replies.rest_on(seen);
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The `effects` interface of the contract.
+
+use vnode_replica::tasks::{HttpRequest, Invocation, Publication};
+
+use super::Answer;
+use super::contract::effects as wit;
+use crate::state::VnodeState;
+
+impl From<wit::Invocation> for Invocation {
+    fn from(wit::Invocation { command, args }: wit::Invocation) -> Invocation {
+        Invocation { command, args }
+    }
+}
+
+impl wit::Host for VnodeState {
+    fn set_timer(
+        &mut self,
+        name: Vec<u8>,
+        due_ms: u64,
+        every_ms: Option<u64>,
+        run: wit::Invocation,
+    ) -> Answer<()> {
+        self.answer(|state| state.set_timer(name, (due_ms, every_ms), run.into()))
+    }
+
+    fn cancel_timer(&mut self, name: Vec<u8>) -> Answer<()> {
+        self.answer(|state| state.cancel_timer(name))
+    }
+
+    fn send(&mut self, service: Option<String>, run: wit::Invocation) -> Answer<()> {
+        self.answer(|state| state.send(service, run.into()))
+    }
+
+    fn call_http(
+        &mut self,
+        request: wit::HttpRequest,
+        on_response: Option<wit::Invocation>,
+    ) -> Answer<()> {
+        let request = HttpRequest {
+            method: request.method,
+            url: request.url,
+            headers: request.headers,
+            body: request.body,
+        };
+        self.answer(|state| state.call_http(request, on_response.map(Into::into)))
+    }
+
+    fn publish(&mut self, channel: Vec<u8>, message: Vec<u8>) -> Answer<()> {
+        self.answer(|state| state.publish(Publication { channel, message }))
+    }
+
+    fn wait(&mut self, timeout_ms: u64) -> Answer<()> {
+        self.answer(|state| state.request_wait(timeout_ms))
+    }
+}

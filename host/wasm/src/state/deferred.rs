@@ -1,0 +1,323 @@
+//! What a command defers until after its commit: timers, messages, HTTP requests and publications.
+//!
+//! They are checked and collected here, and become rows only in the commit.
+
+use std::mem;
+
+use vnode_protocol::descriptor::CommandKind;
+use vnode_replica::ReplicaError;
+use vnode_replica::tasks::{
+    Action, Deferred, HttpRequest, Invocation, Publication, TaskVersion, digest,
+};
+use vnode_store::StoreError;
+
+use super::VnodeState;
+use crate::{Refusal, TypedCommand};
+
+/// The effects of one command.
+const EFFECTS_MAX: usize = 1024;
+/// The messages from one tag to one receiver, or its requests to one URL, with their dead letters.
+const QUEUE_MAX: usize = 1000;
+/// The shortest period of a timer.
+const PERIOD_MIN_MS: u64 = 10;
+/// The parts of a publication.
+const CHANNEL_BYTES_MAX: usize = 1024;
+const MESSAGE_BYTES_MAX: usize = 256 * 1024;
+
+const METHODS: [&str; 6] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"];
+/// Headers that the host sets, or that would change where and how the request is sent.
+const RESERVED_HEADERS: [&str; 7] = [
+    "connection",
+    "content-length",
+    "expect",
+    "host",
+    "idempotency-key",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// Why a call of the `effects` interface is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum EffectError {
+    /// The running command has no tag to own the effect.
+    #[error("only a command of kind write that has a key can do this")]
+    NoOwner,
+    /// The command that is to run later could not.
+    #[error("cannot run {0:.64} later: {1}")]
+    Invocation(String, &'static str),
+    /// A limit.
+    #[error("{0} is over the limit of {1}")]
+    TooBig(&'static str, usize),
+    /// Back-pressure.
+    #[error(
+        "this tag has {QUEUE_MAX} undelivered messages for that receiver; retry with backoff, and \
+         see `host service dead-letters`"
+    )]
+    Backlog,
+    /// The operator has not allowed it.
+    #[error("{0:.200} is not an allowed endpoint; see `host service set --allow-http`")]
+    Endpoint(String),
+    /// Any other mistake.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+/// The running command's part in the `effects` interface.
+#[derive(Default)]
+pub(super) struct Deferrals {
+    /// The hash of its first key, if it may have effects.
+    owner: Option<u64>,
+    /// The hash of its first key, if it may wait.
+    awaitable: Option<u64>,
+    wait_ms: Option<u64>,
+    ran_for: Option<TaskVersion>,
+    pending: Vec<Deferred>,
+    /// Those of the last commit.
+    committed: Vec<Deferred>,
+}
+
+impl Deferrals {
+    #[inline]
+    pub(super) fn clear(&mut self) {
+        (self.owner, self.awaitable) = (None, None);
+        (self.wait_ms, self.ran_for) = (None, None);
+        self.pending.clear();
+        self.committed.clear();
+    }
+}
+
+fn invocation_bytes(run: &Invocation) -> usize {
+    run.command.len() + run.args.iter().map(|arg| arg.len() + 1).sum::<usize>()
+}
+
+fn check_size(what: &'static str, size: usize, max: usize) -> Result<(), EffectError> {
+    match size <= max {
+        true => Ok(()),
+        false => Err(EffectError::TooBig(what, max)),
+    }
+}
+
+fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
+    if !METHODS.contains(&request.method.as_str()) {
+        let why = format!("the method must be one of {}", METHODS.join(", "));
+        return Err(EffectError::Invalid(why));
+    }
+    if !request.body.is_empty() && !request.method.starts_with('P') {
+        let why = "only POST, PUT and PATCH have a body";
+        return Err(EffectError::Invalid(why.into()));
+    }
+    let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    for (name, value) in &request.headers {
+        let is_reserved = RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str());
+        let is_text = value.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+        if name.is_empty() || !name.bytes().all(is_name) || is_reserved || !is_text {
+            return Err(EffectError::Invalid(format!(
+                "the header {name:.64} is malformed, or is one that the host sets"
+            )));
+        }
+    }
+    Ok(())
+}
+
+impl VnodeState {
+    /// Notes the tag of a command that has just begun.
+    pub(crate) fn allow_effects(&mut self, command: &TypedCommand) {
+        let guest = self.values.guest();
+        let Some((_, spec)) = guest.descriptor().command(&command.name) else {
+            return;
+        };
+        let position = spec.key_positions(command.args.len() + 1).next();
+        let key = position.and_then(|position| command.args.get(position - 1));
+        let hash = key.map(|key| self.placement.hash_of(key));
+        let is_write = spec.kind == CommandKind::Write;
+        let may_wait = (is_write || spec.kind == CommandKind::Read) && guest.may_wait(&spec.name);
+        self.deferrals.owner = hash.filter(|_| is_write);
+        self.deferrals.awaitable = hash.filter(|_| may_wait);
+    }
+
+    pub(crate) fn set_timer(
+        &mut self,
+        name: Vec<u8>,
+        (at_ms, every_ms): (u64, Option<u64>),
+        run: Invocation,
+    ) -> Result<(), Refusal> {
+        check_size("a timer's name", name.len(), self.limits().key_bytes_max)?;
+        if every_ms.is_some_and(|ms| ms < PERIOD_MIN_MS) {
+            let why = format!("a timer repeats every {PERIOD_MIN_MS} ms at most");
+            return Err(EffectError::Invalid(why).into());
+        }
+        self.check_own(&run, 0)?;
+        let bytes = name.len() + invocation_bytes(&run);
+        let timer = Action::Timer {
+            name,
+            at_ms,
+            every_ms,
+            run,
+        };
+        self.defer(Deferred::Add(0, timer), bytes)
+    }
+
+    pub(crate) fn cancel_timer(&mut self, name: Vec<u8>) -> Result<(), Refusal> {
+        let bytes = name.len();
+        check_size("a timer's name", bytes, self.limits().key_bytes_max)?;
+        self.defer(Deferred::Cancel(name), bytes)
+    }
+
+    pub(crate) fn send(&mut self, service: Option<String>, run: Invocation) -> Result<(), Refusal> {
+        let own = &*self.placement.service;
+        let service = service.as_deref().unwrap_or(own).to_ascii_lowercase();
+        vnode_protocol::descriptor::check_service_name(&service)
+            .map_err(|error| EffectError::Invalid(error.to_string()))?;
+        let refuse = |why| EffectError::Invocation(run.command.clone(), why);
+        let key = run.args.first();
+        let key = key.ok_or_else(|| refuse("its first argument must be the receiver's key"))?;
+        check_size("the receiver's key", key.len(), self.limits().key_bytes_max)?;
+        if service.eq_ignore_ascii_case(own) && self.tag_of(&run, 0)? != self.placement.hash_of(key)
+        {
+            return Err(refuse("its first argument must be its key").into());
+        }
+        let queue = self.placement.hash.hash(service.as_bytes(), key).prefix();
+        let bytes = invocation_bytes(&run);
+        self.enqueue(queue, Action::Message { service, run }, bytes)
+    }
+
+    pub(crate) fn call_http(
+        &mut self,
+        request: HttpRequest,
+        on_response: Option<Invocation>,
+    ) -> Result<(), Refusal> {
+        if !self.guest().endpoints().allows(&request.url) {
+            return Err(EffectError::Endpoint(request.url).into());
+        }
+        check_request(&request)?;
+        let headers = request.headers.iter();
+        let mut bytes = headers.map(|(name, value)| name.len() + value.len()).sum();
+        bytes += request.url.len() + request.body.len();
+        if let Some(run) = &on_response {
+            self.check_own(run, 2)?;
+            bytes += invocation_bytes(run);
+        }
+        let queue = digest(b"url", request.url.as_bytes());
+        let call = Action::Http {
+            request,
+            on_response,
+        };
+        self.enqueue(queue, call, bytes)
+    }
+
+    pub(crate) fn publish(&mut self, publication: Publication) -> Result<(), Refusal> {
+        let (channel, message) = (publication.channel.len(), publication.message.len());
+        check_size("a channel's name", channel, CHANNEL_BYTES_MAX)?;
+        check_size("a published message", message, MESSAGE_BYTES_MAX)?;
+        self.defer(Deferred::Publish(publication), channel + message)
+    }
+
+    pub(crate) fn request_wait(&mut self, timeout_ms: u64) -> Result<(), Refusal> {
+        if self.deferrals.awaitable.is_none() {
+            let why = "only a read or write with a key that the guest lists as waiting may wait";
+            return Err(EffectError::Invalid(why.into()).into());
+        }
+        self.deferrals.wait_ms = Some(timeout_ms);
+        Ok(())
+    }
+
+    /// If the command has asked to wait: discards what it did, has the next change of its tag
+    /// reported, and returns its timeout.
+    pub fn begin_wait(&mut self) -> Option<u64> {
+        let (hash, timeout_ms) = self.deferrals.awaitable.zip(self.deferrals.wait_ms)?;
+        self.roll_back();
+        self.replica.watch(hash);
+        Some(timeout_ms)
+    }
+
+    /// Has the commit of the running command complete a task of its tag.
+    pub fn complete_task(&mut self, task: TaskVersion) {
+        self.deferrals.owner = Some(task.id.hash);
+        self.deferrals.ran_for = Some(task);
+    }
+
+    /// What the last command has deferred, whether or not it is committed yet.
+    pub fn deferred(&self) -> Vec<Deferred> {
+        [&*self.deferrals.pending, &self.deferrals.committed].concat()
+    }
+
+    /// Commits the staged rows together with the deferred effects.
+    pub(super) fn commit_with_deferred(
+        &mut self,
+    ) -> Result<Option<vnode_store::Commit>, StoreError> {
+        let Some(owner) = self.deferrals.owner.take() else {
+            return self.replica.commit();
+        };
+        let of = (owner, self.deferrals.ran_for.take());
+        let deferred = mem::take(&mut self.deferrals.pending);
+        match self
+            .replica
+            .stage_deferred(of, &deferred, self.scope.now_ms)
+        {
+            Ok(()) => {}
+            Err(ReplicaError::Store(error)) => return Err(error),
+            Err(ReplicaError::Object(_)) => return Err(StoreError::Closed),
+        }
+        let commit = self.replica.commit()?;
+        self.replica.note_published(&deferred);
+        self.deferrals.committed = deferred;
+        Ok(commit)
+    }
+
+    /// Checks a command that is to run on the running command's tag with `more` arguments.
+    fn check_own(&self, run: &Invocation, more: usize) -> Result<(), EffectError> {
+        let owner = self.deferrals.owner.ok_or(EffectError::NoOwner)?;
+        let why = "its key must have the {tag} of the running command; send a message instead";
+        match self.tag_of(run, more)? == owner {
+            true => Ok(()),
+            false => Err(EffectError::Invocation(run.command.clone(), why)),
+        }
+    }
+
+    /// The hash of the keys of a command of this guest, once it has `more` arguments.
+    fn tag_of(&self, run: &Invocation, more: usize) -> Result<u64, EffectError> {
+        let refuse = |why| EffectError::Invocation(run.command.clone(), why);
+        let mut commands = self.guest().descriptor().commands.iter();
+        let spec = commands.find(|spec| spec.name.eq_ignore_ascii_case(&run.command));
+        let spec = spec.ok_or_else(|| refuse("the guest has no such command"))?;
+        let words = run.args.len() + 1 + more;
+        if !spec.takes(words) {
+            return Err(refuse("wrong number of arguments"));
+        }
+        let max = self.limits().key_bytes_max;
+        let mut hashes = spec.key_positions(words).map(|position| {
+            let key = run.args.get(position - 1).filter(|key| key.len() <= max);
+            key.map(|key| self.placement.hash_of(key))
+        });
+        let first = hashes.next().flatten();
+        let first = first.filter(|_| spec.kind == CommandKind::Write);
+        first
+            .filter(|_| hashes.all(|other| other == first))
+            .ok_or_else(|| refuse("it must be of kind write, with keys of one {tag}"))
+    }
+
+    fn enqueue(&mut self, queue: u64, action: Action, bytes: usize) -> Result<(), Refusal> {
+        let (owner, kind) = (self.deferrals.owner, action.kind());
+        let stored = owner.map_or(0, |owner| self.replica.queue_len(owner, kind, queue));
+        let pending = self.deferrals.pending.iter();
+        let pending = pending.filter(|one| matches!(one, Deferred::Add(to, _) if *to == queue));
+        if stored + pending.count() >= QUEUE_MAX {
+            return Err(EffectError::Backlog.into());
+        }
+        self.defer(Deferred::Add(queue, action), bytes)
+    }
+
+    fn defer(&mut self, effect: Deferred, bytes: usize) -> Result<(), Refusal> {
+        self.deferrals.owner.ok_or(EffectError::NoOwner)?;
+        if !self.values.allows_deadlines() {
+            return Err(Refusal::ExpiryUnavailable);
+        }
+        let count = self.deferrals.pending.len() + 1;
+        check_size("the number of a command's effects", count, EFFECTS_MAX)?;
+        let max = self.limits().value_bytes_max;
+        check_size("an effect's size (value_bytes_max)", bytes, max)?;
+        self.count_written(bytes)?;
+        self.deferrals.pending.push(effect);
+        Ok(())
+    }
+}

@@ -1,0 +1,128 @@
+//! Timers, messages, HTTP requests, publishing and waiting, on real nodes.
+
+mod faults;
+mod http;
+mod messages;
+mod publishing;
+mod timers;
+mod waiting;
+
+use tests::resp::Reply;
+use tests::{Cluster, Node, eventually};
+
+use crate::strong::{await_in_sync, deploy, in_memory, retry};
+
+const MODES: [&str; 2] = ["strong", "causal"];
+
+/// So many nodes in memory that serve the courier with these settings.
+fn couriers(nodes: usize, settings: &[&str]) -> Cluster {
+    let cluster = Cluster::of(nodes, &in_memory());
+    cluster.seated();
+    deploy(cluster.node(1), "courier", settings);
+    await_in_sync(&cluster);
+    cluster
+}
+
+fn ok(node: &Node, command: &str) {
+    assert_eq!(node.client().run(command), Reply::ok(), "{command}");
+}
+
+fn notes(node: &Node, key: &str) -> String {
+    match retry(node, &format!("COURIER.NOTES {key}")) {
+        Reply::Nil => String::new(),
+        notes => notes.text(),
+    }
+}
+
+/// Waits until the notes of a key end with this one, and returns them.
+fn await_note(node: &Node, key: &str, last: &str) -> String {
+    let has_last = |notes: &String| notes.ends_with(&format!("{last};"));
+    eventually(last, || Some(notes(node, key)).filter(has_last))
+}
+
+/// The sum of a metric over the nodes that run.
+fn total(cluster: &Cluster, metric: &str) -> f64 {
+    cluster.alive().filter_map(|node| node.metric(metric)).sum()
+}
+
+fn await_total(cluster: &Cluster, metric: &str, wanted: f64) {
+    eventually(metric, || (total(cluster, metric) == wanted).then_some(()));
+}
+
+fn pending(kind: &str) -> String {
+    format!(r#"vnode_tasks_pending{{service="courier",kind="{kind}"}}"#)
+}
+
+/// Waits for so many dead letters, and returns them.
+fn await_dead_letters(node: &Node, count: usize) -> Vec<serde_json::Value> {
+    eventually("the dead letters", || {
+        let listing = node.json("/v1/services/courier/dead-letters");
+        let dead = listing["dead_letters"].as_array().cloned();
+        dead.filter(|dead| dead.len() == count)
+    })
+}
+
+#[test]
+fn a_command_that_fails_has_no_effects() {
+    for mode in MODES {
+        let cluster = couriers(1, &["--consistency", mode]);
+        let (node, mut subscriber) = (cluster.node(1), cluster.node(1).client());
+        subscriber.run("SUBSCRIBE k");
+        assert!(node.client().run("ABORT k").is_error("ABORTED"));
+        // These would come after the ones that were dropped.
+        ok(node, "TELL k courier NOTE k message");
+        assert_eq!(await_note(node, "k", "message"), "message;");
+        ok(node, "TIMER k t 0 0 NOTE k timer");
+        assert_eq!(await_note(node, "k", "timer"), "message;timer;");
+        ok(node, "SAY k k kept 1");
+        assert_eq!(subscriber.reply().items()[2].text(), "kept");
+    }
+}
+
+#[test]
+fn an_effect_that_cannot_work_is_refused_with_the_reason() {
+    let cluster = couriers(1, &[]);
+    let mut client = cluster.node(1).client();
+    for (command, why) in [
+        ("TIMER k t 0 0 NOPE k", "no such command"),
+        ("TIMER k t 0 0 NOTE k", "wrong number of arguments"),
+        ("TIMER k t 0 0 NOTES k", "of kind write"),
+        ("TIMER k t 0 0 NOTE other x", "send a message instead"),
+        ("TIMER k t 0 9 NOTE k x", "every 10 ms at most"),
+        ("TELL k kv FLUSHALL", "receiver's key"),
+        ("HOOK k http://127.0.0.1:1/", "--allow-http"),
+        ("SAY k c m 1025", "over the limit of 1024"),
+    ] {
+        let reply = client.run(command);
+        assert!(
+            matches!(&reply, Reply::Error(error) if error.contains(why)),
+            "{command}: {reply:?}"
+        );
+    }
+}
+
+#[test]
+fn a_guarded_rollout_compares_messages() {
+    let cluster = couriers(1, &[]);
+    let (node, other) = (cluster.node(1), tests::guest("courier-other"));
+    node.must(&[
+        "guest",
+        "upgrade",
+        tests::arg(&other),
+        "--all-at-once",
+        "--soak",
+        "1h",
+    ]);
+    let why = eventually("the rollback", || {
+        ok(node, "SEND k0 k1");
+        let rollout = node.json("/v1/services/courier/rollouts/current");
+        (rollout["state"] == "rolled-back").then(|| rollout["why"].to_string())
+    });
+    assert!(why.contains("message to courier: RECEIVE k1 k0"), "{why}");
+    await_total(&cluster, &pending("message"), 0.0);
+    assert_eq!(
+        retry(node, "STATE k1").items()[4],
+        Reply::Int(0),
+        "none was the new version's"
+    );
+}

@@ -1,0 +1,86 @@
+//! A command waits for its tag on its client's node, and holds no vnode.
+
+use tests::resp::{Client, Reply, line};
+use tests::{Cluster, Node};
+
+use super::{MODES, await_total, couriers, notes, ok};
+use crate::strong::retry;
+
+const WAITING: &str = "vnode_waiting_commands";
+
+fn waiter(node: &Node, command: &str) -> Client {
+    let mut client = node.client();
+    client.send(&line(command));
+    client
+}
+
+fn await_waiters(cluster: &Cluster, count: u32) {
+    await_total(cluster, WAITING, count.into());
+}
+
+#[test]
+fn each_change_goes_to_one_of_the_waiters_on_any_node() {
+    for mode in MODES {
+        let cluster = couriers(3, &["--consistency", mode]);
+        let mut waiters: Vec<_> = cluster
+            .nodes()
+            .map(|node| waiter(node, "TAKE k 0"))
+            .collect();
+        for left in (1..=3).rev() {
+            await_waiters(&cluster, left);
+            ok(cluster.node(1), &format!("NOTE k {left}"));
+        }
+        let mut taken: Vec<_> = waiters.iter_mut().map(|one| one.reply().text()).collect();
+        taken.sort();
+        assert_eq!(taken, ["1;", "2;", "3;"]);
+    }
+}
+
+#[test]
+fn a_wait_ends_at_its_timeout_and_a_client_that_left_takes_nothing() {
+    let cluster = couriers(1, &[]);
+    let node = cluster.node(1);
+    assert_eq!(node.client().run("TAKE k 30"), Reply::Nil);
+    let (status, body) = node.post(
+        "/v1/services/courier/commands/TAKE",
+        r#"{"args":["k","30"]}"#,
+    );
+    assert_eq!((status, body.trim()), (200, r#"{"value":null}"#));
+
+    let leaving = waiter(node, "TAKE k 0");
+    await_waiters(&cluster, 1);
+    drop(leaving);
+    await_waiters(&cluster, 0);
+    ok(node, "NOTE k kept");
+    assert_eq!(notes(node, "k"), "kept;");
+}
+
+#[test]
+fn a_token_remembers_the_final_reply_and_not_the_wait() {
+    let cluster = couriers(1, &[]);
+    let (node, take) = (cluster.node(1), "VNODE.WITH ID t1 -- TAKE k 0");
+    let mut client = waiter(node, take);
+    await_waiters(&cluster, 1);
+    ok(node, "NOTE k x");
+    assert_eq!(client.reply().text(), "x;");
+    assert_eq!(node.client().run(take).text(), "x;");
+}
+
+#[test]
+fn a_wait_outlasts_its_primary_and_does_not_delay_a_stop() {
+    let mut cluster = couriers(3, &[]);
+    let keys: Vec<_> = (0..8).map(|nth| format!("k{nth}")).collect();
+    let take = |key| waiter(cluster.node(1), &format!("TAKE {key} 0"));
+    let mut waiters: Vec<_> = keys.iter().map(take).collect();
+    let mut stopped = waiter(cluster.node(2), "TAKE other 0");
+    await_waiters(&cluster, 9);
+    cluster.stop(2);
+    assert!(stopped.reply().is_error("TRYAGAIN"));
+    for (key, waiter) in keys.iter().zip(&mut waiters) {
+        retry(
+            cluster.node(3),
+            &format!("VNODE.WITH ID {key} -- NOTE {key} x"),
+        );
+        assert_eq!(waiter.reply().text(), "x;");
+    }
+}
