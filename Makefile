@@ -60,7 +60,8 @@ lint: guests tools
 	@$(CARGO) fmt --manifest-path tests/guests/Cargo.toml --all --check
 	@$(CARGO) clippy $(TESTED) --all-targets --features nodes -- -D warnings
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) -- -D warnings
-	@shellcheck $(wildcard tests/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,deploy.sh ranges.sh strong.sh))
+	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
+	@shellcheck $(wildcard tests/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,deploy.sh ranges.sh strong.sh timers.sh))
 
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets

@@ -96,6 +96,11 @@ impl Served {
             components: Vec::new(),
         }
     }
+
+    /// Whether one of the guests has this name.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.guests.iter().any(|guest| guest.descriptor().name == name)
+    }
 }
 
 impl Default for Served {

@@ -114,8 +114,8 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
             work(client, targets, Rc::clone(&calls), Rc::clone(&stop)),
         );
     }
-    let settled = Rc::new(Cell::new(!is_strong));
-    if is_strong {
+    let settled = Rc::new(Cell::new(!served.has("courier")));
+    if !settled.get() {
         let targets = (nodes.clone(), Dice::of(seed, 30));
         let courier = couriers::work(targets, Rc::clone(&stop), Rc::clone(&settled));
         world.start_client("courier", courier);
@@ -188,6 +188,12 @@ fn whatever_breaks_histories_of_a_strong_service_are_linearizable() {
     for seed in first..first + number("SIM_SEEDS", 4) {
         run(seed, &served, true);
     }
+}
+
+/// A restored voter helped to elect a leader that lacked committed changes of the map.
+#[test]
+fn seed_381_keeps_the_map() {
+    run(381, &served(&["vault"]), true);
 }
 
 #[test]

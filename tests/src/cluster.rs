@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+use crate::distortion::Distortion;
 use crate::network::Network;
 use crate::node::{Node, Starter};
 use crate::{eventually, text};
@@ -18,6 +19,7 @@ pub struct Cluster {
     folder: tempfile::TempDir,
     // After the nodes: it ends when they have.
     network: Option<Network>,
+    distortion: Option<Distortion>,
 }
 
 impl Cluster {
@@ -51,6 +53,7 @@ impl Cluster {
             program: crate::host(),
             folder: tempfile::tempdir().expect("a temporary folder"),
             network,
+            distortion: None,
         };
         for _ in 0..count {
             cluster.add(&[]);
@@ -107,6 +110,17 @@ impl Cluster {
         self.program = path.to_owned();
     }
 
+    /// Restarts all nodes so that their clocks and disks can be distorted.
+    pub fn distort(&mut self) -> Distortion {
+        let distortion = Distortion::new(self.folder.path());
+        self.distortion = Some(distortion.clone());
+        for number in 1..=self.nodes.len() {
+            self.stop(number);
+            self.restart(number);
+        }
+        distortion
+    }
+
     /// Kills a node and deletes its data directory.
     pub fn wipe(&mut self, number: usize) {
         self.kill(number);
@@ -122,6 +136,10 @@ impl Cluster {
         let starter = match self.faulty {
             true => starter.faulty(&self.places(number)),
             false => starter,
+        };
+        let starter = match &self.distortion {
+            Some(distortion) => distortion.apply(number, starter),
+            None => starter,
         };
         let starter = match more.contains(&"--peer") {
             true => starter.own_ports(),

@@ -20,6 +20,7 @@ pub mod checkers;
 mod cluster;
 mod compiled;
 pub mod dice;
+pub mod distortion;
 pub mod nemesis;
 mod network;
 mod node;

@@ -1,9 +1,11 @@
 //! Random kills, pauses and cuts of real nodes. `NEMESIS_SEED` and `NEMESIS_SECONDS` choose the
-//! run.
+//! run. The soak adds lost disks, slow disks, clock jumps and operations.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tests::checkers::{Judgement, Verdict};
+use tests::dice::Dice;
+use tests::distortion::Distortion;
 use tests::nemesis::{Limits, Schedule};
 use tests::{Cluster, Node, eventually, up};
 
@@ -110,10 +112,27 @@ fn begin_operation(cluster: &mut Cluster, round: u64) {
     }
 }
 
+/// Makes every clock jump, by up to a day either way, and the disk of one node slow. Returns that.
+fn distort(cluster: &Cluster, distortion: &Distortion, dice: &mut Dice) -> usize {
+    let seconds = |node: &Node| node.client().run("TIME").items()[0].text().parse::<i64>().unwrap();
+    for number in 1..=LAST {
+        let shift = [-86_400, -3_600, -2, 0, 2, 3_600, 86_400][dice.index(7)];
+        distortion.shift_clock(number, shift);
+        if number == 1 {
+            let right = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap();
+            assert!((seconds(cluster.node(1)) - right - shift).abs() < 1_800, "the clock has jumped");
+        }
+    }
+    let slow = 1 + dice.index(LAST - 1);
+    distortion.delay_syncs(slow, [50, 400, 2_000][dice.index(3)]);
+    slow
+}
+
 #[test]
 #[ignore = "soak"]
 fn histories_are_linearizable_through_lost_disks_and_operations() {
     let (mut cluster, cuts) = cluster(SMALL);
+    let (distortion, mut dice) = (cluster.distort(), Dice::new(seeds()[0]));
     deploy_vault(&cluster);
     let mut load = Load::start(cluster.nodes().take(LAST - 1), true);
     let end = Instant::now() + Duration::from_millis(limits(cuts).length_ms);
@@ -125,10 +144,13 @@ fn histories_are_linearizable_through_lost_disks_and_operations() {
     for round in (0..).take_while(|round| *round < 8 || Instant::now() < end) {
         println!("round {round}");
         begin_operation(&mut cluster, round);
+        let slow = distort(&cluster, &distortion, &mut dice);
         follow(&Schedule::new(seeds()[0] + round, &limits), &mut cluster);
+        distortion.delay_syncs(slow, 0);
         operate(&cluster, &[&["cluster", "wait"]]);
         load.await_progress();
     }
+    assert!((1..LAST).any(|number| distortion.delayed_syncs(number) > 0));
     load.verdict().require();
 }
 

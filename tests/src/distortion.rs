@@ -1,0 +1,65 @@
+//! Wrong clocks and slow disks for real nodes, through the library in `tests/preload`.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::{Starter, arg};
+
+const SHIFT_AT: u64 = 0;
+const DELAY_AT: u64 = 8;
+const DELAYED_AT: u64 = 16;
+
+/// The compiled library, and a file for each node that controls it.
+#[derive(Clone)]
+pub struct Distortion(PathBuf);
+
+impl Distortion {
+    /// Compiles the library into a folder.
+    pub fn new(folder: &Path) -> Distortion {
+        let mut rustc = Command::new("rustc");
+        rustc.args(["--edition=2024", "--crate-type=cdylib", "-O", "--out-dir", arg(&folder)]);
+        let status = rustc.arg(crate::root().join("tests/preload/distort.rs")).status();
+        assert!(status.expect("rustc runs").success());
+        Distortion(folder.to_owned())
+    }
+
+    pub(crate) fn apply(&self, number: usize, starter: Starter) -> Starter {
+        self.file(number).set_len(24).expect("a file");
+        let starter = starter.env("LD_PRELOAD", arg(&self.0.join("libdistort.so")));
+        starter.env("DISTORT", arg(&self.path(number)))
+    }
+
+    /// Sets a node's wall clock off by so many seconds.
+    pub fn shift_clock(&self, number: usize, seconds: i64) {
+        self.write(number, SHIFT_AT, seconds);
+    }
+
+    /// Has each sync of a node take so many milliseconds more.
+    pub fn delay_syncs(&self, number: usize, ms: i64) {
+        self.write(number, DELAY_AT, ms);
+    }
+
+    /// How many syncs of a node have been delayed.
+    pub fn delayed_syncs(&self, number: usize) -> i64 {
+        let mut bytes = [0; 8];
+        self.file(number).read_exact_at(&mut bytes, DELAYED_AT).expect("a count");
+        i64::from_ne_bytes(bytes)
+    }
+
+    fn write(&self, number: usize, at: u64, value: i64) {
+        let written = self.file(number).write_all_at(&value.to_ne_bytes(), at);
+        written.expect("a write");
+    }
+
+    fn path(&self, number: usize) -> PathBuf {
+        self.0.join(format!("distort{number}"))
+    }
+
+    fn file(&self, number: usize) -> File {
+        let mut options = File::options();
+        let options = options.read(true).write(true).create(true);
+        options.open(self.path(number)).expect("a file")
+    }
+}
