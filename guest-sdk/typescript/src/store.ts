@@ -120,7 +120,9 @@ export function deleteRange(range: Range): number {
 }
 
 function keyText(key: Binary): string {
-  return toText(key) ?? wrongType(escape(key), 'under a UTF-8 key');
+  const text = toText(key);
+  if (text !== undefined) return text;
+  throw new CommandError(`the key '${escape(key)}' is not UTF-8 text`, 'WRONGTYPE');
 }
 
 function bounds({ prefix, start, end, reverse = false }: Range): HostRange {
