@@ -87,6 +87,7 @@ def test_ranges_are_ordered_and_bounded(node: TestNode) -> None:
         ("effects.wait(1)", "waits=True"),
         ("effects.set_timer('t', Call(note, 'elsewhere'), due_ms=0)", "this command's {tag}"),
         ("effects.set_timer('t', Call(mget, key), due_ms=0)", "must be a write command"),
+        ("effects.set_timer('t', Call(note, key), due_ms=0, every_ms=9)", "at least 10 ms"),
         ("config.get_int('bad', 0)", "setting bad is 'x'"),
     ],
 )
@@ -116,6 +117,11 @@ def test_messages_reach_other_keys_and_services_in_order(node: TestNode) -> None
     node.call("RUN k", "[effects.send(Call(note, 'far', n)) for n in (1, 2)]")
     node.call("RUN k", "effects.send(Call('note', 'far', 3), service='other')")
     assert (node.rows(), node.rows("other")) == ({b"far": b'["1","2"]'}, {b"far": b'["3"]'})
+
+
+def test_a_message_must_be_a_write_command(node: TestNode) -> None:
+    with pytest.raises(Error, match="must be a write command"):
+        node.call("RUN k", "effects.send(Call(mget, 'far'))")
 
 
 def test_an_http_call_is_recorded_and_answered_by_the_test(node: TestNode) -> None:

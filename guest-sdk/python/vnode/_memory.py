@@ -9,6 +9,7 @@ from ._service import Service
 from ._values import Error
 
 _KEY_BYTES_MAX, _VALUE_BYTES_MAX = 4096, 1 << 20
+_PERIOD_MS_MIN = 10
 
 
 def tag_of(key: bytes) -> bytes:
@@ -101,8 +102,8 @@ class MemoryTransaction:
         return sum(self.delete(row.key) for row in self.read_range(bounds, False))
 
     def set_timer(self, name: bytes, due_ms: int, every_ms: int | None, run: Call) -> None:
-        if every_ms == 0:
-            raise Error("a timer cannot repeat every 0 ms")
+        if every_ms is not None and every_ms < _PERIOD_MS_MIN:
+            raise Error(f"a timer's period must be at least {_PERIOD_MS_MIN} ms")
         self._check_own(run)
         self.state.timers[self._owner(), name] = Timer(due_ms, every_ms, run)
 

@@ -32,7 +32,8 @@ def cancel_timer(name: Data) -> None:
 def send(run: Call, *, service: str | None = None) -> None:
     """Runs a write command on any key of this or another service, after the commit.
 
-    Messages from one tag to another run in order, and exactly once if both services are strong.
+    Its first argument must be its key. Messages from one tag to another run in order, and exactly
+    once if both services are strong.
     """
     _runtime.transaction.extended().send(service, _checked(run))
 

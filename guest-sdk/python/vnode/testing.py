@@ -146,9 +146,13 @@ class TestNode:
     def _deliver(self, name: str, call: Call) -> None:
         service = self._service(name)
         command = find_command(service, call.name)
-        if not command.writes:
-            raise Error(f"{call.name} must be a write command to be run by a message")
         self._commit(service, self._run(service, command, call.args)[0])
+
+    def _send(self, name: str, call: Call) -> None:
+        command = find_command(self._service(name), call.name)
+        if not command.writes or command.key_slice.start != 0:
+            raise Error(f"a message must be a write command that starts with its key: {call.name}")
+        self._deliver(name, call)
 
     def _attempt(self, pending: Pending) -> None:
         """Runs a client's command, for the first time or after it has waited."""
@@ -189,7 +193,7 @@ class TestNode:
     def _commit(self, service: Service, transaction: MemoryTransaction) -> None:
         self._states[service.name] = transaction.state
         self.published += transaction.published
-        self._work += (partial(self._deliver, *message) for message in transaction.messages)
+        self._work += (partial(self._send, *message) for message in transaction.messages)
         for request, then in transaction.requests:
             respond = partial(self._respond, service.name, then)
             self.http_calls.append(HttpCall(**vars(request), respond=respond))
