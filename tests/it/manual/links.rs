@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 
 use super::repository;
 
-/// Folders that builds and nodes create.
-const GENERATED: [&str; 3] = ["target", "node_modules", "data"];
+/// Folders that builds and nodes create, and templates, whose links are those of a new project.
+const SKIPPED: [&str; 4] = ["target", "node_modules", "data", "templates"];
 
 fn markdown_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).expect("a folder") {
         let entry = entry.expect("an entry");
         let name = entry.file_name().to_string_lossy().into_owned();
-        if name.starts_with('.') || GENERATED.contains(&name.as_str()) {
+        if name.starts_with('.') || SKIPPED.contains(&name.as_str()) {
             continue;
         }
         if entry.file_type().expect("a type").is_dir() {
