@@ -18,6 +18,10 @@ const MODES: [&str; 2] = ["strong", "causal"];
 fn couriers(nodes: usize, settings: &[&str]) -> Cluster {
     let cluster = Cluster::of(nodes, &in_memory());
     cluster.seated();
+    let guest = tests::guest("courier");
+    cluster
+        .nodes()
+        .for_each(|node| tests::bring_guest(&node.data, &guest));
     deploy(cluster.node(1), "courier", settings);
     await_in_sync(&cluster);
     cluster
@@ -99,6 +103,24 @@ fn an_effect_that_cannot_work_is_refused_with_the_reason() {
             "{command}: {reply:?}"
         );
     }
+}
+
+#[test]
+fn a_restore_keeps_the_rows_that_went_with_a_message() {
+    let cluster = couriers(1, &[]);
+    let (node, other) = (cluster.node(1), tests::guest("courier-other"));
+    let declared = ["--expect-divergence=SEND", "--soak", "0s", "--wait"];
+    node.must(&[&["guest", "upgrade", tests::arg(&other)], &declared[..]].concat());
+    eventually("the new version to send", || {
+        ok(node, "SEND k0 k1");
+        (retry(node, "STATE k1").items()[4] != Reply::Int(0)).then_some(())
+    });
+    await_total(&cluster, &pending("message"), 0.0);
+    let states = || ["STATE k0", "STATE k1"].map(|state| retry(node, state));
+    let before = states();
+    let report = node.must(&["guest", "rollback", "--service", "courier", "--restore"]);
+    assert!(report.contains("{k0}sent"), "{report}");
+    assert_eq!(states(), before);
 }
 
 #[test]

@@ -99,7 +99,9 @@ impl Served {
 
     /// Whether one of the guests has this name.
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.guests.iter().any(|guest| guest.descriptor().name == name)
+        self.guests
+            .iter()
+            .any(|guest| guest.descriptor().name == name)
     }
 }
 

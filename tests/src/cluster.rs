@@ -65,7 +65,9 @@ impl Cluster {
         for number in 2..=self.nodes.len() {
             self.join(number);
         }
-        self.commit();
+        if self.nodes.len() > 1 {
+            self.commit();
+        }
         self
     }
 

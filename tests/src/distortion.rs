@@ -19,8 +19,16 @@ impl Distortion {
     /// Compiles the library into a folder.
     pub fn new(folder: &Path) -> Distortion {
         let mut rustc = Command::new("rustc");
-        rustc.args(["--edition=2024", "--crate-type=cdylib", "-O", "--out-dir", arg(&folder)]);
-        let status = rustc.arg(crate::root().join("tests/preload/distort.rs")).status();
+        rustc.args([
+            "--edition=2024",
+            "--crate-type=cdylib",
+            "-O",
+            "--out-dir",
+            arg(&folder),
+        ]);
+        let status = rustc
+            .arg(crate::root().join("tests/preload/distort.rs"))
+            .status();
         assert!(status.expect("rustc runs").success());
         Distortion(folder.to_owned())
     }
@@ -44,7 +52,9 @@ impl Distortion {
     /// How many syncs of a node have been delayed.
     pub fn delayed_syncs(&self, number: usize) -> i64 {
         let mut bytes = [0; 8];
-        self.file(number).read_exact_at(&mut bytes, DELAYED_AT).expect("a count");
+        self.file(number)
+            .read_exact_at(&mut bytes, DELAYED_AT)
+            .expect("a count");
         i64::from_ne_bytes(bytes)
     }
 

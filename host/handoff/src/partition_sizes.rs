@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vnode_ring::{NodeName, PartitionId};
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::transfer::Amount;
+use vnode_runtime::scheduler::cell::CellView;
 use vnode_runtime::{Runtime, join_all};
 
 /// What a node holds of what it owns.
@@ -47,18 +48,23 @@ pub fn has_rows(runtime: &Runtime) -> bool {
 
 /// Whether a copy of a strong range here has keys, timers or messages.
 pub fn has_strong_rows(runtime: &Runtime) -> bool {
-    let view = runtime.view();
-    let mut strong = runtime.services().filter(|service| service.is_strong());
-    if strong.any(|service| vnode_runtime::tasks::backlog(&view, service) != Default::default()) {
-        return true;
-    }
-    let mut cells = runtime.scheduler.cells().views(runtime.ring_size());
-    cells.any(|cell| {
-        cell.figures.store.live > 0
-            && runtime
-                .service_at(cell.service)
-                .is_some_and(|one| one.is_strong())
-    })
+    let (view, cells) = (runtime.view(), runtime.scheduler.cells());
+    let strong = |index| runtime.service_at(index).filter(|one| one.is_strong());
+    let copies = || cells.views(runtime.ring_size());
+    let holds_tasks = |cell: CellView| {
+        let service = strong(cell.service)?;
+        view.map()
+            .services()
+            .get(service.name())
+            .filter(|entry| entry.has_tasks)?;
+        let number = runtime.scheduler.cell(cell.service, cell.partition);
+        let held = cells.with(number, vnode::Vnode::holds_tasks);
+        runtime.scheduler.wake(number);
+        // A busy vnode has been asked by the dispatcher.
+        held.or_else(|| Some(service.agenda.backlog(cell.partition) != Default::default()))
+    };
+    copies().any(|cell| cell.figures.store.live > 0 && strong(cell.service).is_some())
+        || copies().filter_map(holds_tasks).any(|held| held)
 }
 
 /// What the causal vnodes of a partition hold here.

@@ -9,12 +9,23 @@ use crate::{Replica, ReplicaError, Update};
 pub(crate) const PREFIX: &[u8] = b"\xffhost:";
 const SCHEMA: u32 = u32::MAX;
 
-/// The latest version of an internal row that has a value; `None` for any other row.
+/// The versions of an internal row that have a value; none for any other row. Only the rows of
+/// tasks in a causal service can have several.
+pub(crate) fn versions<'a>(
+    key: &[u8],
+    object: &'a [u8],
+) -> impl Iterator<Item = VersionRef<'a>> + use<'a> {
+    let object = is_internal_key(key).then(|| ObjectRef::parse(object).ok());
+    let versions = object
+        .flatten()
+        .into_iter()
+        .flat_map(|object| object.versions());
+    versions.filter(|version| version.schema == SCHEMA && version.value.is_some())
+}
+
+/// The first of them.
 pub(crate) fn version<'a>(key: &[u8], object: &'a [u8]) -> Option<VersionRef<'a>> {
-    key.strip_prefix(PREFIX)?;
-    let versions = ObjectRef::parse(object).ok()?.versions();
-    let own = versions.filter(|version| version.schema == SCHEMA && version.value.is_some());
-    own.max_by_key(|version| (version.hlc, version.dot))
+    versions(key, object).next()
 }
 
 /// Whether a key looks like the host's. That is all that is known of a removed row.
@@ -26,7 +37,7 @@ pub fn is_internal_key(key: &[u8]) -> bool {
 /// Whether a row belongs to the host.
 #[inline]
 pub fn is_internal(key: &[u8], object: &[u8]) -> bool {
-    version(key, object).is_some()
+    is_internal_key(key) && version(key, object).is_some()
 }
 
 /// Whether a row counts as a key of the guest.

@@ -14,11 +14,12 @@ mod queues;
 mod task;
 
 use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
 
 use bincode::{Decode, Encode};
 use vnode_ring::ObjectRef;
 use vnode_ring::strong::{decode, encode};
-use vnode_store::RowKey;
+use vnode_store::{RowKey, Scan};
 
 pub use self::agenda::{Agenda, Schedule};
 pub use self::inbox::{Receipt, Ticket};
@@ -68,8 +69,13 @@ pub enum Settlement {
 /// The changes of one commit to the tasks of a tag. A commit may change a row only once.
 type Changes = BTreeMap<TaskId, Option<Task>>;
 
+/// Of concurrent versions, the one that was set last counts, however often another was retried.
 fn read(key: &[u8], object: &[u8]) -> Option<Task> {
-    decode(internal::version(key, object)?.value?)
+    values::<Task>(key, object).max_by_key(|task| task.set_ms)
+}
+
+fn values<T: Decode<()>>(key: &[u8], object: &[u8]) -> impl Iterator<Item = T> {
+    internal::versions(key, object).filter_map(|version| decode(version.value?))
 }
 
 impl Replica {
@@ -110,7 +116,10 @@ impl Replica {
                     (id, Some(action))
                 }
             };
-            changes.insert(id, action.map(|action| self.new_task(action.clone())));
+            changes.insert(
+                id,
+                action.map(|action| self.new_task(action.clone(), now_ms)),
+            );
         }
         self.stage_tasks(hash, changes, last_seq, now_ms)
     }
@@ -135,7 +144,7 @@ impl Replica {
                 if id.kind != Kind::Timer {
                     id.seq = self.next_seq(id.hash, &mut last_seq)?;
                 }
-                Some(self.new_task(task.action))
+                Some(self.new_task(task.action, now_ms))
             }
         };
         changes.insert(id, next);
@@ -156,6 +165,32 @@ impl Replica {
         std::mem::take(&mut self.published)
     }
 
+    /// Whether the last commit has changed a task or taken a message.
+    pub fn has_committed_tasks(&self) -> bool {
+        let mut rows = self.committed().changes().map(|change| change.row);
+        rows.any(|row| TaskId::of_row(row).is_some() || inbox::is_receipt(row.key))
+    }
+
+    /// Whether there is any task. This reads the rows up to the first.
+    pub fn holds_tasks(&mut self) -> Result<bool, ReplicaError> {
+        let scan = Scan {
+            from: Bound::Unbounded,
+            to_hash: u64::MAX,
+            max_rows: usize::MAX,
+            max_bytes: usize::MAX,
+        };
+        let mut found = false;
+        self.store.scan(&scan, &mut |row, _| {
+            found = TaskId::of_row(row).is_some();
+            if found {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        })?;
+        Ok(found)
+    }
+
     /// A task and the size of its row.
     pub fn stored_task(&mut self, id: TaskId) -> Result<Option<(StoredTask, usize)>, ReplicaError> {
         let (hash, key) = (id.hash, &id.key());
@@ -172,15 +207,18 @@ impl Replica {
         Ok(stored.and_then(|(stored, _)| (stored.version == version).then_some(stored.task)))
     }
 
-    fn new_task(&self, action: Action) -> Task {
-        Task::new(action, self.log.is_some())
+    fn new_task(&self, action: Action, now_ms: u64) -> Task {
+        Task::new(action, now_ms, self.log.is_some())
     }
 
     /// Advances the number of a tag's last message, which is read on first use.
     fn next_seq(&mut self, hash: u64, last: &mut Option<u64>) -> Result<u64, ReplicaError> {
         let key = LAST_SEQ_KEY;
         let known = match *last {
-            None => self.get_internal(RowKey { hash, key })?.and_then(decode),
+            None => self
+                .store
+                .get(RowKey { hash, key })?
+                .and_then(|all| values(key, all).max()),
             known => known,
         };
         Ok(*last.insert(known.unwrap_or(0) + 1))

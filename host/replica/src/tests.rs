@@ -3,6 +3,7 @@
 mod expiry;
 mod strong;
 mod tags;
+mod tasks;
 
 use proptest::prelude::*;
 use vnode_protocol::descriptor::MergePolicy::{self, LastWrite, Siblings};

@@ -125,12 +125,19 @@ async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: K
     views.mark_changed();
     while !runtime.router.is_draining() && !service.is_retired() {
         let now_ms = runtime.clock.now_ms();
+        // With a read-only disk, other replicas serve its causal ranges, and tell it nothing.
+        let is_causal = service.mode() == Mode::Causal;
+        if is_causal && runtime.peer_health.is_read_only() {
+            led.iter()
+                .for_each(|range| schedule.add(*range, now_ms + SLEEP_MAX_MS));
+        }
         let (due, next_ms) = schedule.take_due(now_ms, |range| busy.contains(range));
         for range in due.into_iter().filter(|range| led.contains(range)) {
             busy.insert(range);
             let of = (Arc::clone(&runtime), Arc::clone(&service));
             polls.spawn(poll(of, (range, kind), Arc::clone(&permits)));
         }
+        let next_ms = next_ms.or(is_causal.then_some(u64::MAX));
         let pause_ms = next_ms.map(|next_ms| next_ms.saturating_sub(now_ms).min(SLEEP_MAX_MS));
         tokio::select! {
             biased;

@@ -30,6 +30,12 @@ pub enum TaskRequest {
 }
 
 impl Vnode {
+    /// Whether its rows include a task, or cannot be read.
+    pub fn holds_tasks(&mut self) -> bool {
+        self.replica()
+            .is_some_and(|replica| replica.holds_tasks().unwrap_or(true))
+    }
+
     pub(crate) fn serve_tasks(&mut self, request: Request, replies: &mut Replies) {
         let (terms, mut listing) = (Terms::of(&request, replies), Listing::default());
         let committed = self.commit_staged(|replica| {

@@ -84,6 +84,19 @@ fn a_timer_that_keeps_failing_is_a_dead_letter_that_survives_a_restart() {
 }
 
 #[test]
+fn a_node_whose_only_data_is_a_timer_does_not_give_it_up_by_joining() {
+    let cluster = Cluster::apart(2, SMALL);
+    cluster
+        .nodes()
+        .for_each(|node| drop(deploy(node, "courier", &[])));
+    ok(cluster.node(2), &format!("TIMER k t {HOUR_MS} 0 NOTE k x"));
+    let seed = cluster.node(1).http.to_string();
+    cluster
+        .node(2)
+        .refuses(&["cluster", "join", &seed], &["strong"]);
+}
+
+#[test]
 fn causal_timers_fire_when_their_coordinator_is_dead() {
     let mut cluster = couriers(
         3,

@@ -114,13 +114,21 @@ fn begin_operation(cluster: &mut Cluster, round: u64) {
 
 /// Makes every clock jump, by up to a day either way, and the disk of one node slow. Returns that.
 fn distort(cluster: &Cluster, distortion: &Distortion, dice: &mut Dice) -> usize {
-    let seconds = |node: &Node| node.client().run("TIME").items()[0].text().parse::<i64>().unwrap();
+    let seconds = |node: &Node| {
+        node.client().run("TIME").items()[0]
+            .text()
+            .parse::<i64>()
+            .unwrap()
+    };
     for number in 1..=LAST {
         let shift = [-86_400, -3_600, -2, 0, 2, 3_600, 86_400][dice.index(7)];
         distortion.shift_clock(number, shift);
         if number == 1 {
             let right = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap();
-            assert!((seconds(cluster.node(1)) - right - shift).abs() < 1_800, "the clock has jumped");
+            assert!(
+                (seconds(cluster.node(1)) - right - shift).abs() < 1_800,
+                "the clock has jumped"
+            );
         }
     }
     let slow = 1 + dice.index(LAST - 1);

@@ -9,8 +9,13 @@ use bincode::{Decode, Encode};
 use vnode_ring::strong::{decode, encode};
 use vnode_store::RowKey;
 
-use crate::internal::PREFIX;
 use crate::{Replica, ReplicaError};
+
+const KEY_PREFIX: &[u8] = b"\xffhost:seen:";
+
+pub(super) fn is_receipt(key: &[u8]) -> bool {
+    key.starts_with(KEY_PREFIX)
+}
 
 /// Names one attempt to deliver a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -30,17 +35,18 @@ pub type Receipt = Result<(), String>;
 
 impl Ticket {
     fn key(&self) -> Vec<u8> {
-        [PREFIX, format!("seen:{:x}", self.stream).as_bytes()].concat()
+        [KEY_PREFIX, format!("{:x}", self.stream).as_bytes()].concat()
     }
 
     /// The receipt for this attempt, unless it has to run. A rejection also stops earlier attempts
     /// that arrive late, so a dead letter is never applied behind its sender's back.
     fn after(&self, last: &Ticket, receipt: Receipt) -> Option<Receipt> {
+        let is_same = self.nonce == last.nonce;
         match self.seq.cmp(&last.seq) {
+            // Even under a new number, which a dead letter gets when it is retried.
+            _ if is_same && receipt.is_ok() => Some(receipt),
             Ordering::Greater => None,
-            Ordering::Equal if self.nonce == last.nonce => {
-                (receipt.is_ok() || self.attempt <= last.attempt).then_some(receipt)
-            }
+            Ordering::Equal if is_same => (self.attempt <= last.attempt).then_some(receipt),
             // A late copy, whose sender no longer listens; or the sender has lost writes.
             _ => Some(Err(
                 "the receiver has had a later message of this sender".into()
@@ -92,6 +98,7 @@ mod tests {
         assert_eq!(ticket(6, 8, 0).after(&last, Ok(())), None);
         assert_eq!(ticket(5, 9, 2).after(&last, no()), None);
         assert_eq!(ticket(5, 9, 2).after(&last, Ok(())), Some(Ok(())));
+        assert_eq!(ticket(7, 9, 0).after(&last, Ok(())), Some(Ok(())));
         for attempt in [0, 1] {
             assert_eq!(ticket(5, 9, attempt).after(&last, no()), Some(no()));
         }

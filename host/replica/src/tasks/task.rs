@@ -192,6 +192,8 @@ impl Action {
 pub struct Task {
     /// When to try it next; `None` for a dead letter.
     pub due_ms: Option<u64>,
+    /// When a command or an operator has set it.
+    pub set_ms: u64,
     /// Failed attempts, whatever the cause.
     pub attempts: u32,
     /// Those in which the task itself was at fault.
@@ -205,7 +207,7 @@ pub struct Task {
 }
 
 impl Task {
-    pub(super) fn new(action: Action, is_sequenced: bool) -> Task {
+    pub(super) fn new(action: Action, set_ms: u64, is_sequenced: bool) -> Task {
         let due_ms = match action {
             Action::Timer { at_ms, .. } => at_ms,
             // Not the present, or a successor with a slower clock would hold it back.
@@ -213,6 +215,7 @@ impl Task {
         };
         Task {
             due_ms: Some(due_ms),
+            set_ms,
             attempts: 0,
             rejections: 0,
             error: String::new(),
@@ -234,7 +237,7 @@ impl Task {
         };
         let periods = now_ms.saturating_sub(*at_ms).checked_div(*every_ms)? + 1;
         *at_ms = at_ms.saturating_add(periods.saturating_mul(*every_ms));
-        Some(Task::new(self.action, self.is_sequenced))
+        Some(Task::new(self.action, self.set_ms, self.is_sequenced))
     }
 
     /// The task after a failed attempt. With `rejections_max` the task was at fault, and becomes a

@@ -110,10 +110,14 @@ pub(super) fn commit<T>(guard: &Guard, instance: &mut Instance, prepared: Prepar
     let done = instance.commit(prepared);
     if matches!(done, Done::Ok(_, Some(_))) {
         let replica = instance.state().replica_mut();
+        // A message or timer cannot be taken back, so the rows that go with it must stay too. With
+        // a wrong digest they count as written by somebody else.
+        let is_final = replica.has_committed_tasks();
         for (hash, before, key) in rows {
             let object = before.as_deref().and_then(|one| ObjectRef::parse(one).ok());
             let replaced = object.map_or(0, |object| object.digest());
             let after = replica.digest(RowKey { hash, key: &key }).unwrap_or(0);
+            let after = if is_final { !after } else { after };
             guard.undo().record(key, (before, replaced), after);
         }
     }
