@@ -36,6 +36,7 @@ mod openapi;
 mod ping;
 mod pipeline;
 mod protocol;
+mod queue;
 mod ranges;
 mod released;
 mod replication;

@@ -1,0 +1,73 @@
+// Inside the SDK, bytes are strings with one character for each byte. The engine slices, joins and
+// compares strings in native code, whereas a loop over a Uint8Array is interpreted.
+
+/** Bytes as a string of the characters 0 to 255. */
+export type Binary = string;
+
+/** Text, which is encoded as UTF-8, or bytes. */
+export type Data = string | Uint8Array;
+
+const NOT_ASCII = /[\u0080-\uffff]/;
+const LONE_SURROGATES = /\p{Surrogate}/gu;
+
+// QuickJS has these methods, and Node 20 does not.
+const native = Uint8Array as { fromBase64?: (text: string) => Uint8Array };
+type NativeBytes = Uint8Array & { toBase64?: () => string };
+
+export function fromBytes(bytes: NativeBytes): Binary {
+  if (bytes.toBase64) return atob(bytes.toBase64());
+  return Array.from(bytes, (byte) => String.fromCharCode(byte)).join('');
+}
+
+export function toBytes(binary: Binary): Uint8Array {
+  if (native.fromBase64) return native.fromBase64(btoa(binary));
+  return Uint8Array.from(binary, (byte) => byte.charCodeAt(0));
+}
+
+/** Replaces lone surrogates, which have no UTF-8 form. Passing one to the host would trap. */
+export function wellFormed(text: string): string {
+  return text.replace(LONE_SURROGATES, '\ufffd');
+}
+
+// ASCII needs no conversion, but the test for it is the slowest step of a simple command. Most
+// commands pass on the key and the value that were just decoded, so those two are remembered.
+let lastAscii = '';
+let earlierAscii = '';
+
+export function fromText(text: string): Binary {
+  if (text === lastAscii || text === earlierAscii || !NOT_ASCII.test(text)) return text;
+  return unescape(encodeURIComponent(wellFormed(text)));
+}
+
+/** Returns undefined if the bytes are not UTF-8. */
+export function toText(binary: Binary): string | undefined {
+  // For the usual key or number, `encodeURI` decides twice as fast as the expression.
+  if ((binary.length <= 64 && encodeURI(binary) === binary) || !NOT_ASCII.test(binary)) {
+    earlierAscii = lastAscii;
+    return (lastAscii = binary);
+  }
+  try {
+    return decodeURIComponent(escape(binary));
+  } catch {
+    return undefined;
+  }
+}
+
+export function fromData(data: Data): Binary {
+  return typeof data === 'string' ? fromText(data) : fromBytes(data);
+}
+
+/** Returns undefined unless the bytes are a safe integer in its canonical decimal form. */
+export function toInteger(binary: Binary): number | undefined {
+  const number = +binary;
+  return Number.isSafeInteger(number) && `${number}` === binary ? number : undefined;
+}
+
+/** Returns undefined if the bytes are not JSON. */
+export function toJson(binary: Binary): unknown {
+  try {
+    return JSON.parse(toText(binary) ?? '');
+  } catch {
+    return undefined;
+  }
+}
