@@ -2,7 +2,9 @@
 
 use serde_json::Value;
 use tests::resp::{Reply, line};
-use tests::{Cluster, Node, arg, bring_guest, eventually, guest};
+use tests::{Cluster, Node, arg, bring_guest, guest};
+
+use crate::strong::{await_in_sync, retry};
 
 /// Enough rooms that every node is the primary of some.
 const ROOMS: i64 = 24;
@@ -19,25 +21,8 @@ fn chat_cluster() -> Cluster {
     let history = format!("history={HISTORY}");
     let deploy = ["service", "deploy", arg(&chat), "--set", &history];
     cluster.node(1).must(&deploy);
-    let is_whole = |node: &Node| {
-        let problems = node.json("/v1/status")["problems"].to_string();
-        !problems.contains("ranges_")
-    };
-    eventually("all ranges to be in sync", || {
-        cluster.nodes().all(is_whole).then_some(())
-    });
+    await_in_sync(&cluster);
     cluster
-}
-
-/// Repeats a command until it is not interrupted by a failover.
-fn retry(node: &Node, command: &str) -> Reply {
-    let is_passing = |reply: &Reply| {
-        let codes = ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN"];
-        codes.iter().any(|code| reply.is_error(code))
-    };
-    eventually(command, || {
-        Some(node.client().run(command)).filter(|reply| !is_passing(reply))
-    })
 }
 
 /// Posts the message that must get this id. The token keeps a retry from posting it twice.

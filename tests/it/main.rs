@@ -10,6 +10,7 @@
 
 mod bench;
 mod capacity;
+mod chat;
 mod cli;
 mod clients;
 mod cluster;

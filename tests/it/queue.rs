@@ -3,22 +3,14 @@
 use std::collections::BTreeSet;
 
 use tests::resp::{Reply, line};
-use tests::{Cluster, Node, arg, eventually};
+use tests::{Cluster, arg};
+
+use crate::strong::{await_in_sync, retry};
 
 /// Enough queues that every node is the primary of some.
 const QUEUES: usize = 12;
 /// A time in milliseconds that no test reaches.
 const NEVER: u32 = 3_600_000;
-
-/// Repeats a command until it is not interrupted by a failover.
-fn retry(node: &Node, command: &str) -> Reply {
-    let mut client = node.client();
-    let is_final = |reply: &Reply| {
-        let interrupted = ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN"];
-        !interrupted.iter().any(|code| reply.is_error(code))
-    };
-    eventually("a reply", || Some(client.run(command)).filter(is_final))
-}
 
 fn job(id: i64, payload: &str, attempt: i64) -> Reply {
     Reply::Array(vec![id.into(), payload.into(), attempt.into()])
@@ -77,10 +69,7 @@ fn a_queue_in_python_delays_and_retries_jobs_through_a_kill() {
     }
     let deploy = ["service", "deploy", arg(&file), "--set", "attempts=2"];
     cluster.node(1).must(&deploy);
-    eventually("all ranges to be in sync", || {
-        let is_ok = |node: &Node| node.json("/v1/status")["verdict"] == "ok";
-        cluster.nodes().all(is_ok).then_some(())
-    });
+    await_in_sync(&cluster);
     a_waiting_worker_gets_a_delayed_job(&cluster);
     jobs_and_timers_survive_a_kill(&mut cluster);
 }

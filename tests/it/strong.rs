@@ -69,7 +69,10 @@ pub(crate) fn in_memory() -> Vec<&'static str> {
 /// Repeats a command until it is not interrupted by a failover.
 pub(crate) fn retry(node: &Node, command: &str) -> Reply {
     let mut client = node.client();
-    let is_final = |reply: &Reply| !reply.is_error("TIMEOUT") && !reply.is_error("CLUSTERDOWN");
+    let is_final = |reply: &Reply| {
+        let interrupted = ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN"];
+        !interrupted.iter().any(|code| reply.is_error(code))
+    };
     eventually("a reply", || Some(client.run(command)).filter(is_final))
 }
 

@@ -53,6 +53,14 @@ fn a_wait_ends_at_its_timeout_and_a_client_that_left_takes_nothing() {
     await_waiters(&cluster, 0);
     ok(node, "NOTE k kept");
     assert_eq!(notes(node, "k"), "kept;");
+
+    // As `nc` does. A command that need not wait is still answered.
+    let mut closing = waiter(node, "TAKE k 0");
+    closing
+        .stream()
+        .shutdown(std::net::Shutdown::Write)
+        .unwrap();
+    assert_eq!(closing.reply().text(), "kept;");
 }
 
 #[test]

@@ -217,19 +217,9 @@ impl Task {
         if writes {
             self.note_writes(&command);
         }
-        let (wants_trace, may_wait) = (command.traced, command_table.may_wait(command.target));
-        let call = async {
-            tokio::select! {
-                biased;
-                // First, so that a command does not take something for a client that has left.
-                () = self.left_while_waiting(), if may_wait => None,
-                called = call::execute_once(&self.runtime, command, token) => Some(called),
-            }
-        };
-        let Some((reply, steps)) = self.meanwhile(call).await else {
-            self.connection.state.borrow_mut().dead = true;
-            return Failure::Draining.into();
-        };
+        let wants_trace = command.traced;
+        let call = call::execute_for(&self.runtime, command, token, || self.has_left());
+        let (reply, steps) = self.meanwhile(call).await;
         if writes {
             let pipeline = &mut self.connection.state.borrow_mut().pipeline;
             pipeline.write_answered(reply.error().unwrap_or_default());

@@ -1,6 +1,5 @@
 //! The connection's side of `WAIT`: notes its writes, and blocks until enough replicas have them.
 
-use std::task::Poll;
 use std::time::Duration;
 
 use vnode::args::CommandArgs;
@@ -91,29 +90,16 @@ impl Task {
         reply
     }
 
-    /// Returns when the client has hung up or been killed. It looks whenever it is polled, except
-    /// the first time: a client may close its side of the connection and still want a reply.
-    pub(crate) async fn left_while_waiting(&self) {
-        let (mut checks, mut is_first) = (tokio::time::interval(CHECK_EVERY), true);
-        std::future::poll_fn(|context| {
-            while checks.poll_tick(context).is_ready() {}
-            let is_dead = self.connection.state.borrow().dead;
-            match !std::mem::take(&mut is_first)
-                && (is_dead || net::has_hung_up(&self.connection.writer))
-            {
-                true => Poll::Ready(()),
-                false => Poll::Pending,
-            }
-        })
-        .await;
+    /// Whether the client has hung up or been killed.
+    pub(crate) fn has_left(&self) -> bool {
+        self.connection.state.borrow().dead || net::has_hung_up(&self.connection.writer)
     }
 
     /// Returns when the client has hung up or been killed, or the node drains.
     async fn abandoned(&self) {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            let state = self.connection.state.borrow();
-            if state.dead || state.closing || net::has_hung_up(&self.connection.writer) {
+            if self.has_left() || self.connection.state.borrow().closing {
                 return;
             }
         }

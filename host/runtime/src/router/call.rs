@@ -71,13 +71,23 @@ pub async fn execute_once(
     command: WithOptions,
     token: Option<Token>,
 ) -> (Reply, Vec<Step>) {
+    execute_for(runtime, command, token, || false).await
+}
+
+/// The same for a client that can leave unnoticed, which ends a wait.
+pub(crate) async fn execute_for(
+    runtime: &Arc<Runtime>,
+    command: WithOptions,
+    token: Option<Token>,
+    has_left: impl Fn() -> bool,
+) -> (Reply, Vec<Step>) {
     let _under_way = runtime.router.begin_call();
     let call = Call {
         options: command.wishes,
         recorder: command.traced.then(Recorder::default),
         token,
     };
-    let reply = dispatch(runtime, command.target, command.words, &call).await;
+    let reply = dispatch(runtime, command.target, command.words, &call, has_left).await;
     let reply = reply.unwrap_or_else(Reply::from);
     runtime
         .registry
@@ -110,6 +120,7 @@ async fn dispatch(
     target: GuestCommand,
     words: CommandArgs,
     call: &Call,
+    has_left: impl Fn() -> bool,
 ) -> Result<Reply, Failure> {
     let command_table = runtime.registry.command_table();
     let (Some(service), Some(spec)) = (
@@ -154,7 +165,7 @@ async fn dispatch(
             if command_table.may_wait(target) && call.recorder.is_none() =>
         {
             let run = |words| running.on_vnode((partition, hash), 0, words);
-            let waited = Box::pin(waiting::until_final(runtime, (hash, words), run));
+            let waited = Box::pin(waiting::until_final(runtime, (hash, words), run, has_left));
             Ok(Reply::Whole(waited.await))
         }
         Route::One { partition, hash } => Ok(Reply::Whole(

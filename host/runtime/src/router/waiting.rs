@@ -3,6 +3,7 @@
 //! The wait happens on the client's node. The vnode only remembers to announce the tag's next
 //! change, so a failover or a resize has nothing to move, and a client that leaves takes nothing.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
@@ -15,6 +16,7 @@ use crate::Runtime;
 
 /// The command runs again after so long in any case, since an announcement can be lost.
 const RECHECK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_CLIENT_EVERY: Duration = Duration::from_millis(500);
 /// The pause after a refusal that a failover explains.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
@@ -23,6 +25,7 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     runtime: &Runtime,
     (hash, words): (u64, CommandArgs),
     run: impl Fn(CommandArgs) -> F,
+    has_left: impl Fn() -> bool,
 ) -> Vec<u8> {
     let (begun, as_waiter) = (Instant::now(), Origin::Waiter.words(words.args()));
     // Before the first run, so that no change after it is missed.
@@ -40,15 +43,27 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
         };
         let limited = timeout.filter(|timeout| !timeout.is_zero());
         let deadline = limited.and_then(|timeout| begun.checked_add(timeout));
-        tokio::select! {
-            biased;
-            () = sleep_until(deadline.unwrap_or(begun)), if deadline.is_some() => {
-                return run(words).await;
+        let mut recheck = pin!(sleep(pause));
+        let is_last = loop {
+            let is_last = tokio::select! {
+                biased;
+                () = sleep_until(deadline.unwrap_or(begun)), if deadline.is_some() => Some(true),
+                () = tag.changed() => Some(false),
+                // The tag may have another vnode now, which knows of no waiter.
+                Ok(()) = views.changed() => Some(false),
+                () = &mut recheck => Some(false),
+                () = sleep(CHECK_CLIENT_EVERY) => None,
+            };
+            // Before each run, which could take something for nobody.
+            if has_left() {
+                return reply::encode(&Failure::Usage("the client has left".into()));
             }
-            () = tag.changed() => {}
-            // The tag may have another vnode now, which knows of no waiter.
-            Ok(()) = views.changed() => {}
-            () = sleep(pause) => {}
+            if let Some(is_last) = is_last {
+                break is_last;
+            }
+        };
+        if is_last {
+            return run(words).await;
         }
     }
     reply::encode(&Failure::Draining)
