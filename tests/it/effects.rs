@@ -92,7 +92,7 @@ fn an_effect_that_cannot_work_is_refused_with_the_reason() {
         ("TIMER k t 0 0 NOTE k", "wrong number of arguments"),
         ("TIMER k t 0 0 NOTES k", "of kind write"),
         ("TIMER k t 0 0 NOTE other x", "send a message instead"),
-        ("TIMER k t 0 9 NOTE k x", "every 10 ms at most"),
+        ("TIMER k t 0 9 NOTE k x", "at least 10 ms"),
         ("TELL k kv FLUSHALL", "receiver's key"),
         ("HOOK k http://127.0.0.1:1/", "--allow-http"),
         ("SAY k c m 1025", "over the limit of 1024"),

@@ -1,5 +1,5 @@
 //! A strong service under random faults, with a join, a leave, a resize, a rollout or its own
-//! conversion among them. Beside it, a second one runs timers and messages.
+//! conversion among them. In some runs, a second one runs timers and messages.
 //!
 //! `SIM_SEEDS` and `SIM_FROM` select seeds as in [`storm`](crate::storm).
 
@@ -172,6 +172,9 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     world.until("the clients to stop", RECOVER_WITHIN, |_| {
         Rc::strong_count(&calls) == 1
     });
+    // A node whose clock was ahead has set its timers for that time.
+    let by_ms = 2 * i64::from(limits.clock_step_ms_max);
+    (1..=5).for_each(|node| world.suffer(Fault::ClockStep { node, by_ms }, false));
     world.until("every timer and message", RECOVER_WITHIN, |_| settled.get());
     let verdict = calls.check();
     println!("seed {seed}: {verdict}");
@@ -184,9 +187,11 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
 
 #[test]
 fn whatever_breaks_histories_of_a_strong_service_are_linearizable() {
-    let (served, first) = (served(&["vault", "courier"]), number("SIM_FROM", 1));
+    let (alone, both) = (served(&["vault"]), served(&["vault", "courier"]));
+    let first = number("SIM_FROM", 1);
     for seed in first..first + number("SIM_SEEDS", 4) {
-        run(seed, &served, true);
+        // A second service makes a run much slower. Consecutive seeds cover each kind of change.
+        run(seed, if seed % 44 <= 4 { &both } else { &alone }, true);
     }
 }
 

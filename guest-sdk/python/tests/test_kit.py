@@ -128,6 +128,8 @@ def test_an_http_call_is_recorded_and_answered_by_the_test(node: TestNode) -> No
     node.call("RUN k", "effects.call_http('PUT', 'http://a/', body=1, on_response=Call(note, key))")
     (call,) = node.http_calls
     assert (call.method, call.url, call.body) == ("PUT", "http://a/", b"1")
+    with pytest.raises(ValueError, match="retries status 503"):
+        call.respond(503, "later")
     call.respond(201, "made")
     assert node.rows() == {b"k": b'["201","made"]'}
 

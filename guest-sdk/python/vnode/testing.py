@@ -203,6 +203,8 @@ class TestNode:
                 self._work.append(partial(self._attempt, one))
 
     def _respond(self, service: str, then: Call | None, status: int, body: Data) -> None:
+        if status in (408, 429) or status >= 500:
+            raise ValueError(f"a host retries status {status}, and runs no command for it")
         if then:
             self._deliver(service, Call(then.name, *then.args, status, body))
             self.advance(0)

@@ -13,6 +13,7 @@ const EFFECTS_MAX: usize = 1024;
 pub(crate) struct Owner {
     /// The hash of its first key.
     pub(crate) tag: u64,
+    pub(crate) service: &'static str,
     pub(crate) kind: Kind,
     pub(crate) may_wait: bool,
     /// All commands of its guest.
@@ -44,17 +45,27 @@ impl Owner {
                 "its key must have the {tag} of the running command",
             )),
         };
+        let is_other = |service: &String| !service.eq_ignore_ascii_case(self.service);
+        let is_url = |url: &str| url.starts_with("http://") || url.starts_with("https://");
         match effect {
             Effect::Wait(_) if self.may_wait => Ok(()),
             Effect::Wait(_) => Err("only a command that is listed in WAITS may wait".into()),
             _ if self.kind != Kind::Write => Err("only a command of kind write can do this".into()),
             Effect::SetTimer(_, _, Some(..PERIOD_MIN_MS), _) => {
-                Err(format!("a timer repeats every {PERIOD_MIN_MS} ms at most").into())
+                Err(format!("a timer's period must be at least {PERIOD_MIN_MS} ms").into())
             }
             Effect::SetTimer(.., call) => own(call, 0),
+            Effect::Http(request) if !is_url(&request.url) => {
+                Err(format!("{} is not an allowed endpoint", request.url).into())
+            }
             Effect::Http(request) => request.on_response.iter().try_for_each(|call| own(call, 2)),
             Effect::Send(service, call) => match call.args.first() {
-                Some(key) if service.is_some() || self.tag_of(call, 0)? == hash(key) => Ok(()),
+                Some(key)
+                    if service.as_ref().is_some_and(is_other)
+                        || self.tag_of(call, 0)? == hash(key) =>
+                {
+                    Ok(())
+                }
                 _ => Err(cannot(call, "its first argument must be its key")),
             },
             Effect::CancelTimer(_) | Effect::Publish(..) => Ok(()),

@@ -148,13 +148,19 @@ impl<T: Vnode> TestVnode<T> {
         mem::take(&mut self.later.requests)
     }
 
-    /// Runs the command that a request has named for its response.
+    /// Runs the command that a request has named for its response. A status that a host retries
+    /// is an error here, since the command would never see it.
     pub fn respond(
         &mut self,
         request: &Http,
         status: u16,
         body: impl AsRef<[u8]>,
     ) -> Result<Reply> {
+        if matches!(status, 408 | 429 | 500..) {
+            return Err(
+                format!("a host retries status {status}, and runs no command for it").into(),
+            );
+        }
         let call = request
             .on_response
             .clone()

@@ -139,6 +139,7 @@ impl<T: Vnode> TestVnode<T> {
         self.ensure()?;
         self.memory.owner = tag.map(|tag| Owner {
             tag,
+            service: T::NAME,
             kind: spec.kind,
             may_wait: T::WAITS.contains(&spec.name),
             commands: T::COMMANDS,

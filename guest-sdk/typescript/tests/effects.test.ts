@@ -81,6 +81,9 @@ test('an HTTP call is recorded, and its response is a command', () => {
   run(() => effects.callHttp(request, ['NOTE', 'k', 'got']));
   const { respond, ...recorded } = host.httpCalls[0]!;
   assert.deepEqual(recorded, { ...request, method: 'POST' });
+  assert.throws(() => {
+    respond(503);
+  }, /retries status 503/);
   respond(201, 'made');
   assert.deepEqual(host.call('NOTES', 'k'), ['got 201 made at 0']);
 });

@@ -23,6 +23,8 @@ pub struct DeadLetter {
     pub kind: String,
     /// What it was to do, cut if it is long.
     pub action: String,
+    /// When it was made or last retried, in milliseconds since 1970.
+    pub set_at_ms: u64,
     /// How often it was tried.
     pub attempts: u32,
     /// Why the last attempt failed.

@@ -122,9 +122,14 @@ async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: K
     let (schedule, mut views) = (service.agenda.of(kind), runtime.router.views());
     let permits = Arc::new(Semaphore::new(limits_of(kind).0));
     let (mut led, mut busy, mut polls) = (BTreeSet::new(), BTreeSet::new(), JoinSet::new());
+    let mut last_ms = 0;
     views.mark_changed();
     while !runtime.router.is_draining() && !service.is_retired() {
         let now_ms = runtime.clock.now_ms();
+        if now_ms + SLEEP_MAX_MS < std::mem::replace(&mut last_ms, now_ms) {
+            // The clock has gone back, which would prolong every lease and backoff.
+            views.mark_changed();
+        }
         // With a read-only disk, other replicas serve its causal ranges, and tell it nothing.
         let is_causal = service.mode() == Mode::Causal;
         if is_causal && runtime.peer_health.is_read_only() {

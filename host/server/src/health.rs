@@ -209,6 +209,7 @@ impl HealthReport {
                 "it keeps trying; start a node that has the component, or raise this node's limits";
             problems.push(Problem::new("service_missing", text, hint).about(&service));
         }
+        problems.extend(dead_letters(&self.runtime, view));
         let cells = self.runtime.scheduler.cells().views(view.ring().size());
         let (mut down, mut runs) = (Vec::new(), false);
         for cell in cells {
@@ -320,6 +321,21 @@ fn missing_services(view: &View) -> impl Iterator<Item = Problem> {
             format!("start it again with the guest of {service}, too"),
         )
         .about(service)
+    })
+}
+
+/// The services that have dead letters in the ranges that this node leads.
+fn dead_letters(runtime: &Runtime, view: &View) -> impl Iterator<Item = Problem> {
+    runtime.services().filter_map(move |service| {
+        let name = service.name();
+        view.map()
+            .services()
+            .get(name)
+            .filter(|entry| entry.has_tasks)?;
+        let count = Some(vnode_runtime::tasks::backlog(view, service).dead).filter(|n| *n > 0)?;
+        let text = format!("{count} timers, messages or requests of {name} have failed for good");
+        let hint = format!("`host service dead-letters {name}` lists, retries and deletes them");
+        Some(Problem::new("dead_letters", text, hint).about(name))
     })
 }
 

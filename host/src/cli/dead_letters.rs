@@ -1,5 +1,7 @@
 //! `host service dead-letters`.
 
+use anyhow::Context;
+use serde_json::json;
 use vnode_api::tasks::{DeadLetter, DeadLetters, DeadLettersQuery};
 
 use super::client::Client;
@@ -9,7 +11,7 @@ use super::service_args::DeadLetterArgs;
 use super::table::Table;
 
 /// The part of an action that a table shows. `--json` has more.
-const ACTION_CHARS_MAX: usize = 72;
+const ACTION_CHARS_MAX: usize = 120;
 
 pub(super) fn run(session: &mut Session<'_>, args: &DeadLetterArgs) -> anyhow::Result<Exit> {
     let client = session.client()?;
@@ -17,30 +19,42 @@ pub(super) fn run(session: &mut Session<'_>, args: &DeadLetterArgs) -> anyhow::R
     if args.retry.is_empty() && args.delete.is_empty() {
         return show(session, list(&client, &path)?);
     }
-    let mut retry = args.retry.clone();
-    if retry.iter().any(|id| id == "all") {
-        retry = list(&client, &path)?
-            .into_iter()
-            .map(|one| one.id)
-            .collect();
+    // Every id is checked before anything is done.
+    let known: Vec<String> = list(&client, &path)?
+        .into_iter()
+        .map(|one| one.id)
+        .collect();
+    let (retry, delete) = (select(&args.retry, &known)?, select(&args.delete, &known)?);
+    if let Some(id) = retry.iter().find(|id| delete.contains(id)) {
+        anyhow::bail!("{id} is to be both retried and deleted; nothing was changed");
     }
-    for id in &retry {
-        client.post(&format!("{path}/{id}/retry"), &serde_json::json!({}))?;
-    }
-    for id in &args.delete {
-        client.delete(&format!("{path}/{id}"))?;
+    let (total, mut done) = (retry.len() + delete.len(), 0);
+    for id in retry.iter().chain(&delete) {
+        let settled = match done < retry.len() {
+            true => client.post(&format!("{path}/{id}/retry"), &json!({})),
+            false => client.delete(&format!("{path}/{id}")),
+        };
+        settled.with_context(|| format!("stopped after {done} of {total} dead letters"))?;
+        done += 1;
     }
     match session.wants_json() {
-        true => {
-            session.print_json(&serde_json::json!({ "retried": retry, "deleted": args.delete }))
-        }
+        true => session.print_json(&json!({ "retried": retry, "deleted": delete })),
         false => session.print(&format!(
             "{} retried, {} deleted\n",
             retry.len(),
-            args.delete.len()
+            delete.len()
         )),
     }?;
     Ok(Exit::Ok)
+}
+
+/// The dead letters that an option names, in the order in which they were sent.
+fn select<'a>(named: &[String], known: &'a [String]) -> anyhow::Result<Vec<&'a String>> {
+    if let Some(id) = named.iter().find(|id| *id != "all" && !known.contains(id)) {
+        anyhow::bail!("there is no dead letter {id}; nothing was changed");
+    }
+    let is_named = |id: &&String| named.iter().any(|name| name == "all" || name == *id);
+    Ok(known.iter().filter(is_named).collect())
 }
 
 fn list(client: &Client, path: &str) -> anyhow::Result<Vec<DeadLetter>> {
@@ -57,7 +71,7 @@ fn list(client: &Client, path: &str) -> anyhow::Result<Vec<DeadLetter>> {
 
 fn show(session: &mut Session<'_>, dead_letters: Vec<DeadLetter>) -> anyhow::Result<Exit> {
     if session.wants_json() {
-        session.print_json(&serde_json::json!({ "dead_letters": dead_letters }))?;
+        session.print_json(&json!({ "dead_letters": dead_letters }))?;
     } else if dead_letters.is_empty() {
         session.print("no dead letters\n")?;
     } else {

@@ -67,7 +67,7 @@ pub struct DeadLetterArgs {
     /// Try this dead letter again, or `all` of them; repeatable
     #[arg(long, value_name = "ID", value_parser = id)]
     pub(super) retry: Vec<String>,
-    /// Delete this dead letter for good; repeatable
+    /// Delete this dead letter for good, or `all` of them; repeatable
     #[arg(long, value_name = "ID", value_parser = id)]
     pub(super) delete: Vec<String>,
 }

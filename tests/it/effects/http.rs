@@ -61,6 +61,16 @@ fn a_request_is_repeated_with_its_key_and_no_redirect_is_followed() {
         .collect();
     assert!(keys[0] == keys[1] && keys[1] != keys[2], "{keys:?}");
 
+    node.refuses(
+        &[
+            "service",
+            "set",
+            "courier",
+            "--allow-http",
+            "http://127.0.0.1:99999",
+        ],
+        &["port"],
+    );
     for path in ["/", "/hooks2", "/hooks/../admin"] {
         let refusal = node.client().run(&format!("HOOK k {url}{path}"));
         assert!(matches!(refusal, Reply::Error(why) if why.contains("not an allowed endpoint")));

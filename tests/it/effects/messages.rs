@@ -52,6 +52,12 @@ fn a_rejected_message_holds_its_queue_until_it_is_a_dead_letter() {
     assert_eq!(await_note(node, "r", "second"), "second;");
     let dead = await_dead_letters(cluster.node(2), 2);
     await_total(&cluster, r#"vnode_dead_letters{service="courier"}"#, 2.0);
+    eventually("the status to report them", || {
+        let problems = node.json("/v1/status")["problems"].to_string();
+        problems
+            .contains("host service dead-letters courier")
+            .then_some(())
+    });
     let table = node.must(&["service", "dead-letters", "courier"]);
     for words in [
         "FRAGILE r first",
@@ -69,6 +75,16 @@ fn a_rejected_message_holds_its_queue_until_it_is_a_dead_letter() {
     };
     node.must(&["service", "set", "courier", "--unset", "broken"]);
     let (retry, delete) = (id_of("first"), id_of("lost"));
+    let mistyped = [
+        "service",
+        "dead-letters",
+        "courier",
+        "--delete",
+        delete,
+        "--delete",
+        "typo",
+    ];
+    node.refuses(&mistyped, &["nothing was changed"]);
     node.must(&[
         "service",
         "dead-letters",

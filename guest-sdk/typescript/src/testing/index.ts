@@ -262,6 +262,9 @@ export class TestHost {
           headers: Object.fromEntries(request.headers),
           body: show(request.body),
           respond: (status, body = '') => {
+            if (status === 408 || status === 429 || status >= 500) {
+              throw new Error(`a host retries status ${status}, and runs no command for it`);
+            }
             if (!onResponse) return;
             const args = [...onResponse.args, `${status}`, fromData(body)];
             this.deliver(service, { ...onResponse, args });

@@ -22,6 +22,9 @@ const STEP_BYTES: usize = 1024 * 1024;
 const LISTED_MAX: usize = 64;
 const LISTED_BYTES_MAX: usize = 1024 * 1024;
 
+/// No backoff is so long. A message that is due even later was delayed by a clock that was ahead.
+const DELAY_MAX_MS: u64 = 61_000;
+
 /// Some tasks of a range.
 #[derive(Debug, Default, Encode, Decode)]
 pub struct Listing {
@@ -119,7 +122,14 @@ impl Replica {
     ) -> Result<Listing, ReplicaError> {
         let leased = Turn::At(now_ms.saturating_add(lease_ms));
         let lease = |queues: &mut Queues, id| queues.set(id, leased);
-        self.list(range, now_ms, |queues| queues.next(kind), lease)
+        let horizon_ms = now_ms.saturating_add(DELAY_MAX_MS.max(lease_ms + 1));
+        let next = |queues: &Queues| {
+            let skewed = queues
+                .next_from(kind, horizon_ms)
+                .filter(|_| kind != Kind::Timer);
+            skewed.map(|(_, id)| (0, id)).or_else(|| queues.next(kind))
+        };
+        self.list(range, now_ms, next, lease)
     }
 
     /// The next dead letters, in the order of their ids.

@@ -69,6 +69,11 @@ impl Queues {
 
     /// The task of a kind that may run first, and when.
     pub(super) fn next(&self, kind: Kind) -> Option<(u64, TaskId)> {
+        self.next_from(kind, 0)
+    }
+
+    /// The same among those that are due at `from_ms` or later.
+    pub(super) fn next_from(&self, kind: Kind, from_ms: u64) -> Option<(u64, TaskId)> {
         let lowest = TaskId {
             hash: 0,
             kind: Kind::Timer,
@@ -76,7 +81,7 @@ impl Queues {
             seq: 0,
             nonce: 0,
         };
-        let (found, due_ms, id) = self.heads.range((kind, 0, lowest)..).next()?;
+        let (found, due_ms, id) = self.heads.range((kind, from_ms, lowest)..).next()?;
         (*found == kind).then_some((*due_ms, *id))
     }
 

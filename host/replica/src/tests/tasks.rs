@@ -78,6 +78,20 @@ fn only_the_first_message_of_each_queue_is_offered_and_again_after_its_lease() {
 }
 
 #[test]
+fn a_retry_is_not_held_back_by_a_clock_that_was_ahead() {
+    let mut replica = primary();
+    defer(&mut replica, &[message(1, "a")]);
+    let first = take(&mut replica, Kind::Message, NOW_MS).remove(0);
+    settle(
+        &mut replica,
+        &first,
+        Settlement::Failed("no".into(), None),
+        NOW_MS + 3_600_000,
+    );
+    assert_eq!(args(&take(&mut replica, Kind::Message, NOW_MS)), [b"a"]);
+}
+
+#[test]
 fn nothing_is_offered_before_the_whole_range_is_indexed() {
     let mut replica = primary();
     let many: Vec<_> = (0..3000).map(|nth| message(1, &nth.to_string())).collect();

@@ -5,6 +5,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use vnode::failure::Failure;
 use vnode_api::tasks::{DeadLetter, DeadLetters, DeadLettersQuery, Settled};
+use vnode_runtime::tasks::Kind;
 use vnode_runtime::tasks::dead_letters::{self, Settlement, StoredTask, TaskId};
 
 use super::Node;
@@ -100,15 +101,15 @@ async fn settle(
 }
 
 fn describe(StoredTask { version, task }: &StoredTask) -> DeadLetter {
+    let mut action = task.action.to_string();
+    if let (Kind::Http, Some(then)) = (version.id.kind, task.action.invocation()) {
+        action = format!("{action}, then {then}");
+    }
     DeadLetter {
+        set_at_ms: task.set_ms,
         id: version.id.to_string(),
         kind: version.id.kind.name().into(),
-        action: task
-            .action
-            .to_string()
-            .chars()
-            .take(ACTION_CHARS_MAX)
-            .collect(),
+        action: action.chars().take(ACTION_CHARS_MAX).collect(),
         attempts: task.attempts,
         error: task.error.clone(),
     }

@@ -245,6 +245,14 @@ fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
             other.as_str()
         ))),
     });
+    let has_address = |url: &&String| {
+        let uri = url.parse::<axum::http::Uri>().ok();
+        let authority = uri.as_ref().and_then(|uri| uri.authority());
+        authority.is_some_and(|one| one.port().is_some() || one.as_str().ends_with(one.host()))
+    };
+    if let Some(url) = asked.allow_http.iter().find(|url| !has_address(url)) {
+        return Err(invalid(format!("{url:.128} has no valid host and port")));
+    }
     let allowed = asked.allow_http.iter().map(|url| (url.clone(), true));
     let denied = asked.deny_http.iter().map(|url| (url.clone(), false));
     Ok(Change {

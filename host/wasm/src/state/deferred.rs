@@ -143,7 +143,7 @@ impl VnodeState {
     ) -> Result<(), Refusal> {
         check_size("a timer's name", name.len(), self.limits().key_bytes_max)?;
         if every_ms.is_some_and(|ms| ms < PERIOD_MIN_MS) {
-            let why = format!("a timer repeats every {PERIOD_MIN_MS} ms at most");
+            let why = format!("a timer's period must be at least {PERIOD_MIN_MS} ms");
             return Err(EffectError::Invalid(why).into());
         }
         self.check_own(&run, 0)?;
@@ -186,6 +186,10 @@ impl VnodeState {
         request: HttpRequest,
         on_response: Option<Invocation>,
     ) -> Result<(), Refusal> {
+        if !request.url.bytes().all(|byte| byte.is_ascii_graphic()) {
+            let why = "a URL must be ASCII without spaces; percent-encode the rest";
+            return Err(EffectError::Invalid(why.into()).into());
+        }
         if !self.guest().endpoints().allows(&request.url) {
             return Err(EffectError::Endpoint(request.url).into());
         }
@@ -214,7 +218,7 @@ impl VnodeState {
 
     pub(crate) fn request_wait(&mut self, timeout_ms: u64) -> Result<(), Refusal> {
         if self.deferrals.awaitable.is_none() {
-            let why = "only a read or write with a key that the guest lists as waiting may wait";
+            let why = "to wait, a command needs a key and must be declared as waiting (in Rust, in WAITS)";
             return Err(EffectError::Invalid(why.into()).into());
         }
         self.deferrals.wait_ms = Some(timeout_ms);
