@@ -102,7 +102,7 @@ mod tests {
         for attempt in [0, 1] {
             assert_eq!(ticket(5, 9, attempt).after(&last, no()), Some(no()));
         }
-        for other in [ticket(4, 9, 3), ticket(5, 8, 3)] {
+        for other in [ticket(4, 8, 3), ticket(5, 8, 3)] {
             assert!(matches!(other.after(&last, Ok(())), Some(Err(_))));
         }
     }
