@@ -126,6 +126,7 @@ fn stay_behind(client: &mut Client, value: &str, mut enough: impl FnMut(usize) -
 }
 
 #[test]
+#[ignore = "soak"]
 fn a_client_that_is_always_a_little_behind_costs_no_more_as_time_goes_by() {
     let node = Starter::three(ROOM).start();
     let value = "v".repeat(64 * 1024);

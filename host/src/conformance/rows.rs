@@ -50,7 +50,10 @@ impl Rows {
             max_bytes: usize::MAX,
         };
         let visited = self.lock().store.scan(&scan, &mut |row, object| {
-            rows.push(((row.hash, row.key.to_vec()), object.to_vec()));
+            // The rows of timers and messages have keys that differ from run to run.
+            if !vnode_replica::is_internal_key(row.key) {
+                rows.push(((row.hash, row.key.to_vec()), object.to_vec()));
+            }
             ControlFlow::Continue(())
         });
         // Rows in memory can always be read.

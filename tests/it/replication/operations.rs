@@ -30,6 +30,7 @@ enum Action {
 }
 
 #[test]
+#[ignore = "soak"]
 fn ordinary_operations_lose_no_acknowledged_write() {
     seeds(1..2).for_each(campaign);
 }

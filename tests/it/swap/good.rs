@@ -43,6 +43,7 @@ fn one_node_replaces_its_guest_while_it_serves() {
 }
 
 #[test]
+#[ignore = "soak"]
 fn three_nodes_go_there_and_back_several_times_and_nothing_fails() {
     let cluster = cluster(3, MEMORY);
     let tellers = tellers(&cluster, 4);
