@@ -38,7 +38,8 @@ fn answer<T: Vnode>(instance: &mut Option<Instance<T>>, frames: Vec<u8>) -> Opti
             1 => Replica::Fallback,
             _ => return None,
         };
-        let spec = T::COMMANDS.get(usize::from(reader.u16()?))?;
+        let index = usize::from(reader.u16()?);
+        let spec = T::COMMANDS.get(index)?;
 
         words.clear();
         words.push(spec.name.as_bytes());
@@ -73,7 +74,9 @@ fn answer<T: Vnode>(instance: &mut Option<Instance<T>>, frames: Vec<u8>) -> Opti
                     node: &instance.identity.node,
                     replica,
                 };
-                instance.vnode.handle(&Command::new(spec, &words, context))
+                instance
+                    .vnode
+                    .handle(&Command::new((index, spec), &words, context))
             }
         };
         frame::close(result, &mut answers);

@@ -10,6 +10,7 @@ use crate::{Error, Reply, Result};
 /// Positions count as Redis counts them: word 0 is the name, word 1 the first argument.
 #[derive(Clone, Copy, Debug)]
 pub struct Command<'a> {
+    index: usize,
     spec: &'a CommandSpec,
     words: &'a [&'a [u8]],
     context: Context<'a>,
@@ -74,8 +75,13 @@ impl Default for Identity {
 }
 
 impl<'a> Command<'a> {
-    pub(crate) fn new(spec: &'a CommandSpec, words: &'a [&'a [u8]], context: Context<'a>) -> Self {
+    pub(crate) fn new(
+        (index, spec): (usize, &'a CommandSpec),
+        words: &'a [&'a [u8]],
+        context: Context<'a>,
+    ) -> Self {
         Self {
+            index,
             spec,
             words,
             context,
@@ -85,6 +91,11 @@ impl<'a> Command<'a> {
     /// The name as `COMMANDS` spells it, whatever case the client used.
     pub fn name(&self) -> &'a str {
         self.spec.name
+    }
+
+    /// Its index in `COMMANDS`, for a vnode that dispatches by a table.
+    pub fn index(&self) -> usize {
+        self.index
     }
 
     /// Number of words, the name included.

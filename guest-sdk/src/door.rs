@@ -5,9 +5,9 @@ use crate::bindings::vnode::host::types;
 use crate::command::{Command, Context};
 use crate::lifecycle_bindings::exports::vnode::host::lifecycle;
 use crate::migration_bindings::exports::vnode::host::migration;
-use crate::service_bindings::exports::vnode::host::service;
+use crate::service_bindings::exports::vnode::host::{commands, service};
 use crate::vnode::{Consistency, Lifecycle, Merge, Migrate, Vnode, not_active};
-use crate::{Error, Identity, Page, Result, convert};
+use crate::{Details, Error, Identity, Page, Result, convert};
 
 /// A vnode at work.
 #[derive(Debug)]
@@ -119,8 +119,10 @@ fn with_command<T: Vnode, R>(
     command: &types::Command,
     f: impl FnOnce(&Command<'_>) -> Result<R>,
 ) -> Result<R> {
-    let spec = T::COMMANDS.iter().find(|spec| spec.name == command.name);
-    let spec = spec.ok_or_else(|| Error::err(format!("unknown command '{}'", command.name)))?;
+    let mut specs = T::COMMANDS.iter().enumerate();
+    let found = specs.find(|(_, spec)| spec.name == command.name);
+    let (index, spec) =
+        found.ok_or_else(|| Error::err(format!("unknown command '{}'", command.name)))?;
     let mut words = Vec::with_capacity(command.args.len().saturating_add(1));
     words.push(spec.name.as_bytes());
     words.extend(command.args.iter().map(Vec::as_slice));
@@ -132,7 +134,7 @@ fn with_command<T: Vnode, R>(
         node: &command.context.node,
         replica: convert::replica(command.context.replica),
     };
-    f(&Command::new(spec, &words, context))
+    f(&Command::new((index, spec), &words, context))
 }
 
 impl<E: Export> wit::Guest for E {
@@ -176,6 +178,17 @@ impl<E: Export> service::Guest for E {
 
     fn waiting_commands() -> Vec<String> {
         E::Vnode::WAITS.iter().map(|&name| name.into()).collect()
+    }
+}
+
+impl<E: Export> commands::Guest for E {
+    fn command_details() -> Vec<commands::Details> {
+        let specs = E::Vnode::COMMANDS.iter().enumerate();
+        specs
+            .map(|(index, spec)| (E::Vnode::details(index), spec.name))
+            .filter(|(details, _)| *details != Details::NONE)
+            .map(|(details, name)| details.lower(name))
+            .collect()
     }
 }
 

@@ -54,6 +54,10 @@ pub(crate) fn delete_range(
     ranges::delete(keys, limit).map_err(Error::from)
 }
 
+pub(crate) fn private_prefix(key: &[u8]) -> Result<Vec<u8>> {
+    ranges::private_prefix(key).map_err(Error::from)
+}
+
 pub(crate) fn count() -> Result<u64> {
     host::count().map_err(Error::from)
 }

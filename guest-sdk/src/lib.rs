@@ -12,6 +12,7 @@ mod bytes;
 mod command;
 pub mod config;
 mod convert;
+mod details;
 #[doc(hidden)]
 pub mod door;
 pub mod effects;
@@ -37,6 +38,7 @@ mod vnode;
 
 pub use bytes::Bytes;
 pub use command::{Command, Context, Identity, Replica};
+pub use details::Details;
 pub use error::{Error, Result};
 pub use reply::{Format, Reply};
 pub use spec::{
@@ -122,7 +124,7 @@ pub mod migration_bindings {
     });
 }
 
-/// The part of the contract through which a guest declares its consistency.
+/// The part of the contract through which a guest declares its consistency and command details.
 #[doc(hidden)]
 #[allow(
     missing_docs,
@@ -135,7 +137,7 @@ pub mod migration_bindings {
 pub mod service_bindings {
     wit_bindgen::generate!({
         path: "wit",
-        inline: "package vnode:sdk; world declares { export vnode:host/service@0.1.0; }",
+        inline: "package vnode:sdk; world declares { export vnode:host/service@0.1.0; export vnode:host/commands@0.1.0; }",
         world: "vnode:sdk/declares",
         pub_export_macro: true,
         export_macro_name: "export_service",

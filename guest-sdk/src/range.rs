@@ -4,7 +4,8 @@ use crate::Result;
 use crate::bindings::vnode::host::ranges as wit;
 use crate::store::{Projection, Row, beyond_frame, rows};
 
-/// Keys with one prefix, which must contain a whole `{tag}`. They compare byte by byte, so pad
+/// Keys with one prefix, which must contain a whole `{tag}` or start with a
+/// [private prefix](crate::store::private_prefix). They compare byte by byte, so pad
 /// numbers with zeros or store them big-endian.
 ///
 /// Reading costs one seek plus the rows that are passed, however many the tag has.

@@ -132,6 +132,25 @@ pub fn count() -> Result<u64> {
     rows::count()
 }
 
+/// The prefix of the *private rows* of the tag of `key`, which may be any bytes.
+///
+/// Keys that start with it are stored with `key` and work everywhere, also in a [`Range`]. But
+/// [`scan`] and [`count`] leave them out, and clients cannot name them. Only the guest removes
+/// them. The prefix never changes, so it may be stored.
+///
+/// ```
+/// use guest_sdk::store;
+///
+/// let index = [&store::private_prefix("odd}key")?[..], b"index"].concat();
+/// store::put(&index, "1")?;
+/// assert_eq!((store::get_int(&index)?, store::count()?), (1, 0));
+/// # Ok::<(), guest_sdk::Error>(())
+/// ```
+pub fn private_prefix(key: impl AsRef<[u8]>) -> Result<Vec<u8>> {
+    beyond_frame()?;
+    rows::private_prefix(key.as_ref())
+}
+
 /// Every concurrent version of `key` with its causal context; for a key never written, no values and an empty context.
 pub fn get_object(key: impl AsRef<[u8]>) -> Result<Object> {
     beyond_frame()?;

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use crate::spec::{self, CommandSpec, Quorum};
-use crate::{Command, Error, Identity, Reply, Result};
+use crate::{Command, Details, Error, Identity, Reply, Result};
 
 /// The logic of one vnode: a name, a list of commands and one function.
 ///
@@ -71,6 +71,12 @@ pub trait Vnode: Default {
     fn coverage(&mut self, command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
         let _ = cursor;
         command.unknown().map(|reply| Page::last([reply]))
+    }
+
+    /// More about the command with this index in [`COMMANDS`](Self::COMMANDS).
+    fn details(index: usize) -> Details {
+        let _ = index;
+        Details::NONE
     }
 
     /// Called once before the first command. The store may be read. An error keeps the vnode from serving and is

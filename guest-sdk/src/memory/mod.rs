@@ -11,7 +11,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 pub(crate) use self::effects::{Owner, effect};
-pub(crate) use self::range::{delete_range, read_range};
+use self::range::private_hash;
+pub(crate) use self::range::{delete_range, private_prefix, read_range};
 use crate::effects::Effect;
 use crate::store::{Lifetime, Object, Projection, Row, Scan};
 use crate::{Error, Merge, Result};
@@ -119,7 +120,7 @@ pub(crate) fn scan(cursor: Option<&[u8]>, limit: u32, projection: Projection) ->
 }
 
 pub(crate) fn count() -> Result<u64> {
-    ROWS.with_borrow(|memory| Ok(memory.live().count() as u64))
+    ROWS.with_borrow(|memory| Ok(memory.public().count() as u64))
 }
 
 pub(crate) fn get_object(key: &[u8]) -> Result<Object> {
@@ -219,6 +220,10 @@ impl Memory {
         self.rows.keys().filter(|place| self.life(place).is_some())
     }
 
+    fn public(&self) -> impl Iterator<Item = &Place> {
+        self.live().filter(|(_, key)| private_hash(key).is_none())
+    }
+
     /// Refuses a key that most likely lies in another partition than those of the command.
     fn reach(&self, key: &[u8]) -> Result<()> {
         let near = self.access.near.as_ref();
@@ -272,7 +277,7 @@ impl Memory {
         });
         let after = after.transpose()?;
         let mut places = self
-            .live()
+            .public()
             .filter(|place| after.as_ref().is_none_or(|after| *place > after))
             .peekable();
         let mut page = Scan::default();
@@ -298,10 +303,8 @@ impl Memory {
 /// The key's position on the ring; keys with the same tag share it.
 pub(crate) fn hash(key: &[u8]) -> u64 {
     let fnv = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-    tag(key)
-        .unwrap_or(key)
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325, fnv)
+    let tag = tag(key).unwrap_or(key);
+    private_hash(key).unwrap_or_else(|| tag.iter().fold(0xcbf2_9ce4_8422_2325, fnv))
 }
 
 fn tag(key: &[u8]) -> Option<&[u8]> {

@@ -1,9 +1,23 @@
 //! Ranges of keys in the native store. Each fits into one page.
 
-use super::{Memory, ROWS, place, tag};
+use super::{Memory, ROWS, hash, place, tag};
 use crate::bindings::vnode::host::ranges::Range;
 use crate::store::{Projection, Row};
 use crate::{Error, Result};
+
+/// In front of the hash in a private prefix. The host uses other bytes.
+const PRIVATE: &[u8] = b"\xffprivate:";
+
+pub(crate) fn private_prefix(key: &[u8]) -> Result<Vec<u8>> {
+    ROWS.with_borrow(|memory| memory.reach(key))?;
+    Ok([PRIVATE, &hash(key).to_be_bytes()].concat())
+}
+
+/// The hash of a private row; `None` for any other key.
+pub(super) fn private_hash(key: &[u8]) -> Option<u64> {
+    let hash = key.strip_prefix(PRIVATE)?.first_chunk()?;
+    Some(u64::from_be_bytes(*hash))
+}
 
 pub(crate) fn read_range(
     range: &Range,
@@ -40,7 +54,7 @@ impl Memory {
             end,
             reverse,
         } = range;
-        if tag(prefix).is_none() {
+        if tag(prefix).is_none() && private_hash(prefix).is_none() {
             let prefix = String::from_utf8_lossy(prefix);
             let why = format!("the prefix {prefix:?} of a range must contain a whole {{tag}}");
             return Err(Error::err(why));

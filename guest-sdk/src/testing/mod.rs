@@ -42,7 +42,7 @@ use crate::bindings::vnode::host::types;
 use crate::door::{self, Instance};
 use crate::memory::{Access, Memory, Owner, hash, within};
 use crate::spec::{Aggregate, CommandSpec};
-use crate::{Error, Identity, Page, Reply, Result, Vnode, check};
+use crate::{Consistency, Error, Identity, Page, Reply, Result, Vnode, check};
 
 pub use words::Words;
 
@@ -66,6 +66,7 @@ pub struct TestVnode<T> {
     memory: Memory,
     later: later::Later,
     door: Door,
+    is_single: bool,
     calls: u64,
 }
 
@@ -93,6 +94,7 @@ impl<T: Vnode> TestVnode<T> {
             instance: None,
             later: later::Later::default(),
             door: Door::default(),
+            is_single: false,
             calls: 0,
         }
     }
@@ -100,6 +102,12 @@ impl<T: Vnode> TestVnode<T> {
     /// The same vnode, called through this door.
     pub fn through(mut self, door: Door) -> Self {
         self.door = door;
+        self
+    }
+
+    /// The same vnode in a service with `placement = "single"`, whose commands reach every key.
+    pub fn single(mut self) -> Self {
+        self.is_single = true;
         self
     }
 
@@ -112,11 +120,8 @@ impl<T: Vnode> TestVnode<T> {
         if spec.covers() {
             return self.cover(spec, &words);
         }
-        if matches!(spec.aggregate, Aggregate::Single) && !is_together(spec, &words) {
-            return Err(Error::err(format!(
-                "keys of '{}' are in different partitions; give them one {{tag}}",
-                spec.name.to_ascii_lowercase()
-            )));
+        if matches!(spec.aggregate, Aggregate::Single) {
+            self.check_together(spec, &words)?;
         }
         let calls = split::calls(spec, &words).ok_or_else(|| wrong_arity(spec))?;
         let replies: Vec<_> = calls
@@ -144,7 +149,7 @@ impl<T: Vnode> TestVnode<T> {
             may_wait: T::WAITS.contains(&spec.name),
             commands: T::COMMANDS,
         });
-        let reply = self.transact(access(spec, words), |instance| {
+        let reply = self.transact(self.access(spec, words), |instance| {
             door::handle(instance, &command)
         });
         self.memory.owner = None;
@@ -238,7 +243,7 @@ impl<T: Vnode> TestVnode<T> {
             Err(error) => return Some(Err(error)),
         };
         let keys: Vec<usize> = spec.key_positions(words.len()).collect();
-        let applied = self.transact(access(spec, words), |_| {
+        let applied = self.transact(self.access(spec, words), |_| {
             for (key, value) in effects {
                 let key = keys
                     .get(key)
@@ -293,12 +298,39 @@ impl<T: Vnode> TestVnode<T> {
         cursor: Option<&[u8]>,
     ) -> Result<Page> {
         let command = self.command(spec, words);
-        let page = self.transact(access(spec, words), |instance| {
+        let page = self.transact(self.access(spec, words), |instance| {
             door::coverage(instance, &command, cursor)
         })?;
         Ok(Page {
             items: doors::raise_all(page.items)?,
             next: page.next,
+        })
+    }
+
+    /// What a command of this kind may touch.
+    fn access(&self, spec: &CommandSpec, words: &[Vec<u8>]) -> Access {
+        let index = T::COMMANDS.iter().position(|one| one.name == spec.name);
+        let counted = index.map(|index| T::details(index).counted_keys(words));
+        let positions = spec.key_positions(words.len());
+        let positions = positions.chain(counted.unwrap_or_default());
+        let hashes = positions.filter_map(|position| Some(hash(words.get(position)?)));
+        Access {
+            near: (!spec.covers() && !self.is_single).then(|| hashes.collect()),
+            writes: spec.writes(),
+        }
+    }
+
+    /// Refuses keys of different tags, which share a partition only by chance.
+    fn check_together(&self, spec: &CommandSpec, words: &[Vec<u8>]) -> Result<()> {
+        let hashes = self.access(spec, words).near.unwrap_or_default();
+        if hashes.iter().all(|hash| Some(hash) == hashes.first()) {
+            return Ok(());
+        }
+        let name = spec.name.to_ascii_lowercase();
+        let why = format!("keys of '{name}' are in different partitions; give them one {{tag}}");
+        Err(match T::CONSISTENCY {
+            Consistency::Causal => Error::err(why),
+            Consistency::Strong => Error::new("CROSSSLOT", why),
         })
     }
 
@@ -334,26 +366,6 @@ impl<T: Vnode> TestVnode<T> {
 fn wrong_arity(spec: &CommandSpec) -> Error {
     let name = spec.name.to_ascii_lowercase();
     Error::err(format!("wrong number of arguments for '{name}' command"))
-}
-
-/// Whether all keys of a command lie at one place. Others share a partition only by chance.
-fn is_together(spec: &CommandSpec, words: &[Vec<u8>]) -> bool {
-    let keys = spec.key_positions(words.len());
-    let mut places = keys.filter_map(|position| Some(hash(words.get(position)?)));
-    let first = places.next();
-    places.all(|place| Some(place) == first)
-}
-
-/// What a command of this kind may touch.
-fn access(spec: &CommandSpec, words: &[Vec<u8>]) -> Access {
-    let keys = spec
-        .key_positions(words.len())
-        .filter_map(|position| words.get(position));
-    let near = (!spec.covers()).then(|| keys.map(|key| hash(key)).collect());
-    Access {
-        near,
-        writes: spec.writes(),
-    }
 }
 
 /// Different bits for each call, the same in each run of a test.

@@ -1,0 +1,1 @@
+//! Redis's data types in one keyspace, as a strong service.
