@@ -1,0 +1,93 @@
+//! What the pops of lists and sorted sets share: several keys, counts and blocking.
+
+use std::time::Duration;
+
+use guest_sdk::prelude::*;
+
+use crate::number;
+use crate::options::Options;
+use crate::storage::{Collection, Direction, Type};
+
+/// How long a blocking command waits. Zero is for ever.
+pub(super) struct Timeout(Duration);
+
+impl Timeout {
+    /// From a number of seconds.
+    pub(super) fn parse(word: &[u8]) -> Result<Self> {
+        let seconds = number::float(word).ok_or("timeout is not a float or out of range")?;
+        if seconds < 0.0 {
+            return Err("timeout is negative".into());
+        }
+        let timeout = Duration::try_from_secs_f64(seconds).ok();
+        let timeout = timeout.filter(|timeout| i64::try_from(timeout.as_millis()).is_ok());
+        Ok(Self(timeout.ok_or("timeout is out of range")?))
+    }
+
+    /// Passes a reply on, unless it is nil: then the host runs the command again when one of its
+    /// keys changes, and the client gets the nil only when the time is up.
+    pub(super) fn wait_if_nil(self, reply: Reply) -> Result<Reply> {
+        if reply == Reply::Nil {
+            effects::wait(self.0)?;
+        }
+        Ok(reply)
+    }
+}
+
+/// Lets `pop` take from the first of `keys` that exists. Replies with that key followed by what
+/// `pop` returns, or with nil.
+pub(super) fn from_first<'a, R: IntoIterator<Item = Reply>>(
+    command: &'a Command,
+    keys: impl IntoIterator<Item = &'a [u8]>,
+    kind: Type,
+    pop: impl FnOnce(Collection) -> Result<R>,
+) -> Result<Reply> {
+    for key in keys {
+        let collection = Collection::open(command, key, kind)?;
+        if !collection.is_empty() {
+            return Ok(Reply::array(
+                std::iter::once(key.into()).chain(pop(collection)?),
+            ));
+        }
+    }
+    Ok(Reply::Nil)
+}
+
+/// The arguments `numkeys key [key ...] end [COUNT count]` of LMPOP and ZMPOP.
+pub(super) struct MultiPop<'a> {
+    pub(super) keys: &'a [&'a [u8]],
+    pub(super) end: Direction,
+    pub(super) count: usize,
+}
+
+impl<'a> MultiPop<'a> {
+    pub(super) fn parse(
+        command: &Command<'a>,
+        position: usize,
+        ends: &[(&str, Direction)],
+    ) -> Result<Self> {
+        let keys = number::count(
+            command.bytes(position)?,
+            1,
+            "numkeys should be greater than 0",
+        )?;
+        let keys = command.rest(position + 1).get(..keys).ok_or_else(Error::syntax)?;
+        let mut options = Options::new(command, position + 1 + keys.len());
+        let end = options.choice(ends).ok_or_else(Error::syntax)?;
+        let count = match options.value("COUNT") {
+            Some(count) => number::count(count, 1, "count should be greater than 0")?,
+            None => 1,
+        };
+        options.finish()?;
+        Ok(Self { keys, end, count })
+    }
+}
+
+/// The optional count after the key of LPOP, SPOP or ZPOPMIN.
+pub(super) fn count(command: &Command) -> Result<Option<usize>> {
+    let count = command.get(2).map(|word| number::count(word, 0, number::NOT_POSITIVE));
+    if command.words() > 3 {
+        Err(Error::syntax())
+    } else {
+        count.transpose()
+    }
+}

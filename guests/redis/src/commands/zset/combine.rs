@@ -1,0 +1,190 @@
+//! Unions, intersections and differences of sorted sets. A plain set counts as one whose scores
+//! are all 1.
+
+use std::collections::BTreeMap;
+
+use guest_sdk::prelude::*;
+
+use self::Operation::{Difference, Intersection, Union};
+use super::reply;
+use super::sorted_set::{Scored, SortedSet, decode_score};
+use crate::number;
+use crate::options::Options;
+use crate::storage::{Collection, Head, Type};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Operation {
+    Union,
+    Intersection,
+    Difference,
+}
+
+/// What a command does with the result, which decides the options that it has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Output {
+    Members,
+    Stored,
+    Count,
+}
+
+type Aggregate = fn(f64, f64) -> f64;
+
+const AGGREGATES: &[(&str, Aggregate)] = &[("SUM", sum), ("MIN", f64::min), ("MAX", f64::max)];
+
+fn sum(a: f64, b: f64) -> f64 {
+    zero_if_nan(a + b)
+}
+
+fn zero_if_nan(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+struct Source<'a> {
+    collection: Collection<'a>,
+    weight: f64,
+}
+
+impl<'a> Source<'a> {
+    fn open(command: &'a Command, key: &'a [u8]) -> Result<Self> {
+        let head = Head::get_as(key, &[Type::Set, Type::SortedSet])?;
+        let kind = head.map_or(Type::Set, |head| head.kind);
+        Ok(Self {
+            collection: Collection::open(command, key, kind)?,
+            weight: 1.0,
+        })
+    }
+
+    /// The function from a member's stored value to its weighted score.
+    fn weigher(&self) -> impl Fn(&[u8]) -> f64 + use<> {
+        let (is_plain, weight) = (self.collection.kind() == Type::Set, self.weight);
+        move |value| {
+            if is_plain {
+                weight
+            } else {
+                weight * decode_score(value)
+            }
+        }
+    }
+
+    fn score(&mut self, member: &[u8]) -> Result<Option<f64>> {
+        let weigh = self.weigher();
+        Ok(self.collection.members().get(member)?.map(weigh))
+    }
+
+    fn all(mut self) -> Result<Vec<Scored>> {
+        let weigh = self.weigher();
+        self.collection.members().collect(|entry| Scored {
+            member: entry.key.to_vec(),
+            score: zero_if_nan(weigh(entry.value)),
+        })
+    }
+}
+
+struct Request<'a> {
+    operation: Operation,
+    sources: Vec<Source<'a>>,
+    aggregate: Aggregate,
+    with_scores: bool,
+    limit: usize,
+}
+
+impl<'a> Request<'a> {
+    fn parse(command: &'a Command, operation: Operation, output: Output) -> Result<Self> {
+        let position = if output == Output::Stored { 2 } else { 1 };
+        let count = number::magnitude(command.int(position)?.max(0));
+        if count == 0 {
+            let name = command.name().to_ascii_lowercase();
+            return Err(format!("at least 1 input key is needed for '{name}' command").into());
+        }
+        let keys = command.rest(position + 1).get(..count).ok_or_else(Error::syntax)?;
+        let sources = keys.iter().map(|key| Source::open(command, key)).collect::<Result<_>>()?;
+        let mut request = Self {
+            operation,
+            sources,
+            aggregate: sum,
+            with_scores: false,
+            limit: 0,
+        };
+        let weighs = operation != Difference && output != Output::Count;
+        let mut options = Options::new(command, position + 1 + count);
+        while options.remain() {
+            if weighs && let Some(weights) = options.values("WEIGHTS", count) {
+                for (source, weight) in request.sources.iter_mut().zip(weights) {
+                    source.weight = number::float(weight).ok_or("weight value is not a float")?;
+                }
+            } else if weighs && options.flag("AGGREGATE") {
+                request.aggregate = options.choice(AGGREGATES).ok_or_else(Error::syntax)?;
+            } else if output == Output::Members && options.flag("WITHSCORES") {
+                request.with_scores = true;
+            } else {
+                let limit = options.value("LIMIT").filter(|_| output == Output::Count);
+                let limit = limit.ok_or_else(Error::syntax)?;
+                request.limit = number::count(limit, 0, "LIMIT can't be negative")?;
+            }
+        }
+        Ok(request)
+    }
+
+    /// The resulting members, in no particular order.
+    fn run(mut self) -> Result<Vec<Scored>> {
+        if self.operation != Difference {
+            // Redis also goes from small to large, and the order affects the rounding of sums.
+            self.sources.sort_by_key(|source| source.collection.len());
+        }
+        if self.operation == Union {
+            self.union()
+        } else {
+            self.filter_first()
+        }
+    }
+
+    fn union(self) -> Result<Vec<Scored>> {
+        let mut scores = BTreeMap::new();
+        for source in self.sources {
+            for Scored { member, score } in source.all()? {
+                let add = |total: &mut f64| *total = (self.aggregate)(*total, score);
+                scores.entry(member).and_modify(add).or_insert(score);
+            }
+        }
+        Ok(scores.into_iter().map(|(member, score)| Scored { member, score }).collect())
+    }
+
+    /// The members of the first source that are in all of the others, or in none of them.
+    fn filter_first(self) -> Result<Vec<Scored>> {
+        let mut sources = self.sources.into_iter();
+        let mut members = sources.next().map_or(Ok(Vec::new()), Source::all)?;
+        for mut other in sources {
+            for Scored { member, score } in std::mem::take(&mut members) {
+                let score = match (self.operation, other.score(&member)?) {
+                    (Intersection, Some(theirs)) => (self.aggregate)(score, theirs),
+                    (Difference, None) => score,
+                    _ => continue,
+                };
+                members.push(Scored { member, score });
+            }
+        }
+        Ok(members)
+    }
+}
+
+pub(super) fn get(command: &Command, operation: Operation) -> Result<Reply> {
+    let request = Request::parse(command, operation, Output::Members)?;
+    let with_scores = request.with_scores;
+    let mut members = request.run()?;
+    members.sort_unstable_by(|a, b| {
+        let by_score = a.score.partial_cmp(&b.score).filter(|order| order.is_ne());
+        by_score.unwrap_or_else(|| a.member.cmp(&b.member))
+    });
+    Ok(reply(members, with_scores))
+}
+
+pub(super) fn store(command: &Command, operation: Operation) -> Result<Reply> {
+    let members = Request::parse(command, operation, Output::Stored)?.run()?;
+    SortedSet::store(command, command.bytes(1)?, &members)
+}
+
+pub(super) fn count(command: &Command) -> Result<Reply> {
+    let request = Request::parse(command, Intersection, Output::Count)?;
+    let limit = number::or_all(request.limit);
+    Ok(Reply::count(request.run()?.len().min(limit)))
+}

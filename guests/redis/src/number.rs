@@ -1,0 +1,85 @@
+//! Numbers and index ranges, read by Redis's rules.
+
+use std::ops::Range;
+use std::str::FromStr;
+
+use guest_sdk::prelude::*;
+
+pub(crate) const NOT_A_FLOAT: &str = "value is not a valid float";
+pub(crate) const NOT_POSITIVE: &str = "value is out of range, must be positive";
+
+/// An integer in its shortest spelling, so not `+1`, `01` or `-0`.
+pub(crate) fn integer(word: &[u8]) -> Result<i64> {
+    let is_shortest = matches!(word, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    parse(word).filter(|_| is_shortest).ok_or_else(Error::not_an_integer)
+}
+
+/// An integer whose sign gives a direction, so that its negation must exist too.
+pub(crate) fn signed_count(word: &[u8]) -> Result<i64> {
+    match integer(word)? {
+        i64::MIN => {
+            let max = i64::MAX;
+            Err(format!("value is out of range, value must between -{max} and {max}").into())
+        }
+        count => Ok(count),
+    }
+}
+
+/// A count of at least `min`. Anything else fails with `complaint`.
+pub(crate) fn count(word: &[u8], min: i64, complaint: &'static str) -> Result<usize> {
+    let count = integer(word).ok().filter(|count| *count >= min);
+    count.map(magnitude).ok_or_else(|| complaint.into())
+}
+
+/// For counts in which 0 means no limit.
+pub(crate) fn or_all(count: usize) -> usize {
+    if count == 0 { usize::MAX } else { count }
+}
+
+/// The absolute value, saturated: `usize` has 32 bits in WebAssembly.
+pub(crate) fn magnitude(number: i64) -> usize {
+    usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX)
+}
+
+/// A float that is not NaN, and that neither overflows nor underflows to zero.
+pub(crate) fn float(word: &[u8]) -> Option<f64> {
+    let number: f64 = parse(word)?;
+    let mut mantissa = word.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
+    let is_lost =
+        (number == 0.0 || number.is_infinite()) && mantissa.any(|byte| matches!(byte, b'1'..=b'9'));
+    (!number.is_nan() && !is_lost).then_some(number)
+}
+
+/// A float where Redis is less strict: it may be empty, out of range or preceded by spaces.
+pub(crate) fn lenient_float(word: &[u8]) -> Option<f64> {
+    match word {
+        [] => Some(0.0),
+        _ => parse(word.trim_ascii_start()).filter(|number: &f64| !number.is_nan()),
+    }
+}
+
+pub(crate) fn parse<T: FromStr>(word: &[u8]) -> Option<T> {
+    str::from_utf8(word).ok()?.parse().ok()
+}
+
+/// The position of `index` among `len` elements. Negative indexes count from the end.
+pub(crate) fn position(index: i64, len: usize) -> Option<usize> {
+    match index {
+        0.. => Some(magnitude(index)).filter(|position| *position < len),
+        _ => len.checked_sub(magnitude(index)),
+    }
+}
+
+/// The positions from index `first` to index `last`, inclusive, that exist among `len` elements.
+pub(crate) fn positions(first: i64, last: i64, len: usize) -> Range<usize> {
+    let start = position(first, len).unwrap_or(if first < 0 { 0 } else { len });
+    let end = position(last, len).map_or(if last < 0 { 0 } else { len }, |last| last + 1);
+    start..end.max(start)
+}
+
+/// What `LIMIT offset count` leaves of `len` elements. A negative count means all.
+pub(crate) fn limited(offset: usize, count: i64, len: usize) -> Range<usize> {
+    let start = offset.min(len);
+    let count = if count < 0 { len } else { magnitude(count) };
+    start..start + count.min(len - start)
+}

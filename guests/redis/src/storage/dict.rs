@@ -1,0 +1,107 @@
+//! A tree used as a map from members to values: a hash, a set, or the scores of a sorted set.
+//!
+//! An entry's key is a hash of the member followed by the member. The hash keeps separators short,
+//! and is a cursor that stays valid whatever changes. An inline dictionary is in insertion order
+//! instead, and the tree sorts it when it gets pages.
+
+use std::ops::ControlFlow;
+
+use guest_sdk::Result;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Direction, Entry, Target, Tree};
+
+/// A cursor of 48 bits survives clients that keep it in a double.
+const HASH_BYTES: usize = 6;
+
+/// Its methods take and return entries whose key is the member alone.
+pub(crate) struct Dict<'a>(pub(super) Tree<'a>);
+
+impl<'a> Dict<'a> {
+    fn target<'k>(&self, key: &'k [u8]) -> Target<'k> {
+        if self.0.is_inline() {
+            Target::Unsorted(key)
+        } else {
+            Target::Key(key)
+        }
+    }
+
+    pub(crate) fn get(self, member: &[u8]) -> Result<Option<&'a [u8]>> {
+        let key = hashed(member);
+        let target = self.target(&key);
+        Ok(self.0.get(target)?.map(|entry| entry.value))
+    }
+
+    pub(crate) fn contains(self, member: &[u8]) -> Result<bool> {
+        Ok(self.get(member)?.is_some())
+    }
+
+    /// The entry with a rank that is known to exist.
+    pub(crate) fn at(self, rank: usize) -> Result<Entry<'a>> {
+        self.0.at(rank).map(unhashed)
+    }
+
+    /// Returns whether the member is new.
+    pub(crate) fn put(mut self, member: &[u8], value: &[u8]) -> Result<bool> {
+        let key = &hashed(member);
+        self.0.put(self.target(key), Entry { key, value })
+    }
+
+    /// Returns whether the member existed.
+    pub(crate) fn remove(mut self, member: &[u8]) -> Result<bool> {
+        self.0.remove(self.target(&hashed(member)))
+    }
+
+    /// Fills an empty dictionary with distinct members.
+    pub(crate) fn fill<'e>(mut self, entries: impl Iterator<Item = Entry<'e>>) -> Result<()> {
+        let entries: Vec<_> = entries.map(|entry| (hashed(entry.key), entry.value)).collect();
+        self.0.insert(0, entries.iter().map(|(key, value)| Entry { key, value }))
+    }
+
+    /// All entries, converted.
+    pub(crate) fn collect<T>(self, mut convert: impl FnMut(Entry) -> T) -> Result<Vec<T>> {
+        self.0.collect(0..self.0.len(), Direction::Forward, |entry| {
+            convert(unhashed(entry))
+        })
+    }
+
+    /// Shows about `count` entries from `cursor` on to `visit`, or all if the dictionary is inline.
+    /// Returns the next cursor, which is 0 at the end.
+    pub(crate) fn scan(
+        self,
+        cursor: u64,
+        count: usize,
+        mut visit: impl FnMut(Entry),
+    ) -> Result<u64> {
+        if self.0.is_inline() {
+            return self.collect(visit).map(|_| 0);
+        }
+        let Tree { root, pages } = self.0;
+        let from = cursor.saturating_mul(1 << (64 - 8 * HASH_BYTES)).to_be_bytes();
+        let start = Tree { root, pages }.rank(from.split_at(HASH_BYTES).0)?;
+        let (mut seen, mut previous, mut next) = (0, 0, 0);
+        let tree = Tree { root, pages };
+        tree.walk(start..tree.len(), Direction::Forward, |entry| {
+            let hash = entry.key.iter().take(HASH_BYTES);
+            let hash = hash.fold(0, |hash, byte| hash << 8 | u64::from(*byte));
+            // A cursor cannot point between members with the same hash.
+            if seen >= count && hash != previous {
+                next = hash;
+                return ControlFlow::Break(());
+            }
+            visit(unhashed(entry));
+            (seen, previous) = (seen + 1, hash);
+            ControlFlow::Continue(())
+        })?;
+        Ok(next)
+    }
+}
+
+fn hashed(member: &[u8]) -> Vec<u8> {
+    [xxh3_64(member).to_be_bytes().split_at(HASH_BYTES).0, member].concat()
+}
+
+fn unhashed(entry: Entry) -> Entry {
+    let key = entry.key.get(HASH_BYTES..).unwrap_or_default();
+    Entry { key, ..entry }
+}

@@ -1,0 +1,313 @@
+//! One node of a tree, searched and edited in its stored form.
+//!
+//! A node is a sequence of entries, each a key and a value. The entries of a branch are links: the
+//! key separates a child from the one before it, and the value has the child's page number and
+//! count. The key of the first link is ignored.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use super::codec::{Reader, put_bytes, put_number};
+
+/// A larger node is split, if it has enough entries.
+pub(super) const PAGE_BYTES: usize = 1536;
+/// The count and the height, which follow the entries in the stored form.
+const TRAILER_BYTES: usize = 5;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Entry<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) value: &'a [u8],
+}
+
+/// How an entry is looked up.
+#[derive(Clone, Copy)]
+pub(crate) enum Target<'a> {
+    /// By the number of entries before it.
+    Rank(usize),
+    /// By key, among sorted entries.
+    Key(&'a [u8]),
+    /// By key, in a single leaf in any order. A new entry belongs at the end.
+    Unsorted(&'a [u8]),
+}
+
+/// Where a target is in a leaf.
+pub(super) struct Place<'a> {
+    /// Its bytes. If it is missing, the span is empty and lies where it belongs.
+    pub(super) span: Range<usize>,
+    pub(super) rank: usize,
+    pub(super) entry: Option<Entry<'a>>,
+}
+
+/// A branch's reference to a child.
+#[derive(Clone)]
+pub(super) struct Link {
+    pub(super) span: Range<usize>,
+    pub(super) page: u64,
+    /// The ranks of the child's entries within the branch.
+    pub(super) ranks: Range<usize>,
+}
+
+impl Link {
+    /// A target in the branch as a target in the child.
+    pub(super) fn narrow<'a>(&self, target: Target<'a>) -> Target<'a> {
+        match target {
+            Target::Rank(rank) => Target::Rank(rank - self.ranks.start),
+            by_key => by_key,
+        }
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Node {
+    /// 0 for a leaf.
+    pub(super) height: u8,
+    /// The number of entries in all leaves at or below this node.
+    pub(super) count: usize,
+    /// Whether it differs from what is stored.
+    pub(super) is_dirty: bool,
+    bytes: Vec<u8>,
+}
+
+impl Node {
+    pub(super) fn new(height: u8) -> Self {
+        Self {
+            height,
+            count: 0,
+            is_dirty: true,
+            bytes: Vec::new(),
+        }
+    }
+
+    pub(super) fn leaf<'a>(entries: impl IntoIterator<Item = Entry<'a>>) -> Self {
+        let mut leaf = Self::new(0);
+        entries.into_iter().for_each(|entry| leaf.push(entry));
+        leaf
+    }
+
+    pub(super) fn decode(mut bytes: Vec<u8>) -> Option<Self> {
+        let (entries, &[count @ .., height]) = bytes.split_last_chunk::<TRAILER_BYTES>()?;
+        bytes.truncate(entries.len());
+        let count = u32::from_le_bytes(count) as usize;
+        Some(Self {
+            height,
+            count,
+            is_dirty: false,
+            bytes,
+        })
+    }
+
+    pub(super) fn encode(mut self) -> Vec<u8> {
+        self.bytes.extend(u32::try_from(self.count).unwrap_or(u32::MAX).to_le_bytes());
+        self.bytes.push(self.height);
+        self.bytes
+    }
+
+    pub(super) fn is_leaf(&self) -> bool {
+        self.height == 0
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The entries with their spans.
+    fn spans(&self) -> impl Iterator<Item = (Range<usize>, Entry<'_>)> {
+        self.spans_in(0..self.size())
+    }
+
+    fn spans_in(&self, span: Range<usize>) -> impl Iterator<Item = (Range<usize>, Entry<'_>)> {
+        let end = span.end;
+        let mut reader = Reader(self.bytes.get(span).unwrap_or_default());
+        std::iter::from_fn(move || {
+            let start = end - reader.0.len();
+            let (key, value) = (reader.bytes()?, reader.bytes()?);
+            Some((start..end - reader.0.len(), Entry { key, value }))
+        })
+    }
+
+    pub(super) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
+        self.spans().map(|(_, entry)| entry)
+    }
+
+    /// Looks for `target` in a leaf.
+    pub(super) fn find(&self, target: Target) -> Place<'_> {
+        if !matches!(target, Target::Rank(rank) if rank >= self.count) {
+            for (rank, (span, entry)) in self.spans().enumerate() {
+                let order = match target {
+                    Target::Rank(wanted) => rank.cmp(&wanted),
+                    Target::Key(key) => compare(entry.key, key),
+                    Target::Unsorted(key) if compare(entry.key, key).is_eq() => Ordering::Equal,
+                    Target::Unsorted(_) => Ordering::Less,
+                };
+                match order {
+                    Ordering::Less => {}
+                    Ordering::Equal => {
+                        return Place {
+                            span,
+                            rank,
+                            entry: Some(entry),
+                        };
+                    }
+                    Ordering::Greater => {
+                        return Place {
+                            span: span.start..span.start,
+                            rank,
+                            entry: None,
+                        };
+                    }
+                }
+            }
+        }
+        Place {
+            span: self.size()..self.size(),
+            rank: self.count,
+            entry: None,
+        }
+    }
+
+    /// The links of a branch, each with its separator.
+    pub(super) fn links(&self) -> impl Iterator<Item = (&[u8], Link)> {
+        self.spans().scan(0, |before, (span, entry)| {
+            let mut reader = Reader(entry.value);
+            let (count, page) = (reader.size()?, reader.number()?);
+            let ranks = *before..*before + count;
+            *before = ranks.end;
+            Some((entry.key, Link { span, page, ranks }))
+        })
+    }
+
+    /// The link to the child in which `target` belongs.
+    pub(super) fn link_to(&self, target: Target) -> Option<Link> {
+        let candidates = self.links().take_while(|(separator, link)| match target {
+            Target::Rank(rank) => link.ranks.start <= rank,
+            Target::Key(key) | Target::Unsorted(key) => {
+                link.span.start == 0 || compare(separator, key).is_le()
+            }
+        });
+        candidates.last().map(|(_, link)| link)
+    }
+
+    pub(super) fn separator(&self, link: &Link) -> &[u8] {
+        self.spans_in(link.span.clone()).next().map_or(&[], |(_, entry)| entry.key)
+    }
+
+    /// How much an entry of this node adds to its count.
+    fn weight(&self, entry: Entry) -> usize {
+        if self.is_leaf() {
+            1
+        } else {
+            Reader(entry.value).size().unwrap_or(0)
+        }
+    }
+
+    fn push(&mut self, entry: Entry) {
+        self.bytes.reserve(entry.key.len() + entry.value.len() + 2);
+        put_bytes(&mut self.bytes, entry.key);
+        put_bytes(&mut self.bytes, entry.value);
+        self.count += self.weight(entry);
+    }
+
+    pub(super) fn push_link(&mut self, separator: &[u8], page: u64, count: usize) {
+        let mut value = Vec::with_capacity(16);
+        put_number(&mut value, count as u64);
+        put_number(&mut value, page);
+        self.push(Entry {
+            key: separator,
+            value: &value,
+        });
+    }
+
+    /// Replaces the entries in `span` with those of `new`.
+    pub(super) fn splice(&mut self, span: Range<usize>, new: &Self) {
+        let removed: usize = self.spans_in(span.clone()).map(|(_, old)| self.weight(old)).sum();
+        let mut bytes = Vec::with_capacity(self.size() - span.len() + new.size() + TRAILER_BYTES);
+        bytes.extend_from_slice(self.bytes.get(..span.start).unwrap_or_default());
+        bytes.extend_from_slice(&new.bytes);
+        bytes.extend_from_slice(self.bytes.get(span.end..).unwrap_or_default());
+        self.bytes = bytes;
+        self.count = self.count - removed + new.count;
+        self.is_dirty = true;
+    }
+
+    pub(super) fn remove(&mut self, span: Range<usize>) {
+        self.splice(span, &Self::default());
+    }
+
+    /// Sorts a leaf by key. Entries with equal keys keep their order.
+    pub(super) fn sort(&mut self) {
+        let mut entries: Vec<_> = self.entries().collect();
+        entries.sort_by(|a, b| compare(a.key, b.key));
+        *self = Self::leaf(entries);
+    }
+
+    /// The fewest entries in each half of a split. With one link per branch, long separators could
+    /// make the tree as high as it is wide.
+    fn entries_min(&self) -> usize {
+        if self.is_leaf() { 1 } else { 2 }
+    }
+
+    pub(super) fn needs_split(&self) -> bool {
+        self.size() > PAGE_BYTES && self.entries().nth(2 * self.entries_min() - 1).is_some()
+    }
+
+    /// Halves the node until no part needs a split. Each part goes to `emit` with its separator.
+    pub(super) fn split(mut self, separator: &[u8], emit: &mut impl FnMut(&[u8], Self)) {
+        match self.split_off_half() {
+            None => emit(separator, self),
+            Some((middle, right)) => {
+                self.split(separator, emit);
+                right.split(&middle, emit);
+            }
+        }
+    }
+
+    fn split_off_half(&mut self) -> Option<(Vec<u8>, Self)> {
+        if !self.needs_split() {
+            return None;
+        }
+        let in_first_half = self.spans().filter(|(span, _)| span.start + span.end < self.size());
+        let (min, len) = (self.entries_min(), self.entries().count());
+        let kept = in_first_half.count().clamp(min, len - min);
+        let mut moved = self.spans().skip(kept - 1);
+        let ((kept_span, last), (_, mut first)) = (moved.next()?, moved.next()?);
+        let separator = match self.is_leaf() {
+            true => shortest_separator(last.key, first.key).to_vec(),
+            false => std::mem::take(&mut first.key).to_vec(),
+        };
+        let mut right = Self::new(self.height);
+        right.push(first);
+        moved.for_each(|(_, entry)| right.push(entry));
+        self.bytes.truncate(kept_span.end);
+        self.bytes.shrink_to(kept_span.end + TRAILER_BYTES);
+        self.count -= right.count;
+        self.is_dirty = true;
+        Some((separator, right))
+    }
+
+    /// Appends the entries of the next node, which had `separator` in their parent.
+    pub(super) fn merge(&mut self, separator: &[u8], next: &Self) {
+        for (span, mut entry) in next.spans() {
+            if span.start == 0 && !self.is_leaf() {
+                entry.key = separator;
+            }
+            self.push(entry);
+        }
+        self.is_dirty = true;
+    }
+}
+
+/// Byte order. Most keys differ in their first eight bytes, which compare as one number.
+#[inline]
+fn compare(a: &[u8], b: &[u8]) -> Ordering {
+    match (a.first_chunk(), b.first_chunk()) {
+        (Some(a), Some(b)) if a != b => u64::from_be_bytes(*a).cmp(&u64::from_be_bytes(*b)),
+        _ => a.iter().cmp(b),
+    }
+}
+
+/// The shortest prefix of `right` that is greater than `left`.
+fn shortest_separator<'a>(left: &[u8], right: &'a [u8]) -> &'a [u8] {
+    let shared = left.iter().zip(right).take_while(|(a, b)| a == b).count();
+    right.get(..=shared).unwrap_or(right)
+}

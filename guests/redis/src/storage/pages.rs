@@ -1,0 +1,97 @@
+//! The nodes of one collection that lie outside its head, cached for one command.
+//!
+//! A page is the private row whose key is the collection's prefix followed by a page number.
+
+use std::collections::btree_map::{BTreeMap, Entry};
+
+use guest_sdk::prelude::*;
+
+use super::codec::corrupt;
+use super::node::Node;
+
+#[derive(Default)]
+pub(super) struct Pages {
+    /// Empty as long as no page is stored.
+    pub(super) prefix: Vec<u8>,
+    /// The number of the next new page. Numbers are not reused.
+    pub(super) next: u64,
+    /// `next` when the command began. Later pages are only in the cache.
+    stored: u64,
+    cache: BTreeMap<u64, Node>,
+    freed: Vec<u64>,
+}
+
+impl Pages {
+    pub(super) fn new(prefix: Vec<u8>, next: u64) -> Self {
+        Self {
+            prefix,
+            next,
+            stored: next,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn get(&mut self, page: u64) -> Result<&Node> {
+        Ok(match self.cache.entry(page) {
+            Entry::Occupied(cached) => cached.into_mut(),
+            Entry::Vacant(place) => place.insert(load(&self.prefix, page)?),
+        })
+    }
+
+    /// Lends a page to `read` without caching it, so that a long scan needs little memory.
+    pub(super) fn peek<R>(&self, page: u64, read: impl FnOnce(&Node) -> Result<R>) -> Result<R> {
+        match self.cache.get(&page) {
+            Some(node) => read(node),
+            None => read(&load(&self.prefix, page)?),
+        }
+    }
+
+    /// Takes a page out to be edited. It must then be [put](Self::put) or [freed](Self::free).
+    pub(super) fn take(&mut self, page: u64) -> Result<Node> {
+        self.cache.remove(&page).map_or_else(|| load(&self.prefix, page), Ok)
+    }
+
+    pub(super) fn put(&mut self, page: u64, node: Node) {
+        self.cache.insert(page, node);
+    }
+
+    /// Puts `node` on a new page, and returns its number.
+    pub(super) fn add(&mut self, mut node: Node) -> u64 {
+        let page = self.next;
+        self.next += 1;
+        node.is_dirty = true;
+        self.put(page, node);
+        page
+    }
+
+    pub(super) fn free(&mut self, page: u64) {
+        self.cache.remove(&page);
+        if page < self.stored {
+            self.freed.push(page);
+        }
+    }
+
+    pub(super) fn is_dirty(&self) -> bool {
+        !self.freed.is_empty() || self.cache.values().any(|node| node.is_dirty)
+    }
+
+    /// Writes each changed page once, and deletes those that were freed.
+    pub(super) fn flush(self) -> Result<()> {
+        for page in self.freed {
+            store::delete(row_key(&self.prefix, page))?;
+        }
+        for (page, node) in self.cache.into_iter().filter(|(_, node)| node.is_dirty) {
+            store::put(row_key(&self.prefix, page), node.encode())?;
+        }
+        Ok(())
+    }
+}
+
+fn load(prefix: &[u8], page: u64) -> Result<Node> {
+    let row = store::get(row_key(prefix, page))?;
+    row.and_then(|row| Node::decode(row.into_vec())).ok_or_else(corrupt)
+}
+
+fn row_key(prefix: &[u8], page: u64) -> Vec<u8> {
+    [prefix, &page.to_be_bytes()].concat()
+}

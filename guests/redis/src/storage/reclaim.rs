@@ -1,0 +1,133 @@
+//! Deletes the pages of collections that no longer exist.
+//!
+//! SET, expiry and FLUSHALL replace or remove a head without looking at its pages. So every
+//! collection with pages has an owner row, which names its key, and a timer, which checks whether
+//! that key still refers to the pages.
+
+use guest_sdk::effects::Call;
+use guest_sdk::prelude::*;
+use guest_sdk::store::Range;
+
+use super::Head;
+use super::codec::{Reader, corrupt, put_bytes, put_number};
+
+const CHECK_AFTER_MS_MIN: u64 = 5_000;
+const CHECK_AFTER_MS_MAX: u64 = 3_600_000;
+const PAGES_PER_STEP: u32 = 256;
+
+/// The row whose key is the collection's prefix itself, so that it precedes the pages.
+struct Owner {
+    created_ms: u64,
+    /// The key that the prefix was derived from.
+    origin: Vec<u8>,
+    /// The collection's current key.
+    key: Vec<u8>,
+    /// The pages up to this row key are gone, so that no step passes over them again.
+    deleted_to: Vec<u8>,
+}
+
+impl Owner {
+    fn get(prefix: &[u8]) -> Result<Option<Self>> {
+        Ok(store::get(prefix)?.and_then(|row| {
+            let mut row = Reader(&row);
+            Some(Self {
+                created_ms: row.number()?,
+                origin: row.bytes()?.to_vec(),
+                key: row.bytes()?.to_vec(),
+                deleted_to: row.bytes()?.to_vec(),
+            })
+        }))
+    }
+
+    fn put(&self, prefix: &[u8]) -> Result<()> {
+        let mut row = Vec::new();
+        put_number(&mut row, self.created_ms);
+        for field in [&self.origin, &self.key, &self.deleted_to] {
+            put_bytes(&mut row, field);
+        }
+        store::put(prefix, row)
+    }
+
+    /// Whether `prefix` has the form that [`register`] returns. If so, no client wrote this row.
+    fn is_genuine(&self, prefix: &[u8]) -> Result<bool> {
+        let id = prefix.strip_prefix(store::private_prefix(&self.origin)?.as_slice());
+        Ok(id.is_some_and(|id| id.len() == size_of::<u64>()))
+    }
+}
+
+/// Returns a new prefix for the pages of `key`, and starts to watch over it.
+pub(super) fn register(command: &Command, key: &[u8]) -> Result<Vec<u8>> {
+    let (private, context) = (store::private_prefix(key)?, command.context());
+    let mut id = context.seed;
+    let prefix = loop {
+        let prefix = [&private[..], &id.to_be_bytes()].concat();
+        if store::get(&prefix)?.is_none() {
+            break prefix;
+        }
+        id = id.wrapping_add(1);
+    };
+    let owner = Owner {
+        created_ms: context.now_ms,
+        origin: key.to_vec(),
+        key: key.to_vec(),
+        deleted_to: prefix.clone(),
+    };
+    owner.put(&prefix)?;
+    schedule(command, &prefix, context.now_ms + CHECK_AFTER_MS_MIN)?;
+    Ok(prefix)
+}
+
+/// Forgets a prefix that has no pages left.
+pub(super) fn unregister(prefix: &[u8]) -> Result<()> {
+    store::delete(prefix)?;
+    effects::cancel_timer(prefix)
+}
+
+/// Records that the collection is now stored under `key`.
+pub(super) fn transfer(prefix: &[u8], key: &[u8]) -> Result<()> {
+    let owner = Owner::get(prefix)?.ok_or_else(corrupt)?;
+    Owner {
+        key: key.to_vec(),
+        ..owner
+    }
+    .put(prefix)
+}
+
+/// Sets the time of the next check. A timer belongs to the tag of the command's first key.
+pub(super) fn schedule(command: &Command, prefix: &[u8], due_ms: u64) -> Result<()> {
+    let key = command.keys().next().unwrap_or_default();
+    effects::set_timer(prefix, due_ms, Call::new("RECLAIM").arg(key).arg(prefix))
+}
+
+/// `RECLAIM key prefix`, the timer's command. Replies with the number of pages that it deleted.
+pub(crate) fn run(command: &Command) -> Result<Reply> {
+    let (prefix, now_ms) = (command.bytes(2)?, command.context().now_ms);
+    let mut owner = match Owner::get(prefix)? {
+        Some(owner) if owner.is_genuine(prefix)? => owner,
+        _ => return Ok(Reply::int(0)),
+    };
+    if let Some(head) = Head::get(&owner.key)?.filter(|head| head.prefix() == Some(prefix)) {
+        // Old collections tend to stay, so they are checked less often.
+        let age_ms = now_ms.saturating_sub(owner.created_ms);
+        let due_ms = now_ms + (age_ms / 2).clamp(CHECK_AFTER_MS_MIN, CHECK_AFTER_MS_MAX);
+        schedule(
+            command,
+            prefix,
+            due_ms.min(head.deadline.unwrap_or(u64::MAX)),
+        )?;
+        return Ok(Reply::int(0));
+    }
+    let pages = Range::prefix(prefix).above(&owner.deleted_to).limit(PAGES_PER_STEP).keys()?;
+    for page in &pages {
+        store::delete(page)?;
+    }
+    match pages.get(PAGES_PER_STEP as usize - 1) {
+        Some(last) => {
+            owner.deleted_to.clone_from(last);
+            owner.put(prefix)?;
+            schedule(command, prefix, now_ms)?;
+        }
+        None => unregister(prefix)?,
+    }
+    Ok(Reply::count(pages.len()))
+}
