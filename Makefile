@@ -2,7 +2,7 @@
 # `make dist` builds the packages; see host/docs/installing.md.
 
 CARGO  ?= cargo
-GUESTS := kv ping counter wallet limiter
+GUESTS := kv ping counter wallet limiter redis-guest
 WASM   := wasm32-wasip2
 PURE   := wasm32-unknown-unknown
 OUT    := target/guests
@@ -40,8 +40,9 @@ guests: target/.wasm-targets
 	@$(GUEST_CARGO) build $(GUEST_FLAGS)
 	@mkdir -p $(OUT)
 	@for guest in $(GUESTS); do \
-	  built=target/built-in-guests/$(WASM)/guest/$$guest.wasm; \
-	  cmp -s $$built $(OUT)/$$guest.wasm || cp $$built $(OUT) || exit; \
+	  built=target/built-in-guests/$(WASM)/guest/$$(echo $$guest | tr - _).wasm; \
+	  named=$(OUT)/$${guest%-guest}.wasm; \
+	  cmp -s $$built $$named || cp $$built $$named || exit; \
 	done
 
 host: guests

@@ -3,7 +3,7 @@
 set -euo pipefail
 
 missing=()
-for pair in redis-cli:redis-tools curl:curl ip:iproute2 unshare:util-linux shellcheck:shellcheck; do
+for pair in redis-cli:redis-tools redis-server:redis-server curl:curl ip:iproute2 unshare:util-linux shellcheck:shellcheck; do
   command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
 done
 [ "${#missing[@]}" -gt 0 ] || exit 0

@@ -5,7 +5,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-const GUESTS: [&str; 3] = ["kv", "ping", "counter"];
+/// The directory and the package of each guest. The name `redis` is that of a dependency.
+const GUESTS: [(&str, &str); 4] = [
+    ("kv", "kv"),
+    ("ping", "ping"),
+    ("counter", "counter"),
+    ("redis", "redis-guest"),
+];
 const TARGET: &str = "wasm32-wasip2";
 
 /// Prefixes of the variables that configure or describe the outer build.
@@ -27,10 +33,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let target_dir = shared_target_dir(&out);
     compile(&root, &target_dir)?;
-    for guest in GUESTS {
-        let file = format!("{guest}.wasm");
-        let built = target_dir.join(TARGET).join("guest").join(&file);
-        fs::copy(built, out.join(file))?;
+    for (guest, package) in GUESTS {
+        let file = format!("{}.wasm", package.replace('-', "_"));
+        let built = target_dir.join(TARGET).join("guest").join(file);
+        fs::copy(built, out.join(format!("{guest}.wasm")))?;
     }
     Ok(())
 }
@@ -40,7 +46,7 @@ fn watch_sources(root: &Path) {
     for path in ["Cargo.toml", "Cargo.lock", "wit"] {
         watch(path);
     }
-    let guests = GUESTS.map(|guest| format!("guests/{guest}"));
+    let guests = GUESTS.map(|(guest, _)| format!("guests/{guest}"));
     for package in guests.iter().map(String::as_str).chain(["guest-sdk"]) {
         watch(&format!("{package}/Cargo.toml"));
         watch(&format!("{package}/src"));
@@ -70,7 +76,7 @@ fn compile(root: &Path, target_dir: &Path) -> Result<(), Box<dyn Error>> {
     cargo
         .current_dir(root)
         .args(["build", "--locked", "--profile=guest", "--target", TARGET])
-        .args(GUESTS.map(|guest| format!("--package={guest}")))
+        .args(GUESTS.map(|(_, package)| format!("--package={package}")))
         .env("CARGO_TARGET_DIR", target_dir)
         .env("CARGO_BUILD_BUILD_DIR", target_dir)
         // An empty value also overrides Cargo's configuration files; an unset one would not.

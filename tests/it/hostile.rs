@@ -259,13 +259,13 @@ fn a_client_that_dies_while_vnodes_are_asked_for_it_is_forgotten() {
 }
 
 #[test]
-fn nothing_of_a_transaction_runs_since_there_are_none() {
+fn nothing_of_a_transaction_runs_in_a_causal_service() {
     let node = Node::in_memory();
     let mut client = node.client();
     client.send(b"MULTI\r\nSET k v\r\nINCR n\r\nEXEC\r\nGET k\r\n");
     assert_eq!(client.reply(), Reply::ok());
     for _ in 0..2 {
-        assert!(client.reply().text().contains("there are no transactions"));
+        assert!(client.reply().text().contains("need a strong service"));
     }
     assert!(client.reply().is_error("EXECABORT"));
     assert_eq!(client.reply(), Reply::Nil);

@@ -39,6 +39,7 @@ mod pipeline;
 mod protocol;
 mod queue;
 mod ranges;
+mod redis;
 mod released;
 mod replication;
 mod start;

@@ -7,6 +7,7 @@ mod membership;
 mod nemesis;
 mod operations;
 mod tokens;
+mod transactions;
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};

@@ -13,6 +13,8 @@ use crate::{eventually, text};
 pub struct Cluster {
     nodes: Vec<Option<Node>>,
     args: Vec<String>,
+    /// The built-in guests of every node.
+    guests: &'static [&'static str],
     /// Whether the nodes end where a test wants them to.
     faulty: bool,
     program: PathBuf,
@@ -38,6 +40,24 @@ impl Cluster {
         Cluster::apart(count, args).joined()
     }
 
+    /// The same with `--vnode redis` alone, and with this placement in the nodes' file of settings.
+    pub fn of_redis(count: usize, placement: &str, args: &[&str]) -> Cluster {
+        let mut cluster = Cluster::empty(args, None, false);
+        let file = cluster.folder().join("redis.toml");
+        let settings = format!("[service.redis]\nplacement = {placement:?}\n");
+        std::fs::write(&file, settings).expect("a file");
+        cluster.guests = &["redis"];
+        cluster
+            .args
+            .extend(["--config".into(), crate::arg(&file).into()]);
+        for number in 1..=count {
+            let data = cluster.folder().join(format!("node{number}@test"));
+            crate::bring_guest(&data, &crate::guest("redis"));
+            cluster.add(&[]);
+        }
+        cluster.joined()
+    }
+
     /// The same, each at a place of its own in a network that can be cut. None where there is none.
     pub fn in_network(count: usize, args: &[&str]) -> Option<Cluster> {
         let network = Network::new(count)?;
@@ -46,19 +66,24 @@ impl Cluster {
     }
 
     fn start_all(count: usize, args: &[&str], network: Option<Network>, faulty: bool) -> Cluster {
-        let mut cluster = Cluster {
+        let mut cluster = Cluster::empty(args, network, faulty);
+        for _ in 0..count {
+            cluster.add(&[]);
+        }
+        cluster
+    }
+
+    fn empty(args: &[&str], network: Option<Network>, faulty: bool) -> Cluster {
+        Cluster {
             nodes: Vec::new(),
+            guests: &["kv", "ping", "counter"],
             args: args.iter().map(|arg| (*arg).to_owned()).collect(),
             faulty,
             program: crate::host(),
             folder: tempfile::tempdir().expect("a temporary folder"),
             network,
             distortion: None,
-        };
-        for _ in 0..count {
-            cluster.add(&[]);
         }
-        cluster
     }
 
     fn joined(self) -> Cluster {
@@ -132,8 +157,9 @@ impl Cluster {
     fn starter(&self, number: usize, more: &[&str]) -> Starter {
         let name = format!("node{number}@test");
         let data = self.folder.path().join(&name);
-        let args: Vec<&str> = self.args.iter().map(String::as_str).collect();
-        let starter = Starter::three(&[&args[..], more].concat());
+        let guests = self.guests.iter().flat_map(|guest| ["--vnode", guest]);
+        let args: Vec<&str> = guests.chain(self.args.iter().map(String::as_str)).collect();
+        let starter = Starter::new(&[&args[..], more].concat());
         let starter = starter.named(&name).data(&data).program(&self.program);
         let starter = match self.faulty {
             true => starter.faulty(&self.places(number)),

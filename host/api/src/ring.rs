@@ -39,7 +39,7 @@ string_enum! {
 impl From<vnode_ring::HashId> for HashFunction {
     fn from(hash: vnode_ring::HashId) -> Self {
         match hash {
-            vnode_ring::HashId::V1 => Self::V1,
+            vnode_ring::HashId::V1 | vnode_ring::HashId::Single => Self::V1,
             vnode_ring::HashId::EtfSha1 => Self::EtfSha1,
         }
     }

@@ -60,6 +60,8 @@ pub struct Service {
     pub qualified_commands: Vec<String>,
     /// How the service is replicated. A strong service ignores `r`, `w` and `demands`.
     pub consistency: Consistency,
+    /// How its keys are spread over the ring.
+    pub placement: Placement,
     /// For a strong service: its ranges, grouped by their in-sync sets.
     pub in_sync: Vec<InSyncSet>,
     /// The URL prefixes that its guest may call.
@@ -72,6 +74,14 @@ string_enum! {
         Causal = "causal",
         Converting = "converting",
         Strong = "strong",
+    }
+}
+
+string_enum! {
+    /// How the keys of a service are spread. `single` keeps all in one range.
+    Placement {
+        Sharded = "sharded",
+        Single = "single",
     }
 }
 
@@ -110,6 +120,10 @@ pub struct ServiceChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false, inline)]
     pub consistency: Option<Consistency>,
+    /// `sharded` or `single`, for a new strong service. It cannot change later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false, inline)]
+    pub placement: Option<Placement>,
     /// Replicas of each key.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]

@@ -10,10 +10,10 @@ use toml::de::{DeTable, DeValue};
 
 use super::codec::{Codec, Count, Kind, Replicas, Switch, Time};
 use super::settings::{self, Setting};
-use super::{ConfigError, Consistency, N_MAX, Origin, ServiceSettings};
+use super::{ConfigError, Consistency, N_MAX, Origin, Placement, ServiceSettings};
 
 /// What `[service.NAME]` may have.
-const OF_A_SERVICE: [&str; 10] = [
+const OF_A_SERVICE: [&str; 11] = [
     "n",
     "r",
     "w",
@@ -24,6 +24,7 @@ const OF_A_SERVICE: [&str; 10] = [
     "request_timeout",
     "last_write_wins",
     "consistency",
+    "placement",
 ];
 /// Of the replicas that are waited for.
 type Demanded = Count<0, { N_MAX as usize }>;
@@ -37,6 +38,7 @@ pub struct Contents {
     entries: BTreeMap<String, Entry>,
     services: BTreeMap<String, ServiceSettings>,
     consistency: BTreeMap<String, Consistency>,
+    placement: BTreeMap<String, Placement>,
 }
 
 #[derive(Clone, Debug)]
@@ -110,7 +112,7 @@ impl Contents {
 
     fn read_services(&mut self) -> Result<(), ConfigError> {
         let mut services: BTreeMap<String, ServiceSettings> = BTreeMap::new();
-        let mut consistency = BTreeMap::new();
+        let (mut consistency, mut placement) = (BTreeMap::new(), BTreeMap::new());
         for (key, entry) in &self.entries {
             let Some((service, name)) = key
                 .strip_prefix("service.")
@@ -144,6 +146,13 @@ impl Contents {
                     consistency.insert(service.to_owned(), mode);
                     continue;
                 }
+                // The entries are sorted, so the consistency is known.
+                "placement" => {
+                    let text: String = text(Kind::Word)?;
+                    let wanted = Placement::parse(&text, consistency.get(service).copied());
+                    placement.insert(service.to_owned(), wanted.map_err(refuse)?);
+                    continue;
+                }
                 "request_timeout" => {
                     let text: String = text(ServiceTime::KIND)?;
                     settings.request_timeout = Some(ServiceTime::parse(&text).map_err(refuse)?);
@@ -161,7 +170,7 @@ impl Contents {
             };
             *slot = Some(Replicas::parse(&text(Replicas::KIND)?).map_err(refuse)?);
         }
-        (self.services, self.consistency) = (services, consistency);
+        (self.services, self.consistency, self.placement) = (services, consistency, placement);
         Ok(())
     }
 
@@ -196,6 +205,11 @@ impl Contents {
     /// The modes of single services.
     pub(super) fn consistency(&self) -> BTreeMap<String, Consistency> {
         self.consistency.clone()
+    }
+
+    /// The placements of single services.
+    pub(super) fn placement(&self) -> BTreeMap<String, Placement> {
+        self.placement.clone()
     }
 
     /// What the file says of a setting.

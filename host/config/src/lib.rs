@@ -6,6 +6,7 @@
 
 mod check;
 mod codec;
+mod deployment;
 pub mod duration;
 mod environment;
 mod file;
@@ -27,6 +28,7 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 use vnode_protocol::descriptor::Quorum;
 
+pub use self::deployment::{Consistency, Placement};
 pub use codec::Kind;
 pub use file::Contents as FileContents;
 pub use log_targets::expand_log_targets;
@@ -69,6 +71,8 @@ pub struct Config {
     /// The mode in which this node first deploys a service, in place of the one that its guest
     /// declares; only from the file.
     pub consistency: BTreeMap<String, Consistency>,
+    /// The placement with which this node first deploys a service; only from the file.
+    pub placement: BTreeMap<String, Placement>,
     /// Where rows are kept. Default `disk`.
     pub storage: StorageKind,
     /// When a write is on disk. Default `interval`.
@@ -205,33 +209,6 @@ pub struct ServiceSettings {
     /// Of values written without knowing of each other the one with the later clock is kept and the others are **lost**, whatever
     /// the guest would do with them.
     pub last_write_wins: bool,
-}
-
-/// How a service is replicated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Consistency {
-    /// Eventually consistent, and available on both sides of a split.
-    Causal,
-    /// Linearizable.
-    Strong,
-}
-
-impl Consistency {
-    /// As it is written in a file.
-    pub fn word(self) -> &'static str {
-        match self {
-            Consistency::Causal => "causal",
-            Consistency::Strong => "strong",
-        }
-    }
-
-    fn parse(text: &str) -> Result<Consistency, String> {
-        let found = [Consistency::Causal, Consistency::Strong]
-            .into_iter()
-            .find(|one| one.word().eq_ignore_ascii_case(text));
-        found.ok_or_else(|| format!("expected \"causal\" or \"strong\", found {text:?}"))
-    }
 }
 
 fn milliseconds<S: Serializer>(time: &Option<Duration>, to: S) -> Result<S::Ok, S::Error> {
@@ -412,6 +389,7 @@ impl Config {
         }
         config.services = layers.file.services();
         config.consistency = layers.file.consistency();
+        config.placement = layers.file.placement();
         // `--n 1` alone is a wish for one replica, not a quarrel with the defaults of r and w.
         let n = config.replication.n;
         if config.origin("r") == Origin::Default {
@@ -633,6 +611,7 @@ impl Default for Config {
             },
             services: BTreeMap::new(),
             consistency: BTreeMap::new(),
+            placement: BTreeMap::new(),
             storage: StorageKind::Disk,
             sync: SyncMode::Interval,
             sync_interval: Duration::from_millis(100),

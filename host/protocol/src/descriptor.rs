@@ -4,8 +4,11 @@
 //! and key positions agree, and each kind has the aggregate that it needs.
 
 pub mod changes;
+mod details;
 
 use serde::Serialize;
+
+pub use self::details::Details;
 
 /// What a guest is. See `descriptor` in wit/vnode.wit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -275,6 +278,11 @@ impl CommandSpec {
             }
         };
         (first..=last).step_by(self.step())
+    }
+
+    /// Whether a call of so many words has several keys, and runs once for each.
+    pub fn runs_per_key(&self, words: usize) -> bool {
+        self.aggregate != Aggregate::Single && self.key_positions(words).nth(1).is_some()
     }
 
     /// The calls that become of one with several keys: of each the positions of its words. What stands between two keys belongs to the

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use vnode_ring::{Life, ObjectRef, PartitionId};
 use vnode_store::{Batch, Changes, Liveness, Page, RowKey, Scan, StoreError};
 
+use crate::internal::{counted, counts};
 use crate::{Replica, cursor};
 
 /// The limits of one step of a sweep.
@@ -118,7 +119,7 @@ impl Replica {
             if let Some(Ok(object)) = self.store.get(row)?.map(ObjectRef::parse)
                 && object.digest() == digest
             {
-                removals.remove(row, object.is_live())?;
+                removals.remove(row, counts(row.key, &object))?;
             }
         }
         if removals.is_empty() {
@@ -192,6 +193,7 @@ impl Replica {
                     before: true,
                     after: !object.is_deleted(),
                 };
+                let live = counted(change.row.key, live);
                 self.staged
                     .put_with(change.row, live, |out| object.encode(out))?;
             }

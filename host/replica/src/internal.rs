@@ -1,6 +1,6 @@
 //! Rows that the host keeps among those of a service. Guests neither see nor count them.
 
-use vnode_ring::{Dot, Hlc, ObjectRef, VersionRef, encode_successor};
+use vnode_ring::{Dot, Hlc, ObjectRef, VersionRef, encode_successor, is_private};
 use vnode_store::{Liveness, RowKey, StoreError};
 
 use crate::{Replica, ReplicaError, Update};
@@ -49,7 +49,19 @@ pub(crate) fn is_live(key: &[u8], object: &[u8]) -> bool {
 #[inline]
 pub(crate) fn counts(key: &[u8], object: &ObjectRef<'_>) -> bool {
     let is_own = |version: VersionRef<'_>| version.schema == SCHEMA;
-    object.is_live() && !(is_internal_key(key) && object.versions().any(is_own))
+    object.is_live() && !is_private(key) && !(is_internal_key(key) && object.versions().any(is_own))
+}
+
+/// What a change of a guest's row means for the number of keys. Private rows are no keys.
+#[inline]
+pub(crate) fn counted(key: &[u8], live: Liveness) -> Liveness {
+    if is_private(key) { UNCOUNTED } else { live }
+}
+
+/// Whether an object has a value that is not counted as a key.
+pub(crate) fn is_uncounted_value(key: &[u8], object: &[u8]) -> bool {
+    is_internal(key, object)
+        || is_private(key) && ObjectRef::parse(object).is_ok_and(|object| object.is_live())
 }
 
 const UNCOUNTED: Liveness = Liveness {

@@ -145,7 +145,7 @@ impl Replica {
             change.live.after
                 || change
                     .object
-                    .is_some_and(|object| internal::is_internal(change.row.key, object))
+                    .is_some_and(|object| internal::is_uncounted_value(change.row.key, object))
         };
         if self.staged.changes().all(|change| is_kept(&change)) {
             return Ok(());

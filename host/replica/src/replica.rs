@@ -8,8 +8,10 @@ use vnode_store::{Batch, Commit, Liveness, Mark, Page, RowKey, Scan, Store, Stor
 use crate::ReplicaError;
 use crate::changes::ChangeTracker;
 use crate::expiry::Expiry;
+use crate::internal::counted;
 use crate::log::Log;
 use crate::memo::Sweep;
+use crate::stamps::Stamps;
 use crate::tags::TagDigests;
 use crate::tasks::{Index, Publication};
 use crate::trees::Trees;
@@ -48,6 +50,7 @@ pub struct Replica {
     pub(crate) expiry: Expiry,
     pub(crate) tasks: Index,
     pub(crate) watched: Watched,
+    pub(crate) stamps: Stamps,
     /// What the last command has published.
     pub(crate) published: Vec<Publication>,
 }
@@ -81,6 +84,7 @@ impl Replica {
             expiry: Expiry::default(),
             tasks: Index::default(),
             watched: Watched::default(),
+            stamps: Stamps::default(),
             published: Vec::new(),
         };
         replica.check_surplus();
@@ -199,7 +203,7 @@ impl Replica {
         };
         let before = self.staged.mark();
         let mut object_bytes = 0;
-        self.staged.put_with(row, live, |out| {
+        self.staged.put_with(row, counted(row.key, live), |out| {
             let start = out.len();
             encode_successor(old.as_ref(), version, out);
             object_bytes = out.len() - start;
@@ -224,7 +228,7 @@ impl Replica {
         if live.after {
             self.store.check_room(row, object.len())?;
         }
-        self.staged.put(row, object, live)
+        self.staged.put(row, object, counted(row.key, live))
     }
 
     /// The current end of the staged changes, for [`unstage`](Self::unstage).
@@ -281,6 +285,7 @@ impl Replica {
         self.trees.update(&self.staged, self.store.as_mut())?;
         self.tags.update(&self.staged, self.store.as_mut())?;
         self.changes.record_batch(&self.staged);
+        self.stamps.note_batch(&self.staged);
         self.expiry.note_batch(self.partition, &self.staged);
         let commit = self.store.apply(&self.staged)?;
         self.tasks.note_batch(self.ring_size, &self.staged);
@@ -310,6 +315,7 @@ impl Replica {
     pub fn drop_rows(&mut self, max_rows: usize) -> Result<Page, StoreError> {
         self.clear_digests();
         self.tasks.clear();
+        self.stamps.clear();
         self.store.drop_rows(max_rows)
     }
 

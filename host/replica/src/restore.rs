@@ -44,7 +44,7 @@ impl Replica {
             let (dot, hlc) = (self.next_dot()?, self.tick(Some(latest), now_ms));
             object.put(&seen, dot, hlc, value)?;
         }
-        let live = Liveness { before, after };
+        let live = crate::internal::counted(row.key, Liveness { before, after });
         self.staged.put_with(row, live, |out| object.encode(out))?;
         Ok(true)
     }

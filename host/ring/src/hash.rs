@@ -50,6 +50,11 @@ pub enum HashId {
     /// SHA-1 over the Erlang external term format of `{Bucket, Key}` as binaries: where Erlang's riak_core puts the key.
     #[serde(rename = "etf-sha1")]
     EtfSha1,
+    /// [`V1`](Self::V1) with the first 12 bits taken from the bucket alone, so that all its keys
+    /// share one range of any ring. It is the hash of a service with single placement, never that
+    /// of a ring.
+    #[serde(rename = "single")]
+    Single,
 }
 
 impl HashId {
@@ -64,19 +69,26 @@ impl HashId {
                 KeyHash(sha1(&[&of_bucket, bucket, &of_tag, tag]))
             }
             HashId::EtfSha1 => etf::hash_pair(Term::Binary(bucket), Term::Binary(key)),
+            HashId::Single => {
+                let KeyHash(mut hash) = HashId::V1.hash(bucket, key);
+                let [first, second, ..] = sha1(&[bucket]);
+                (hash[0], hash[1]) = (first, second & 0xf0 | hash[1] & 0x0f);
+                KeyHash(hash)
+            }
         }
     }
 
     /// Whether all keys that start with `prefix` have its hash.
     #[must_use]
     pub fn keeps_together(self, prefix: &[u8]) -> bool {
-        self == HashId::V1 && hash_tag(prefix).len() < prefix.len()
+        self != HashId::EtfSha1 && hash_tag(prefix).len() < prefix.len()
     }
 
     fn name(self) -> &'static str {
         match self {
             HashId::V1 => "v1",
             HashId::EtfSha1 => "etf-sha1",
+            HashId::Single => "single",
         }
     }
 }
@@ -192,6 +204,17 @@ mod tests {
             assert_eq!(sha1(&[one, two]), *Sha1::digest(&bytes), "{length}");
             assert_eq!(sha1_of_block(&[one, two]).is_some(), length <= 55);
         }
+    }
+
+    #[test]
+    fn single_placement_has_one_range_of_the_largest_ring_and_keeps_tags_apart() {
+        let size = crate::RingSize::new(4096).unwrap();
+        let hash = |key: &str| HashId::Single.hash(b"redis", key.as_bytes()).prefix();
+        for key in ["", "b", "{c}d"] {
+            assert_eq!(size.range_of(hash(key)), size.range_of(hash("a")));
+            assert_ne!(hash(key), hash("a"));
+        }
+        assert_eq!(hash("{a}b"), hash("a"));
     }
 
     #[test]

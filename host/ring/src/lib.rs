@@ -30,6 +30,7 @@ pub mod map;
 pub mod member;
 pub mod object;
 pub mod preflist;
+mod private;
 pub mod quorum;
 pub mod ring;
 pub mod rollout;
@@ -57,6 +58,7 @@ pub use object::{
     merge_encoded,
 };
 pub use preflist::{Replica, ReplicaKind, preflist, preflist_from, primaries};
+pub use private::{is_private, private_hash, private_prefix};
 pub use quorum::{Answer, Collector, Outcome, Quorum, QuorumError, Requirement, Shortage};
 pub use ring::{NodeName, Ring, RingError};
 pub use rollout::{Order, Release, Rollout, RolloutError, RolloutEvent, Stage, Terms, Versions};

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::endpoints::Endpoints;
 pub use self::error::ServiceError;
-pub use self::settings::{CONFIG_BYTES_MAX, Change, Limits, Mode, N_MAX, Settings};
+pub use self::settings::{CONFIG_BYTES_MAX, Change, Limits, Mode, N_MAX, Placement, Settings};
 use crate::rollout::{Release, RolloutEvent, Versions};
 use crate::strong::MemberId;
 

@@ -9,7 +9,9 @@ use std::time::Duration;
 use vnode::service::Service;
 use vnode_cluster::ProposeError;
 use vnode_cluster::features::FeatureLevel;
-use vnode_ring::service::{Adoption, Deployment, Entry, Mode, ServiceEvent, Settings, State};
+use vnode_ring::service::{
+    Adoption, Deployment, Entry, Mode, Placement, ServiceEvent, Settings, State,
+};
 use vnode_ring::{MemberStatus, View};
 
 use crate::RolloutManager;
@@ -54,7 +56,7 @@ impl RolloutManager {
         let is_current = self.runtime.cluster.me().cluster() == Some(view.map().cluster());
         let new = self.runtime.services();
         let new = new.filter(|service| view.map().services().get(service.name()).is_none());
-        let new: Vec<_> = new.map(|service| adoption(service)).collect();
+        let new: Vec<_> = new.map(|service| adoption(&view, service)).collect();
         if new.is_empty() {
             return Ok(true);
         }
@@ -94,16 +96,24 @@ impl RolloutManager {
     }
 }
 
-/// Whether flags differ from the cluster's settings. They choose the mode only for a new service.
+/// Whether flags differ from the cluster's settings. They choose the mode and the placement only
+/// for a new service.
 fn differs(flags: &Settings, settings: &Settings) -> bool {
     Settings {
         mode: settings.mode,
+        placement: settings.placement,
         ..flags.clone()
     } != *settings
 }
 
-fn adoption(service: &Service) -> Adoption {
-    let (guest, settings) = (&service.base_version().guest, service.settings());
+fn adoption(view: &View, service: &Service) -> Adoption {
+    let (guest, mut settings) = (&service.base_version().guest, service.settings());
+    let members = view.map().members().values();
+    let running = members.filter(|member| view.map().runs(member, service.name()));
+    // Other members may have causal rows, which single placement would not find.
+    if !guest.is_strong() && running.count() > 1 {
+        settings.placement = Placement::Sharded;
+    }
     let names = service.commands().into_iter().map(|spec| spec.name);
     Adoption {
         generation: service.generation(),
@@ -150,6 +160,13 @@ fn log_overrides(view: &View, service: &Service, entry: &Entry) {
             "{name} stays causal although its guest or settings ask for strong; \
              `host service set {name} --consistency strong` converts it"
         );
+    }
+    if service
+        .flags()
+        .is_some_and(|flags| flags.placement == Placement::Single)
+        && entry.settings.placement == Placement::Sharded
+    {
+        tracing::warn!("{name} stays sharded: a placement applies only to the first deploy");
     }
     if entry.pinned
         && service

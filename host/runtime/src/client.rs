@@ -10,6 +10,7 @@ mod key_order;
 mod node_commands;
 pub(crate) mod outbox;
 mod subscriptions;
+mod transaction;
 mod wait;
 
 use std::cell::RefCell;
@@ -92,6 +93,7 @@ pub(crate) fn start(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, moving
         info: Arc::clone(&now.info),
         connection: now.connections.open(writer, moving.session),
         subscription: RefCell::default(),
+        transaction: RefCell::default(),
     };
     drop(now);
     task.connection.state.borrow_mut().writes = moving.writes;
@@ -108,6 +110,7 @@ struct Task {
     info: Arc<dyn NodeInfo>,
     connection: Rc<Connection>,
     subscription: RefCell<Option<Rc<Subscription>>>,
+    transaction: RefCell<transaction::Queue>,
 }
 
 /// When commands arrived.
@@ -263,7 +266,8 @@ impl Task {
             }
             let is_subscribed = self.subscription.borrow().is_some();
             let moves = connection.moves_to.get();
-            let moves = moves.filter(|_| skip.is_none() && !is_subscribed);
+            let moves =
+                moves.filter(|_| skip.is_none() && !is_subscribed && !self.has_transaction());
             if moves.is_some() && connection.is_quiet() {
                 return moves;
             }
@@ -392,6 +396,7 @@ impl Task {
                     state.reply(|out| error.reply(out));
                     state.partial_since = Some(Instant::now());
                     drop(state);
+                    self.fail_transaction();
                     self.finish_batch();
                     Parse::Skip(skip)
                 }

@@ -10,13 +10,13 @@ mod queue;
 pub mod relay;
 mod subscription;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::sync::Notify;
 use vnode_protocol::resp::glob;
 use vnode_replica::tasks::Publication;
 use vnode_ring::NodeName;
@@ -40,7 +40,10 @@ type Subscribers = BTreeMap<Topic, BTreeMap<u64, Arc<Queue<Received>>>>;
 #[derive(Default)]
 pub struct PubSub {
     subscribers: RwLock<Subscribers>,
-    waiters: Mutex<BTreeMap<u64, watch::Sender<()>>>,
+    /// By the hash of a tag and the number of the waiting command.
+    waiters: Mutex<BTreeMap<(u64, u64), Arc<Notify>>>,
+    waits: AtomicU64,
+    waiting: AtomicU64,
     peers: RwLock<BTreeMap<NodeName, Arc<Queue<Notice>>>>,
     subscriptions: AtomicU64,
     published: AtomicU64,
@@ -67,42 +70,50 @@ impl PubSub {
     /// Sends the publications of a committed command.
     pub(crate) fn publish(&self, publications: Box<[Publication]>) {
         for Publication { channel, message } in publications {
-            self.published.fetch_add(1, Ordering::Relaxed);
-            self.broadcast(Notice::Published(channel.into(), message.into()));
+            self.publish_one(&channel, &message);
         }
+    }
+
+    /// Sends a message to the subscribers of all nodes. Returns how many this node has.
+    pub(crate) fn publish_one(&self, channel: &[u8], message: &[u8]) -> usize {
+        self.published.fetch_add(1, Ordering::Relaxed);
+        self.broadcast(Notice::Published(channel.into(), message.into()))
     }
 
     pub(crate) fn announce_changes(&self, hashes: &[u64]) {
         let notices = hashes.iter().copied().map(Notice::Changed);
-        notices.for_each(|notice| self.broadcast(notice));
+        for notice in notices {
+            self.broadcast(notice);
+        }
     }
 
-    fn broadcast(&self, notice: Notice) {
+    fn broadcast(&self, notice: Notice) -> usize {
         for peer in self.peers.read().values() {
             if !peer.push(notice.clone(), notice.bytes()) {
                 self.lost_notices.fetch_add(1, Ordering::Relaxed);
             }
         }
-        self.deliver(&notice);
+        self.deliver(&notice)
     }
 
-    /// Gives a notice to this node's subscribers or waiters.
-    pub fn deliver(&self, notice: &Notice) {
+    /// Gives a notice to this node's subscribers or waiters. Returns how many there are.
+    pub fn deliver(&self, notice: &Notice) -> usize {
         let (channel, message) = match notice {
             Notice::Published(channel, message) => (channel, message),
             Notice::Changed(hash) => {
                 let waiters = self.waiters.lock();
-                return waiters
-                    .get(hash)
-                    .into_iter()
-                    .for_each(|tag| tag.send_replace(()));
+                let waiters = waiters.range((*hash, 0)..=(*hash, u64::MAX));
+                waiters.clone().for_each(|(_, waiter)| waiter.notify_one());
+                return waiters.count();
             }
         };
         let subscribers = self.subscribers.read();
         let exact = subscribers.get_key_value(&Topic::Channel(Arc::clone(channel)));
         let patterns = subscribers.range(Topic::Pattern(Arc::default())..);
         let patterns = patterns.filter(|(topic, _)| glob::matches_exactly(topic.name(), channel));
+        let mut receivers = 0;
         for (topic, queues) in exact.into_iter().chain(patterns) {
+            receivers += queues.len();
             for queue in queues.values() {
                 let received = Received {
                     topic: topic.clone(),
@@ -112,14 +123,21 @@ impl PubSub {
                 queue.push(received, notice.bytes());
             }
         }
+        receivers
     }
 
-    /// Follows the changes of the tag with this hash that vnodes announce.
-    pub(crate) fn watch_tag(&self, hash: u64) -> TagWatch<'_> {
-        let changes = self.waiters.lock().entry(hash).or_default().subscribe();
+    /// Follows the changes that vnodes announce of the tags with these hashes.
+    pub(crate) fn watch_tags(&self, hashes: BTreeSet<u64>) -> TagWatch<'_> {
+        let (number, changes) = (self.waits.fetch_add(1, Ordering::Relaxed), Arc::default());
+        let entries = hashes
+            .iter()
+            .map(|hash| ((*hash, number), Arc::clone(&changes)));
+        self.waiters.lock().extend(entries);
+        self.waiting.fetch_add(1, Ordering::Relaxed);
         TagWatch {
             pubsub: self,
-            hash,
+            number,
+            hashes,
             changes,
         }
     }
@@ -127,18 +145,12 @@ impl PubSub {
     /// The figures as they are now.
     pub fn figures(&self) -> Figures {
         let subscriptions: usize = self.subscribers.read().values().map(BTreeMap::len).sum();
-        let waiting: usize = self
-            .waiters
-            .lock()
-            .values()
-            .map(watch::Sender::receiver_count)
-            .sum();
         Figures {
             published: self.published.load(Ordering::Relaxed),
             lost_notices: self.lost_notices.load(Ordering::Relaxed),
             dropped_subscribers: self.dropped_subscribers.load(Ordering::Relaxed),
             subscriptions: subscriptions as u64,
-            waiting: waiting as u64,
+            waiting: self.waiting.load(Ordering::Relaxed),
         }
     }
 }
@@ -154,31 +166,27 @@ impl Notice {
     }
 }
 
-/// One waiting command's interest in a tag.
+/// One waiting command's interest in its tags.
 pub(crate) struct TagWatch<'a> {
     pubsub: &'a PubSub,
-    hash: u64,
-    changes: watch::Receiver<()>,
+    number: u64,
+    hashes: BTreeSet<u64>,
+    changes: Arc<Notify>,
 }
 
 impl TagWatch<'_> {
     /// Waits for a change since the last call.
-    pub(crate) async fn changed(&mut self) {
-        // The sender lives as long as any receiver.
-        let _ = self.changes.changed().await;
+    pub(crate) async fn changed(&self) {
+        self.changes.notified().await;
     }
 }
 
 impl Drop for TagWatch<'_> {
     fn drop(&mut self) {
         let mut waiters = self.pubsub.waiters.lock();
-        // Under the lock, so that of two that leave together one sees that it is the last.
-        drop(std::mem::replace(&mut self.changes, watch::channel(()).1));
-        if waiters
-            .get(&self.hash)
-            .is_some_and(watch::Sender::is_closed)
-        {
-            waiters.remove(&self.hash);
+        for hash in &self.hashes {
+            waiters.remove(&(*hash, self.number));
         }
+        self.pubsub.waiting.fetch_sub(1, Ordering::Relaxed);
     }
 }

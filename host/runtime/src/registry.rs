@@ -112,13 +112,14 @@ impl ServiceRegistry {
     }
 }
 
-/// Gives the services their settings in `map`, and retires those that it has purged. To be called
+/// Gives the services their settings in `map`, and retires those that it has purged or
+/// places otherwise. To be called
 /// before anything is routed by that map.
 pub fn follow(runtime: &Runtime, map: &ClusterMap) {
     for service in runtime.services() {
         match map.services().get(service.name()) {
             None => {}
-            Some(entry) if entry.is_hosted() && entry.generation == service.generation() => {
+            Some(entry) if service.is_of(entry) => {
                 service.follow(entry);
             }
             Some(_) => {

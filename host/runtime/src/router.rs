@@ -18,6 +18,7 @@ pub mod retry;
 pub mod route;
 pub(crate) mod submit;
 pub mod trace;
+pub(crate) mod transaction;
 mod waiting;
 
 use std::ops::Range;

@@ -49,7 +49,9 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
         Rpc::Undo(request) => understood(rollouts.undo_page(&request).await),
         Rpc::Handover(peer, stage) => understood(handover::answer(runtime, peer, stage).await),
         Rpc::Notices(notices) => {
-            notices.iter().for_each(|one| runtime.pubsub.deliver(one));
+            for notice in &notices {
+                runtime.pubsub.deliver(notice);
+            }
             understood(())
         }
     }

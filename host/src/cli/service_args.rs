@@ -79,6 +79,10 @@ pub struct ServiceSettings {
     /// rows of a causal service, during which its commands wait, and cannot be undone
     #[arg(long, value_name = "MODE", value_parser = ["causal", "strong"])]
     consistency: Option<String>,
+    /// How a new strong service spreads its keys [default: sharded]. Single keeps all in one
+    /// replicated range, where any keys change atomically. It cannot change later
+    #[arg(long, value_parser = ["sharded", "single"])]
+    placement: Option<String>,
     /// Set a key of the guest's configuration; repeatable
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
@@ -136,6 +140,7 @@ impl ServiceSettings {
         let limit = |time: Duration| milliseconds(time).max(u64::from(!time.is_zero()));
         ServiceChange {
             consistency: self.consistency.as_deref().map(Into::into),
+            placement: self.placement.as_deref().map(Into::into),
             n: self.n,
             r: self.r,
             w: self.w,

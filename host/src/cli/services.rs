@@ -92,7 +92,10 @@ pub(super) fn settings_text(service: &Service) -> String {
         ..
     } = service;
     let replication = match &service.consistency {
-        Consistency::Strong | Consistency::Converting => format!("n={n} {}", service.consistency),
+        Consistency::Strong | Consistency::Converting => format!(
+            "n={n} {}   placement {}",
+            service.consistency, service.placement
+        ),
         _ => format!("n={n} r={r} w={w}   merge {merge}"),
     };
     let mut text = format!(

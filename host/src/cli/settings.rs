@@ -37,6 +37,7 @@ fn default_file() -> String {
     text.push_str(
         "\n# Replication of one service, by its name; omitted values come from its guest, then from n, r and w above.\n\
          # [service.kv]\n# consistency = \"causal\"   # or \"strong\"; applies when it is first deployed\n\
+         # placement = \"sharded\"   # or \"single\": strong, with all keys in one range; likewise\n\
          # n = 3\n# r = 2\n# w = 2\n\
          # pr = 0   # how many of the r replies must come from primaries; pw likewise for w\n# pw = 0\n\
          # dw = 0   # how many of the w replicas must have the write on disk\n\
@@ -117,6 +118,13 @@ pub(super) fn show(session: &mut Session<'_>, run: &RunArgs) -> anyhow::Result<E
                     .get(service)
                     .map(|one| one.word().to_owned()),
             ),
+            (
+                "placement",
+                config
+                    .placement
+                    .get(service)
+                    .map(|one| one.word().to_owned()),
+            ),
         ];
         let numbers = [
             ("n", number(quorum.n)),
@@ -165,12 +173,16 @@ fn values(session: &mut Session<'_>, config: &Config) -> anyhow::Result<Exit> {
         })
         .collect();
     let mut services = json!(config.services);
-    for (service, mode) in &config.consistency {
+    let modes = config.consistency.iter();
+    let modes = modes.map(|(service, mode)| (service, "consistency", mode.word()));
+    let placements = config.placement.iter();
+    let placements = placements.map(|(service, one)| (service, "placement", one.word()));
+    for (service, key, word) in modes.chain(placements) {
         if let Some(service) = services
             .get_mut(service)
             .and_then(|one| one.as_object_mut())
         {
-            service.insert("consistency".into(), json!(mode));
+            service.insert(key.into(), json!(word));
         }
     }
     session.print_json(&json!({ "settings": settings, "services": services }))?;

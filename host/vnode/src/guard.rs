@@ -57,8 +57,8 @@ impl Assignment {
     }
 }
 
-/// Which version serves a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Which version serves a command. A transaction has the greatest role among its commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
     /// The old one, and the new one must agree.
     Compared,

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use vnode_config::Replication;
-use vnode_protocol::descriptor::{CommandSpec, Quorum};
+use vnode_protocol::descriptor::{CommandSpec, Details, Quorum};
 use vnode_ring::rollout::gate::Sample;
 use vnode_wasm::Guest;
 
@@ -41,6 +41,7 @@ struct Own {
     /// It was seen to need the typed interface.
     typed: AtomicBool,
     may_wait: bool,
+    details: Details,
 }
 
 impl GuestVersion {
@@ -59,6 +60,7 @@ impl GuestVersion {
                 consistency: consistency(replication, spec.quorum, within),
                 typed: AtomicBool::new(!guest.has_batch()),
                 may_wait: guest.may_wait(&spec.name),
+                details: guest.details(&spec.name),
             })
         };
         let commands: Vec<Option<Own>> = known.iter().map(own).collect();
@@ -92,6 +94,7 @@ impl GuestVersion {
                 consistency: consistency(replication, spec.quorum, within),
                 typed: AtomicBool::new(own.typed.load(Ordering::Relaxed)),
                 may_wait: own.may_wait,
+                details: own.details,
             })
         };
         GuestVersion {
@@ -154,6 +157,12 @@ impl GuestVersion {
     #[inline]
     pub fn may_wait(&self, command: u16) -> bool {
         self.own(command).is_some_and(|own| own.may_wait)
+    }
+
+    /// What the guest says of a command beyond its spec, if this version has it.
+    #[inline]
+    pub fn details(&self, command: u16) -> Option<Details> {
+        self.own(command).map(|own| own.details)
     }
 
     /// Whether a command goes through the typed interface.

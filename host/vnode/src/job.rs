@@ -1,4 +1,4 @@
-//! One call through the typed interface: a command, or a page of a coverage command.
+//! One call through the typed interface: a command, a transaction, or a page of a coverage command.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use crate::Vnode;
 use crate::failure::Failure;
 use crate::guest_version::GuestVersion;
 use crate::origin::Origin;
+use crate::transaction::{self, Step};
 
 /// What to run. The reply to a command is treated as a page with one item.
 pub(crate) struct Job<'a> {
@@ -21,6 +22,8 @@ pub(crate) struct Job<'a> {
     pub(crate) memo: Option<Memo>,
     /// Why it runs, with the hash of its first key, unless it is an ordinary command.
     pub(crate) origin: Option<(Origin, u64)>,
+    /// For a transaction: what runs in place of `command`, which is its lead.
+    pub(crate) steps: Option<&'a [Step]>,
 }
 
 /// Why a job has no result.
@@ -54,7 +57,10 @@ impl<'a> Job<'a> {
             return instance.prepare_page(self.command, cursor, budget);
         }
         let mut items = Vec::new();
-        let prepared = instance.prepare(self.command, budget, &mut items)?;
+        let prepared = match self.steps {
+            Some(steps) => transaction::prepare(instance, steps, budget, &mut items).map(Ok)?,
+            None => instance.prepare(self.command, budget, &mut items)?,
+        };
         let is_final = match self.origin.filter(|_| prepared.is_ok()) {
             Some((origin, hash)) => origin
                 .conclude(
@@ -81,6 +87,12 @@ impl<'a> Job<'a> {
             next: None,
             version: String::new(),
         }))
+    }
+
+    /// The numbers of the commands that it runs.
+    pub(crate) fn numbers(&self) -> impl Iterator<Item = u16> {
+        let steps = self.steps.unwrap_or_default().iter();
+        steps.map(|step| step.number).chain([self.number])
     }
 
     /// Its first key; empty if it has none.

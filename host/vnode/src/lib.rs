@@ -11,6 +11,7 @@
 //! - [`tag`] extends a quorum read to the rows that a command does not declare.
 //! - [`strong`] replicates the range of a strong service.
 //! - [`tasks`] hands out timers and messages, and [`origin`] marks the commands that they run.
+//! - [`transaction`] runs several commands in one commit.
 //! - `life` starts, restarts, upgrades and stops the guest.
 //! - [`replica`] serves other replicas, `resize` copies rows to the vnodes of a resized ring, and
 //!   `cleanup` removes surplus rows. These work on the vnode's [`Replica`] and run no guest code.
@@ -48,6 +49,7 @@ pub mod tag;
 pub mod tasks;
 mod touched;
 pub mod trace;
+pub mod transaction;
 mod typed;
 
 use std::collections::VecDeque;
@@ -70,6 +72,7 @@ use self::request::{Consistency, HeldReplies, Replies, ReplyTo, Request, Work, W
 use self::service::{CommandStats, Ended, Service};
 use self::shadow::Shadow;
 use self::strong::{Strong, Terms};
+use self::transaction::Transaction;
 use crate::request::Given;
 
 pub use self::call::Call;
@@ -302,8 +305,12 @@ impl Vnode {
     /// Whether a command goes through the typed interface.
     fn runs_typed(&self, request: &Request) -> bool {
         request.alone
-            || matches!(request.work, Work::Once | Work::Claim | Work::Tasks)
+            || matches!(
+                request.work,
+                Work::Once | Work::Claim | Work::Tasks | Work::Watch
+            )
             || Origin::of(request).is_some()
+            || Transaction::is_in(request)
             || self.guest_version.is_typed(request.command)
             || self.guard_needs_typed(request.command)
     }
@@ -394,6 +401,7 @@ impl Vnode {
             page: Some(cursor),
             memo: None,
             origin: None,
+            steps: None,
         };
         match self.execute(&job, budget) {
             Ok(Done::Ok(mut page, commit)) => {
@@ -553,7 +561,7 @@ fn fail(
             service = guest_version.guest.descriptor().name,
             partition = %request.partition,
             version = &**guest_version.version(),
-            command = %String::from_utf8_lossy(request.words.get(0)),
+            command = %guest_version.command(request.command).map_or("", |spec| &spec.name),
             "refused: {code} {message}"
         );
     }

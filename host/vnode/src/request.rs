@@ -160,6 +160,8 @@ pub enum Work {
     Notify,
     /// Serve a [`TaskRequest`](super::tasks::TaskRequest): one word.
     Tasks,
+    /// Give the stamp of a key, for a [`Transaction`](super::transaction::Transaction): one word.
+    Watch,
 }
 
 impl Work {
@@ -170,6 +172,7 @@ impl Work {
             Work::Command | Work::Each | Work::Look => false,
             Work::Merge | Work::Forget | Work::Reap => false,
             Work::Once | Work::Claim | Work::Replicate | Work::Notify | Work::Tasks => false,
+            Work::Watch => false,
         }
     }
 
@@ -197,7 +200,7 @@ impl Work {
     pub fn runs(self) -> bool {
         matches!(
             self,
-            Work::Command | Work::Each | Work::Once | Work::Claim | Work::Tasks
+            Work::Command | Work::Each | Work::Once | Work::Claim | Work::Tasks | Work::Watch
         )
     }
 }

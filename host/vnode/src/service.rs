@@ -70,7 +70,7 @@ pub struct ServiceSpec {
     pub name: String,
     /// See [`Entry::generation`].
     pub generation: u32,
-    /// How keys are hashed.
+    /// How the ring hashes keys.
     pub hash: HashId,
     /// Its settings.
     pub settings: Settings,
@@ -124,7 +124,7 @@ impl Service {
     pub fn from_spec(index: u16, guest: &Arc<Guest>, spec: ServiceSpec) -> Service {
         let placement = Placement {
             service: spec.name.as_str().into(),
-            hash: spec.hash,
+            hash: spec.settings.placement.hash(spec.hash),
             n: settings::causal_replicas(&spec.settings),
         };
         let mut known = Known {
@@ -221,9 +221,12 @@ impl Service {
     /// is pinned. If they change, every version is replaced by one that vnodes have to switch to.
     pub fn follow(&self, entry: &Entry) {
         let flags = self.flags.as_ref().filter(|_| !entry.pinned);
-        let mode = entry.settings.mode;
+        let Settings {
+            mode, placement, ..
+        } = entry.settings;
         let wanted = &Settings {
             mode,
+            placement,
             ..flags.unwrap_or(&entry.settings).clone()
         };
         let mut known = self.known.write();
@@ -256,6 +259,19 @@ impl Service {
     #[inline]
     pub fn is_strong(&self) -> bool {
         self.mode() == Mode::Strong
+    }
+
+    /// Whether it is the service that an entry of the cluster map describes. One that started from
+    /// flags with another placement is not, and has run no command.
+    pub fn is_of(&self, entry: &Entry) -> bool {
+        entry.is_hosted()
+            && entry.generation == self.generation
+            && entry.settings.placement == self.known().settings.placement
+    }
+
+    /// Whether rows with these hashes can change atomically, whatever the size of the ring.
+    pub fn keeps_together(&self, hash: u64, other: u64) -> bool {
+        hash == other || self.placement.hash == HashId::Single
     }
 
     /// Has a service that its flags make strong wait for the cluster map, in which it may turn out

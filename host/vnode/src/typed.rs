@@ -12,6 +12,7 @@ use crate::origin::Origin;
 use crate::replica::DONE;
 use crate::request::{Replies, ReplyTo, Request};
 use crate::service::{CommandStats, Ended};
+use crate::transaction::{self, Transaction};
 use crate::{Vnode, count, finish, strong, typed_command};
 
 /// A command's reply and commit.
@@ -48,14 +49,24 @@ impl Vnode {
 
     /// Calls the guest and commits. `None` if the command needs more time.
     fn call_typed(&mut self, request: &Request, budget: Duration) -> Option<Ending> {
+        let steps = Transaction::of(request).and_then(|transaction| {
+            transaction
+                .map(|transaction| self.steps(transaction, request))
+                .transpose()
+        });
+        let steps = match steps {
+            Ok(Some(None)) => return Some(Ok((transaction::aborted(), None))),
+            Ok(steps) => steps.flatten(),
+            Err(failure) => return Some(Err(failure)),
+        };
         let Some(spec) = self.guest_version.command(request.command) else {
             return Some(Err(self.lacks()));
         };
         let (command, origin) = (typed_command(spec, request), Origin::of(request));
         let (partition, full) = (self.partition, self.budget());
-        // A shadow would not know of the origin, which changes a command's reply.
-        let dry_run = match (&self.shadow, origin) {
-            (Some(_), None) => self.dry_run_one(request, budget),
+        // A shadow would know neither of the origin nor of the steps.
+        let dry_run = match (&self.shadow, origin, &steps) {
+            (Some(_), None, None) => self.dry_run_one(request, budget),
             _ => None,
         };
         let begun = dry_run.is_some().then(Instant::now);
@@ -65,6 +76,7 @@ impl Vnode {
             page: None,
             memo: strong::memo_of(request),
             origin: origin.map(|origin| (origin, request.hash)),
+            steps: steps.as_deref(),
         };
         let ending = match self.execute(&job, budget) {
             Ok(Done::Ok(reply, commit)) => Ok((reply.items, commit)),

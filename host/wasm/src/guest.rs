@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use vnode_protocol::descriptor::{Descriptor, DescriptorError, MergePolicy};
+use vnode_protocol::descriptor::{Descriptor, DescriptorError, Details, MergePolicy};
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_ring::Release;
 use vnode_ring::service::{Endpoints, Settings};
@@ -17,6 +17,7 @@ use wasmtime::Store;
 use wasmtime::component::{Component, Instance, InstancePre, Linker};
 
 use super::cache::CompileCache;
+use super::declared::Declared;
 use super::engine::{Engine, Limits};
 use super::imports::{self, Scratch};
 use super::instance::Bound;
@@ -32,7 +33,8 @@ pub mod interface {
     pub(super) const BATCH: &str = "vnode:host/batch@0.1.0";
     pub(super) const LIFECYCLE: &str = "vnode:host/lifecycle@0.1.0";
     pub(super) const MIGRATION: &str = "vnode:host/migration@0.1.0";
-    pub(super) const SERVICE: &str = "vnode:host/service@0.1.0";
+    pub(crate) const SERVICE: &str = "vnode:host/service@0.1.0";
+    pub(crate) const COMMANDS: &str = "vnode:host/commands@0.1.0";
     pub(super) const EXPIRY: &str = "vnode:host/expiry@0.1.";
     pub(super) const EFFECTS: &str = "vnode:host/effects@0.1.";
     pub(super) const OFFERED: [&str; 6] = [
@@ -137,14 +139,6 @@ pub struct Guest {
     descriptor: Arc<Descriptor>,
 }
 
-/// What a guest says through the `service` interface.
-#[derive(Clone, Default)]
-struct Declared {
-    is_strong: bool,
-    yielding: BTreeSet<String>,
-    waiting: BTreeSet<String>,
-}
-
 impl Guest {
     /// Checks and compiles `bytes`, and asks the guest what it is.
     pub fn load(
@@ -190,12 +184,10 @@ impl Guest {
         let migration = has(interface::MIGRATION)
             .then(|| Migration::probe(engine, &scratch, &descriptor))
             .transpose()?;
-        let declared = has(interface::SERVICE)
-            .then(|| declarations(engine, &scratch))
-            .transpose()?;
+        let declared = Declared::read(engine, &scratch, has)?;
         Ok(Guest {
             origin: None,
-            declared: declared.unwrap_or_default(),
+            declared,
             limits: Arc::clone(engine.limits()),
             config: Arc::default(),
             endpoints: Arc::default(),
@@ -315,6 +307,15 @@ impl Guest {
     /// Whether a command may wait for its tag to change.
     pub fn may_wait(&self, command: &str) -> bool {
         self.declared.waiting.contains(command)
+    }
+
+    /// What it says of a command beyond the descriptor.
+    pub fn details(&self, command: &str) -> Details {
+        self.declared
+            .details
+            .get(command)
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Whether it can set timers and send messages.
@@ -508,32 +509,6 @@ fn link<T: wasi::WasiState>(
         .define_unknown_imports_as_traps(component)
         .map_err(types)?;
     linker.instantiate_pre(component).map_err(types)
-}
-
-fn declarations(
-    engine: &Engine,
-    pre: &bindings::GuestEffectsPre<Scratch>,
-) -> Result<Declared, LoadError> {
-    let indices = optional_exports::ServiceExportIndices::new(pre.instance_pre()).map_err(types)?;
-    let mut scratch = Scratch::store(engine, engine.limits().command_budget);
-    let mut call = || {
-        let instance = pre.instance_pre().instantiate(&mut scratch)?;
-        let exports = indices.load(&mut scratch, &instance)?;
-        let service = exports.vnode_host_service();
-        let consistency = service.call_default_consistency(&mut scratch)?;
-        wasmtime::Result::<_>::Ok(Declared {
-            is_strong: consistency == optional_exports::Consistency::Strong,
-            yielding: BTreeSet::from_iter(service.call_yielding_commands(&mut scratch)?),
-            waiting: BTreeSet::from_iter(service.call_waiting_commands(&mut scratch)?),
-        })
-    };
-    match call() {
-        Ok(declared) => Ok(declared),
-        Err(error) => {
-            let said = scratch.into_data().into_said();
-            Err(LoadError::Describe(GuestError::from_wasmtime(&error, said)))
-        }
-    }
 }
 
 fn describe(

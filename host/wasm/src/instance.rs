@@ -291,6 +291,17 @@ impl Instance {
         budget: Duration,
         out: &mut Vec<u8>,
     ) -> Result<Prepared<()>, GuestError> {
+        self.state().roll_back();
+        self.prepare_next(command, budget, out)
+    }
+
+    /// The same for a command that sees the uncommitted writes of the last one, and adds to them.
+    pub fn prepare_next(
+        &mut self,
+        command: &TypedCommand,
+        budget: Duration,
+        out: &mut Vec<u8>,
+    ) -> Result<Prepared<()>, GuestError> {
         let request = self.begin(command, budget);
         let exports = self.guest.vnode.vnode_host_vnode();
         let answer = call(&mut self.store, budget, 1, |store| {
@@ -311,6 +322,7 @@ impl Instance {
         cursor: Option<&[u8]>,
         budget: Duration,
     ) -> Result<Prepared<CoveragePage>, GuestError> {
+        self.state().roll_back();
         let request = self.begin(command, budget);
         self.store.data_mut().random.begin_page(cursor);
         let exports = self.guest.vnode.vnode_host_vnode();
@@ -346,7 +358,7 @@ impl Instance {
         let state = self.store.data_mut();
         state.allow(budget);
         // The same stream as in a batch that begins with this command.
-        state.begin(Scope {
+        state.begin_next(Scope {
             seed: command.request_id,
             ..command.scope
         });

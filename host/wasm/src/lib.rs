@@ -9,6 +9,7 @@ mod batch;
 mod cache;
 mod compat;
 pub mod component_store;
+mod declared;
 mod engine;
 mod guest;
 mod imports;

@@ -33,7 +33,15 @@ mod service {
     });
 }
 
+mod commands {
+    wasmtime::component::bindgen!({
+        path: "../../wit",
+        inline: "package vnode-host:optional@0.1.0; world commands-export { export vnode:host/commands@0.1.0; }",
+    });
+}
+
 pub(super) use batch::{BatchExport, BatchExportIndices};
+pub(super) use commands::CommandsExportIndices;
 pub(super) use lifecycle::{LifecycleExport, LifecycleExportIndices};
 pub(super) use migration::exports::vnode::host::migration::Row;
 pub(super) use migration::{MigrationExport, MigrationExportIndices};

@@ -4,7 +4,7 @@ use std::iter::Peekable;
 use std::ops::{Bound, ControlFlow};
 
 use vnode_replica::{Replica, cursor};
-use vnode_ring::Life;
+use vnode_ring::{Life, is_private};
 use vnode_store::{Page, RowKey, Scan};
 
 use super::refusal::Refusal;
@@ -112,7 +112,7 @@ where
     }
 
     fn emit(&mut self, row: RowKey<'_>, object: &[u8]) -> ControlFlow<()> {
-        if vnode_replica::is_internal(row.key, object) {
+        if is_private(row.key) || vnode_replica::is_internal(row.key, object) {
             return ControlFlow::Continue(());
         }
         self.value.clear();

@@ -5,11 +5,13 @@
 //! in [`transaction`], while the batch interface stages them directly in the replica. [`dry_run`]
 //! lets a second guest run on the same rows without changing them. [`expiry`] has deadlines,
 //! [`range`] ordered reads within a tag, and [`deferred`] timers, messages and publications.
+//! [`savepoint`] lets several commands share one commit.
 
 mod deferred;
 mod dry_run;
 mod expiry;
 mod range;
+mod savepoint;
 mod transaction;
 
 use std::collections::BTreeMap;
@@ -17,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_replica::{Replica, Update, cursor};
-use vnode_ring::{HashId, PartitionId, RingSize};
+use vnode_ring::{HashId, PartitionId, RingSize, is_private, private_hash};
 use vnode_store::{Commit, Mark, RowKey, Store, StoreError};
 
 use super::engine::Limits;
@@ -34,6 +36,7 @@ use self::deferred::Deferrals;
 pub use self::deferred::EffectError;
 pub use self::dry_run::Written;
 pub use self::expiry::{Lifetime, Lifetimes};
+use self::savepoint::Savepoint;
 
 /// Where keys of one service live. The same on every node of a cluster.
 #[derive(Clone, Debug)]
@@ -50,7 +53,12 @@ impl Placement {
     /// Hash prefix of a stored key.
     #[inline]
     pub fn hash_of(&self, key: &[u8]) -> u64 {
-        self.hash.hash(self.service.as_bytes(), key).prefix()
+        private_hash(key).unwrap_or_else(|| self.hash.hash(self.service.as_bytes(), key).prefix())
+    }
+
+    /// Whether all keys that start with `prefix` have its hash.
+    pub fn has_tag(&self, prefix: &[u8]) -> bool {
+        is_private(prefix) || self.hash.keeps_together(prefix)
     }
 }
 
@@ -90,6 +98,7 @@ pub struct VnodeState {
     /// Total size of the keys and objects put into `writes`, overwritten ones included.
     written_bytes: usize,
     deferrals: Deferrals,
+    savepoint: Option<Savepoint>,
     pub(super) memory: Allowance,
     pub(super) said: Said,
 }
@@ -125,6 +134,7 @@ impl VnodeState {
             writes: BTreeMap::new(),
             written_bytes: 0,
             deferrals: Deferrals::default(),
+            savepoint: None,
             said: Said::new(),
         })
     }
@@ -179,8 +189,9 @@ impl VnodeState {
         &self.node
     }
 
+    /// What the guest may use.
     #[inline]
-    pub(super) fn limits(&self) -> &Limits {
+    pub fn limits(&self) -> &Limits {
         self.guest().limits()
     }
 
@@ -244,11 +255,17 @@ impl VnodeState {
     /// Starts a command and discards whatever an earlier one left uncommitted.
     #[inline]
     pub fn begin(&mut self, scope: Scope) {
+        self.begin_next(scope);
+        self.roll_back();
+    }
+
+    /// Starts a command that shares the commit of the last one.
+    #[inline]
+    pub(super) fn begin_next(&mut self, scope: Scope) {
         self.scope = scope;
         self.random.begin_command();
         self.calls = 0;
         self.sibling_bytes = 0;
-        self.roll_back();
     }
 
     /// Discards all uncommitted writes.
@@ -257,6 +274,7 @@ impl VnodeState {
         self.writes.clear();
         self.written_bytes = 0;
         self.deferrals.clear();
+        self.savepoint = None;
         self.replica.roll_back();
     }
 

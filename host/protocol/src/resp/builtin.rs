@@ -82,12 +82,19 @@ pub enum NodeCommand {
     Status,
     /// `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE`, `PUNSUBSCRIBE`
     Subscription,
+    /// `PUBLISH channel message`
+    Publish,
+    /// `WATCH key...`
+    Watch,
 }
 
 impl NodeCommand {
     /// Whether its reply has to wait for vnodes.
     pub fn asks_vnodes(self) -> bool {
-        matches!(self, NodeCommand::Wished | NodeCommand::Replicas)
+        matches!(
+            self,
+            NodeCommand::Wished | NodeCommand::Replicas | NodeCommand::Publish | NodeCommand::Watch
+        )
     }
 }
 
@@ -187,9 +194,6 @@ pub fn dispatch(
         );
         return Next::Replied(After::Close);
     }
-    if session.follows_multi && connection::refuse(words, session, out) {
-        return Next::Replied(After::Continue);
-    }
     let Some(target) = admit(words, session, facts, out) else {
         return Next::Replied(After::Continue);
     };
@@ -222,8 +226,8 @@ pub fn is_http(name: &[u8]) -> bool {
         .any(|first| name.eq_ignore_ascii_case(first))
 }
 
-/// Who answers, or the refusal appended.
-fn admit(
+/// Who answers a request, or `None` with the refusal appended. It runs nothing.
+pub fn admit(
     words: Words<'_>,
     session: &Session,
     facts: &Facts<'_>,

@@ -95,7 +95,9 @@ impl Catalog {
             names: HashMap::default(),
         };
         // Guests of release 0.1.0 may have commands with these names, and keep them.
-        let yields = |builtin: &&Builtin| builtin.group == "pubsub";
+        let yields = |builtin: &&Builtin| {
+            matches!(builtin.group, "pubsub" | "transactions") && builtin.name != "multi"
+        };
         for builtin in builtin::TABLE.iter().filter(|builtin| !yields(builtin)) {
             catalog.claim(builtin.name, Target::Builtin(builtin));
         }

@@ -14,7 +14,7 @@ pub struct Session {
     pub authenticated: bool,
     /// What its last `WAIT` counted.
     pub replicas: u8,
-    /// What comes until EXEC or DISCARD belongs to a transaction, and is refused.
+    /// What comes until EXEC or DISCARD belongs to a transaction.
     pub follows_multi: bool,
     pub(super) replies: Replies,
 }
@@ -111,5 +111,6 @@ impl Session {
         self.client.no_touch = false;
         self.replies = Replies::All;
         self.authenticated = authenticated;
+        self.follows_multi = false;
     }
 }

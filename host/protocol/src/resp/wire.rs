@@ -210,6 +210,52 @@ pub fn transcode(resp3: &[u8], proto: Protocol, out: &mut Vec<u8>) {
     downgrade(resp3, out);
 }
 
+/// Where the RESP2 form of a reply is not the plain downgrade of its RESP3 form.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Resp2Form {
+    /// An array of arrays becomes one array.
+    pub flat_pairs: bool,
+    /// Nil becomes the null array.
+    pub null_array: bool,
+}
+
+impl Resp2Form {
+    /// [`transcode`] for a reply of this form.
+    #[inline]
+    pub fn transcode(self, resp3: &[u8], proto: Protocol, out: &mut Vec<u8>) {
+        match resp3.first() {
+            Some(b'_') if self.null_array => write::null_array(out, proto),
+            Some(b'*') if self.flat_pairs && proto == Protocol::Resp2 => flatten(resp3, out),
+            _ => transcode(resp3, proto, out),
+        }
+    }
+}
+
+/// Appends a checked array as RESP2, with the members of inner arrays in their place.
+fn flatten(array: &[u8], out: &mut Vec<u8>) {
+    let parts = || {
+        each_member(array).map(|member| match token(member) {
+            Ok((Token::Array(count), members)) => (members, count),
+            _ => (member, 1),
+        })
+    };
+    write::array(out, parts().map(|(_, count)| count).sum());
+    parts().for_each(|(members, _)| downgrade(members, out));
+}
+
+/// The members of a checked aggregate, one by one.
+pub fn each_member(aggregate: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = token(aggregate).map_or(&[][..], |(_, members)| members);
+    std::iter::from_fn(move || {
+        let (start, mut lacking) = (rest, 1);
+        while lacking > 0 {
+            let (token, after) = token(rest).ok()?;
+            (lacking, rest) = (lacking - 1 + token.members(), after);
+        }
+        start.get(..start.len() - rest.len())
+    })
+}
+
 /// The members of a well-formed array, back to back, and their number.
 pub fn array_members(resp3: &[u8]) -> Option<(&[u8], usize)> {
     let (Token::Array(count), members) = token(resp3).ok()? else {
@@ -266,7 +312,7 @@ fn members(line: &[u8], values: usize, rest: &[u8]) -> Result<usize, ReplyError>
 }
 
 /// A decimal integer as Redis reads one: no plus sign, no leading zeros, no `-0`.
-pub(super) fn integer(text: &[u8]) -> Option<i64> {
+pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     if !(1..=19).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
         return None;

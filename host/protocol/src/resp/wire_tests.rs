@@ -153,3 +153,26 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_form_changes_only_resp2() {
+    let form = Resp2Form {
+        flat_pairs: true,
+        null_array: true,
+    };
+    for (resp3, resp2) in [
+        ("_\r\n", "*-1\r\n"),
+        ("*1\r\n_\r\n", "*1\r\n$-1\r\n"),
+        (
+            "*2\r\n*2\r\n+a\r\n,1\r\n*2\r\n+b\r\n*0\r\n",
+            "*4\r\n+a\r\n$1\r\n1\r\n+b\r\n*0\r\n",
+        ),
+        ("-ERR no\r\n", "-ERR no\r\n"),
+    ] {
+        for (proto, expected) in [(Protocol::Resp3, resp3), (Protocol::Resp2, resp2)] {
+            let mut out = Vec::new();
+            form.transcode(resp3.as_bytes(), proto, &mut out);
+            assert_eq!(String::from_utf8(out).unwrap(), expected);
+        }
+    }
+}

@@ -53,6 +53,14 @@ pub fn nil(out: &mut Vec<u8>, proto: Protocol) {
     });
 }
 
+/// No value, where an array was expected.
+pub fn null_array(out: &mut Vec<u8>, proto: Protocol) {
+    out.extend_from_slice(match proto {
+        Protocol::Resp2 => b"*-1\r\n".as_slice(),
+        Protocol::Resp3 => b"_\r\n".as_slice(),
+    });
+}
+
 /// True or false; 1 or 0 in RESP2.
 pub fn boolean(out: &mut Vec<u8>, value: bool, proto: Protocol) {
     out.extend_from_slice(match (proto, value) {

@@ -79,9 +79,12 @@ impl ClusterMap {
                 resize::check_none(self)?;
                 let entry = self.services.hosted_mut(name)?;
                 if !entry.pinned {
-                    let Settings { mode, n, .. } = entry.settings;
+                    let Settings {
+                        mode, n, placement, ..
+                    } = entry.settings;
                     entry.settings = Settings {
                         mode,
+                        placement,
                         ..settings.clone()
                     };
                     // A mistyped flag on one node must not delete copies of strong ranges.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Endpoints;
+use crate::HashId;
 
 /// The most replicas of a key.
 pub const N_MAX: u16 = 8;
@@ -41,6 +42,29 @@ pub struct Settings {
     pub mode: Mode,
     /// What its guest may call by HTTP.
     pub endpoints: Endpoints,
+    /// How its keys are spread. It is fixed until the service is purged.
+    pub placement: Placement,
+}
+
+/// How the keys of a service are spread over the ring.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Placement {
+    /// Over all ranges, by their tags.
+    #[default]
+    Sharded,
+    /// In one range, where any keys change atomically. Only for strong services.
+    Single,
+}
+
+impl Placement {
+    /// How such a service hashes its keys on a ring with the hash `ring`.
+    #[must_use]
+    pub fn hash(self, ring: HashId) -> HashId {
+        match self {
+            Placement::Sharded => ring,
+            Placement::Single => HashId::Single,
+        }
+    }
 }
 
 /// How a service is replicated.
@@ -88,6 +112,7 @@ pub struct Change {
     pub mode: Option<Mode>,
     /// Whether each prefix is to be allowed.
     pub endpoints: BTreeMap<String, bool>,
+    pub placement: Option<Placement>,
 }
 
 impl Settings {
@@ -134,7 +159,11 @@ impl Settings {
             config,
             mode: change.mode.unwrap_or(self.mode),
             endpoints,
+            placement: change.placement.unwrap_or(self.placement),
         };
+        if (changed.placement, changed.mode) == (Placement::Single, Mode::Causal) {
+            return Err("single placement needs a strong service; add --consistency strong".into());
+        }
         changed.check_replication()?;
         changed.check_config()?;
         Ok(changed)
@@ -144,8 +173,13 @@ impl Settings {
     /// converted before they are strong.
     ///
     /// # Errors
-    /// When a strong service would become causal.
+    /// When a strong service would become causal, or the placement would change.
     pub fn succeeding(mut self, before: &Settings) -> Result<Settings, String> {
+        if self.placement != before.placement {
+            let why = "the placement of a service cannot change; deploy it under another name \
+                       and copy the rows, or purge it first";
+            return Err(why.into());
+        }
         self.mode = match (before.mode, self.mode) {
             (Mode::Strong, Mode::Causal) => {
                 return Err(

@@ -16,6 +16,7 @@ use vnode_protocol::resp::session::ClientInfo;
 use vnode_ring::Role;
 
 use crate::client::connection::Pending;
+use crate::client::transaction::Taken;
 use crate::client::{Found, Parsed, Place, Task, Time, node_commands, shows_clients};
 use crate::registry::command_table::CommandTable;
 use crate::router::call;
@@ -45,6 +46,8 @@ enum Waits {
     Replies(GuestCommand),
     /// That replicas have the writes of the connection: `WAIT`.
     Replicas,
+    /// That the queued commands have run: `EXEC`.
+    Transaction,
 }
 
 fn is_wait(words: codec::Words<'_>) -> bool {
@@ -101,6 +104,17 @@ impl Task {
         if self.subscription.borrow().is_some() && self.intercept(view) {
             return Dispatched::Sent;
         }
+        let words = || CommandArgs::new(buffer.clone(), ranges);
+        if self.has_transaction()
+            && let Some(taken) = self.take_for_transaction(view, time.now_ms)
+        {
+            let silent = !self.connection.state.borrow_mut().session.sends_reply();
+            match taken {
+                Taken::Answered(reply) => self.answer(Reply::Whole(reply), silent),
+                Taken::Exec => return Dispatched::Waits(Waits::Transaction, words(), silent),
+            }
+            return Dispatched::Sent;
+        }
         let mut reply = Vec::new();
         let command_table = self.executor.borrow().command_table();
         let (next, silent) = {
@@ -111,7 +125,6 @@ impl Task {
                 (next, !state.session.sends_reply())
             })
         };
-        let words = || CommandArgs::new(buffer.clone(), ranges);
         match next {
             Next::Replied(_) if is_wait(view) && !reply.starts_with(b"-") => {
                 Dispatched::Waits(Waits::Replicas, words(), silent)
@@ -186,8 +199,16 @@ impl Task {
                     .await;
                 held.map_or_else(Reply::from, Reply::Whole)
             }
+            Waits::Vnodes(NodeCommand::Watch) => self.watch(&words).await,
+            Waits::Vnodes(command @ NodeCommand::Publish) => Reply::Whole(node_commands::run(
+                &self.runtime,
+                &*self.info,
+                command,
+                &words,
+            )),
+            Waits::Transaction => return Box::pin(self.exec(silent)).await,
             Waits::Vnodes(_) => match options::parse_with_token(&self.runtime, &words) {
-                Ok((command, token)) => self.call(command, token).await,
+                Ok((command, token)) => return self.call(command, token, silent).await,
                 Err(failure) => failure.into(),
             },
             Waits::Replies(target) => {
@@ -197,7 +218,7 @@ impl Task {
                     wishes: RequestOptions::default(),
                     traced: false,
                 };
-                self.call(command, None).await
+                return self.call(command, None, silent).await;
             }
             Waits::Replicas => {
                 // Boxed, or the task of every connection would have to be as large.
@@ -208,8 +229,8 @@ impl Task {
         self.answer(reply, silent);
     }
 
-    /// Runs a command through the coordinator and waits for its reply.
-    async fn call(&self, command: WithOptions, token: Option<Token>) -> Reply {
+    /// Runs a command through the coordinator and answers it.
+    async fn call(&self, command: WithOptions, token: Option<Token>, silent: bool) {
         let command_table = self.executor.borrow().command_table();
         let writes = command_table
             .spec(command.target)
@@ -218,20 +239,30 @@ impl Task {
             self.note_writes(&command);
         }
         let wants_trace = command.traced;
+        let form = command_table
+            .details(command.target)
+            .resp2_form(command.words.len());
         let call = call::execute_for(&self.runtime, command, token, || self.has_left());
         let (reply, steps) = self.meanwhile(call).await;
         if writes {
             let pipeline = &mut self.connection.state.borrow_mut().pipeline;
             pipeline.write_answered(reply.error().unwrap_or_default());
         }
-        match wants_trace {
-            true => Reply::Whole(traced(&reply.into_bytes(), &steps)),
-            false => reply,
+        match reply {
+            _ if wants_trace => {
+                self.answer(Reply::Whole(traced(&reply.into_bytes(), &steps)), silent)
+            }
+            Reply::Whole(reply) if !silent => {
+                let mut state = self.connection.state.borrow_mut();
+                let protocol = state.session.protocol();
+                state.reply(|out| form.transcode(&reply, protocol, out));
+            }
+            reply => self.answer(reply, silent),
         }
     }
 
     /// Puts a reply that is at hand into its turn.
-    fn answer(&self, reply: Reply, silent: bool) {
+    pub(super) fn answer(&self, reply: Reply, silent: bool) {
         if !silent {
             self.connection.state.borrow_mut().answer(reply);
         }
@@ -360,6 +391,7 @@ impl Task {
                 false => service.traffic.reply_reservation(),
             },
             silent,
+            form: command_table.details(target).resp2_form(words.len()),
         });
         let mut executor = self.executor.borrow_mut();
         let index = u16::try_from(executor.connections.index).unwrap_or(u16::MAX);

@@ -1,4 +1,5 @@
 //! VNODE.REPLICAS, VNODE.PREFLIST, VNODE.RING and VNODE.STATUS: the cluster as a Redis client sees it.
+//! Also PUBLISH.
 
 use std::sync::Arc;
 
@@ -66,8 +67,13 @@ pub(crate) fn run(
     let value = match command {
         NodeCommand::Preflist => replicas(runtime, words),
         // It has to wait, so it is run elsewhere.
-        NodeCommand::Wished | NodeCommand::Replicas | NodeCommand::Subscription => {
-            Err(Failure::Usage("nothing is asked here".into()))
+        NodeCommand::Wished
+        | NodeCommand::Replicas
+        | NodeCommand::Subscription
+        | NodeCommand::Watch => Err(Failure::Usage("nothing is asked here".into())),
+        NodeCommand::Publish => {
+            let receivers = runtime.pubsub.publish_one(words.get(1), words.get(2));
+            Ok(Value::Int(i64::try_from(receivers).unwrap_or(i64::MAX)))
         }
         NodeCommand::Ring => Ok(ring(runtime)),
         NodeCommand::Status => Ok(info.status()),

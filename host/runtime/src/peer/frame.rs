@@ -211,6 +211,7 @@ impl<'a> Reader<'a> {
             [12] => Work::Claim,
             [13] => Work::Replicate,
             [14] => Work::Tasks,
+            [15] => Work::Watch,
             _ => return Err(BadFrame("a request is for no known work")),
         };
         let traced = self.array()? == [1];
@@ -450,6 +451,7 @@ pub(crate) fn put_command(
             Work::Claim => 12,
             Work::Replicate => 13,
             Work::Tasks => 14,
+            Work::Watch => 15,
             // It never leaves its node.
             Work::Notify => u8::MAX,
         };

@@ -11,7 +11,7 @@ use vnode::failure::Failure;
 use vnode::guest_version::GuestVersion;
 use vnode::request::Consistency;
 use vnode::service::Service;
-use vnode_protocol::descriptor::{CommandSpec, Descriptor};
+use vnode_protocol::descriptor::{CommandSpec, Descriptor, Details};
 use vnode_protocol::resp::catalog::{Catalog, GuestCommand};
 use vnode_ring::{ClusterMap, PartitionId, RingSize, Versions};
 
@@ -119,6 +119,18 @@ impl CommandTable {
     pub fn spec(&self, target: GuestCommand) -> Option<&CommandSpec> {
         let guest_version = self.offers.get(target.service)?.of(number(target))?;
         guest_version.command(number(target))
+    }
+
+    /// Its counted keys and RESP2 forms.
+    #[inline]
+    pub fn details(&self, target: GuestCommand) -> Details {
+        let mut versions = self
+            .offers
+            .get(target.service)
+            .into_iter()
+            .flat_map(Offer::versions);
+        let details = versions.find_map(|version| version.details(number(target)));
+        details.unwrap_or_default()
     }
 
     /// Whether a command may wait for its tag to change.

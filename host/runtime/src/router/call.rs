@@ -11,6 +11,7 @@ use vnode::service::traffic::{Traffic, outcome_of};
 use vnode::trace::Step;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_protocol::resp::wire;
 use vnode_ring::PartitionId;
 
 use crate::registry::command_table::CommandTable;
@@ -21,6 +22,7 @@ use crate::router::reply::{self, Reply};
 use crate::router::route::{self, Route};
 use crate::router::submit::{Submission, submit};
 use crate::router::trace::{self, Recorder};
+use crate::router::transaction::{self, Plan};
 use crate::router::{coverage, retry, waiting};
 use crate::{Runtime, join_all};
 
@@ -165,13 +167,22 @@ async fn dispatch(
             if command_table.may_wait(target) && call.recorder.is_none() =>
         {
             let run = |words| running.on_vnode((partition, hash), 0, words);
-            let waited = Box::pin(waiting::until_final(runtime, (hash, words), run, has_left));
+            let keys = route::keys(&command_table, target, spec, &words);
+            let tags = keys.map(|key| service.placement.hash_of(key)).collect();
+            let waited = Box::pin(waiting::until_final(runtime, (tags, words), run, has_left));
             Ok(Reply::Whole(waited.await))
         }
         Route::One { partition, hash } => Ok(Reply::Whole(
             running.on_vnode((partition, hash), 0, words).await,
         )),
-        Route::EachKey => running.on_each_key(&words).await,
+        Route::EachKey => {
+            let command = (target, words);
+            match transaction::plan(runtime, &command_table, std::slice::from_ref(&command), &[]) {
+                Ok(plan) => Box::pin(running.on_all_keys(plan, &command.1)).await,
+                // The service is causal, or the keys cannot change atomically.
+                Err(_) => running.on_each_key(&command.1).await,
+            }
+        }
         Route::Coverage => Ok(running.on_ring(&words).await),
     }
 }
@@ -209,6 +220,23 @@ impl Running<'_> {
         let answer = answer.await;
         coverage::count_coverage(runtime, self.target, answer.as_ref().err(), begun);
         answer.unwrap_or_else(|failure| Reply::Whole(self.corrected(reply::encode(&failure))))
+    }
+
+    /// Runs the command for all its keys in one transaction.
+    async fn on_all_keys(&self, plan: Plan, words: &CommandArgs) -> Result<Reply, Failure> {
+        let reply = self.on_vnode(plan.place, 0, plan.words).await;
+        if let Some(calls) = wire::each_member(&reply).next() {
+            return Ok(Reply::Whole(transaction::join(
+                self.runtime,
+                self.spec,
+                calls,
+            )));
+        }
+        // One vnode's reply has a lower limit than a joined one.
+        match !self.spec.writes() && reply.starts_with(b"-TOOBIG") {
+            true => self.on_each_key(words).await,
+            false => Ok(Reply::Whole(reply)),
+        }
     }
 
     /// Runs the command once per key and joins the replies in the order of the keys.

@@ -32,7 +32,7 @@ impl Executor {
         let size = self.view.ring().size();
         match request.work {
             Work::Command | Work::Look => self.route_again(request, size),
-            Work::Once | Work::Claim => {
+            Work::Once | Work::Claim | Work::Watch => {
                 let range = size.range_of(request.hash);
                 self.submit(Box::new(Request {
                     range,

@@ -2,11 +2,13 @@
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
+use vnode::guest_version::GuestVersion;
 use vnode::seed;
 use vnode::service::Service;
-use vnode_protocol::descriptor::{Aggregate, CommandKind, CommandSpec};
+use vnode_protocol::descriptor::{CommandKind, CommandSpec};
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_ring::{PartitionId, RingSize};
+use vnode_ring::service::Mode;
+use vnode_ring::{PartitionId, RingSize, is_private};
 
 use crate::Runtime;
 use crate::registry::command_table::CommandTable;
@@ -75,42 +77,77 @@ fn route_any(
     ) {
         return Ok(Route::Coverage);
     }
-    let mut positions = spec.key_positions(words.len());
-    let Some(first) = positions.next() else {
+    let keys = || keys(command_table, target, spec, words);
+    let mut others = keys();
+    let Some(first) = others.next() else {
         return match spec.kind {
             CommandKind::Any => Ok(anywhere(runtime, command_table.ring_size())),
             _ => Err(Failure::Usage("the command needs a key".into())),
         };
     };
-    let key_bytes_max = guest_version.guest.limits().key_bytes_max;
-    let longest = spec
-        .key_positions(words.len())
-        .map(|position| words.get(position).len())
-        .max();
-    if let Some(bytes) = longest.filter(|bytes| *bytes > key_bytes_max) {
-        return Err(Failure::TooBig(format!(
-            "key of {bytes} bytes, the limit is {key_bytes_max} (key_bytes_max)"
-        )));
-    }
+    keys().try_for_each(|key| check_key(guest_version, key))?;
     let size = command_table.ring_size();
-    let located = locate_key(service, spec, size, words.get(first));
-    if positions.next().is_none() {
-        return Ok(located);
-    }
-    if spec.aggregate != Aggregate::Single {
+    let (partition, hash) = locate_key(service, spec, size, first);
+    if spec.runs_per_key(words.len()) {
         return Ok(Route::EachKey);
     }
-    let elsewhere = spec
-        .key_positions(words.len())
-        .map(|position| locate_key(service, spec, size, words.get(position)))
-        .any(|other| !same_partition(&other, &located));
-    if elsewhere {
-        return Err(Failure::Usage(format!(
-            "keys of '{}' are in different partitions; give them one {{tag}}",
-            spec.name.to_ascii_lowercase()
+    for key in others {
+        let (other_partition, other_hash) = locate_key(service, spec, size, key);
+        let name = || spec.name.to_ascii_lowercase();
+        if service.mode() != Mode::Causal && !service.keeps_together(hash, other_hash) {
+            return Err(cross_slot(&format!("'{}'", name())));
+        }
+        if other_partition != partition {
+            return Err(Failure::Usage(format!(
+                "keys of '{}' are in different partitions; give them one {{tag}}",
+                name()
+            )));
+        }
+    }
+    Ok(Route::One { partition, hash })
+}
+
+/// The declared and the counted keys of a call.
+#[inline]
+pub(crate) fn keys<'a>(
+    command_table: &CommandTable,
+    target: GuestCommand,
+    spec: &CommandSpec,
+    words: &'a CommandArgs,
+) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let word = |position| Some(words.get(position));
+    let positions = command_table
+        .details(target)
+        .key_positions(spec, words.len(), word);
+    positions.map(|position| words.get(position))
+}
+
+/// Refuses a key that no client may name.
+#[inline]
+pub(crate) fn check_key(guest_version: &GuestVersion, key: &[u8]) -> Result<(), Failure> {
+    let (bytes, max) = (key.len(), guest_version.guest.limits().key_bytes_max);
+    if bytes > max {
+        return Err(Failure::TooBig(format!(
+            "key of {bytes} bytes, the limit is {max} (key_bytes_max)"
         )));
     }
-    Ok(located)
+    match is_private(key) {
+        true => Err(Failure::Usage(
+            "the key is that of a guest's private row".into(),
+        )),
+        false => Ok(()),
+    }
+}
+
+/// The error for keys that must change atomically and cannot.
+pub(crate) fn cross_slot(of: &str) -> Failure {
+    Failure::Refused {
+        code: "CROSSSLOT".into(),
+        message: format!(
+            "keys of {of} have different tags; give them one {{tag}}, or deploy the service with \
+             placement = \"single\""
+        ),
+    }
 }
 
 fn anywhere(runtime: &Runtime, size: RingSize) -> Route {
@@ -119,7 +156,12 @@ fn anywhere(runtime: &Runtime, size: RingSize) -> Route {
     Route::One { partition, hash: 0 }
 }
 
-fn locate_key(service: &Service, spec: &CommandSpec, size: RingSize, key: &[u8]) -> Route {
+fn locate_key(
+    service: &Service,
+    spec: &CommandSpec,
+    size: RingSize,
+    key: &[u8],
+) -> (PartitionId, u64) {
     let prefix = spec.keys.as_ref().map_or("", |keys| keys.prefix.as_str());
     let hash = service.placement.hash_of(key);
     let place = if prefix.is_empty() {
@@ -128,10 +170,5 @@ fn locate_key(service: &Service, spec: &CommandSpec, size: RingSize, key: &[u8])
         let prefixed = [prefix.as_bytes(), key].concat();
         service.placement.hash_of(&prefixed)
     };
-    let partition = size.range_of(place);
-    Route::One { partition, hash }
-}
-
-fn same_partition(a: &Route, b: &Route) -> bool {
-    matches!((a, b), (Route::One { partition: a, .. }, Route::One { partition: b, .. }) if a == b)
+    (size.range_of(place), hash)
 }

@@ -3,6 +3,7 @@
 //! The wait happens on the client's node. The vnode only remembers to announce the tag's next
 //! change, so a failover or a resize has nothing to move, and a client that leaves takes nothing.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -20,16 +21,16 @@ const CHECK_CLIENT_EVERY: Duration = Duration::from_millis(500);
 /// The pause after a refusal that a failover explains.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// Calls `run` until its reply is final. `hash` is that of the command's tag.
+/// Calls `run` until its reply is final. `hashes` are those of the command's tags.
 pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     runtime: &Runtime,
-    (hash, words): (u64, CommandArgs),
+    (hashes, words): (BTreeSet<u64>, CommandArgs),
     run: impl Fn(CommandArgs) -> F,
     has_left: impl Fn() -> bool,
 ) -> Vec<u8> {
     let (begun, as_waiter) = (Instant::now(), Origin::Waiter.words(words.args()));
     // Before the first run, so that no change after it is missed.
-    let (mut tag, mut views) = (runtime.pubsub.watch_tag(hash), runtime.router.views());
+    let (tags, mut views) = (runtime.pubsub.watch_tags(hashes), runtime.router.views());
     let mut timeout = None;
     while !runtime.router.is_draining() {
         let reply = run(as_waiter.clone()).await;
@@ -48,7 +49,7 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
             let is_last = tokio::select! {
                 biased;
                 () = sleep_until(deadline.unwrap_or(begun)), if deadline.is_some() => Some(true),
-                () = tag.changed() => Some(false),
+                () = tags.changed() => Some(false),
                 // The tag may have another vnode now, which knows of no waiter.
                 Ok(()) = views.changed() => Some(false),
                 () = &mut recheck => Some(false),

@@ -230,6 +230,10 @@ fn refused(code: String, message: String) -> Problem {
             StatusCode::GATEWAY_TIMEOUT,
             "the command may have run; check its effect before sending it again",
         ),
+        "CROSSSLOT" => (
+            StatusCode::UNPROCESSABLE_ENTITY,
+            "give the keys one {tag}, or deploy the service with --placement single",
+        ),
         "IDREUSED" => (
             StatusCode::UNPROCESSABLE_ENTITY,
             "send a new Idempotency-Key for each operation",

@@ -13,7 +13,7 @@ use vnode_api::rollout::Component;
 use vnode_api::service::{self as api, RemoveQuery, Removed, ServiceChange};
 use vnode_handoff::trim;
 use vnode_protocol::descriptor::check_service_name;
-use vnode_ring::service::{Change, Limits, Mode};
+use vnode_ring::service::{Change, Limits, Mode, Placement};
 use vnode_rollout::deploy::DeployError;
 use vnode_wasm::Guest;
 
@@ -245,6 +245,14 @@ fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
             other.as_str()
         ))),
     });
+    let placement = asked.placement.as_ref().map(|asked| match asked {
+        api::Placement::Sharded => Ok(Placement::Sharded),
+        api::Placement::Single => Ok(Placement::Single),
+        other => Err(invalid(format!(
+            "placement is sharded or single, not {:.64}",
+            other.as_str()
+        ))),
+    });
     let has_address = |url: &&String| {
         let uri = url.parse::<axum::http::Uri>().ok();
         let authority = uri.as_ref().and_then(|uri| uri.authority());
@@ -257,6 +265,7 @@ fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
     let denied = asked.deny_http.iter().map(|url| (url.clone(), false));
     Ok(Change {
         mode: mode.transpose()?,
+        placement: placement.transpose()?,
         n: asked.n,
         r: asked.r,
         w: asked.w,

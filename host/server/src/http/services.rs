@@ -13,7 +13,7 @@ use vnode_api::service::{
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_ring::View;
-use vnode_ring::service::Mode;
+use vnode_ring::service::{Mode, Placement};
 
 use super::problem::Problem;
 use super::{Node, rollouts};
@@ -129,6 +129,10 @@ pub(super) fn describe(node: &Shared, service: &Service) -> api::Service {
             Mode::Causal => api::Consistency::Causal,
             Mode::Converting => api::Consistency::Converting,
             Mode::Strong => api::Consistency::Strong,
+        },
+        placement: match settings.placement {
+            Placement::Sharded => api::Placement::Sharded,
+            Placement::Single => api::Placement::Single,
         },
         in_sync: in_sync_sets(&view, service),
         allow_http: settings.endpoints.iter().map(Into::into).collect(),

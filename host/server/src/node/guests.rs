@@ -24,6 +24,10 @@ pub const BUILT_IN: &[(&str, &[u8])] = &[
         "counter",
         include_bytes!(concat!(env!("OUT_DIR"), "/counter.wasm")),
     ),
+    (
+        "redis",
+        include_bytes!(concat!(env!("OUT_DIR"), "/redis.wasm")),
+    ),
 ];
 
 /// Why a guest is not served.

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use vnode::service::{Service, ServiceSpec, settings};
 use vnode_config::Config;
 use vnode_ring::View;
-use vnode_ring::service::{Mode, Settings};
+use vnode_ring::service::{Mode, Placement, Settings};
 use vnode_store::Engine;
 use vnode_wasm::Guest;
 use vnode_wasm::component_store::ComponentStore;
@@ -59,10 +59,13 @@ pub(super) fn at_start(
         let settings = agreed.map(|entry| &entry.settings).or(flags.as_ref());
         let mut settings = settings.cloned().unwrap_or_default();
         match entry {
-            Some(entry) => settings.mode = entry.settings.mode,
+            Some(entry) => {
+                settings.mode = entry.settings.mode;
+                settings.placement = entry.settings.placement;
+            }
             // Only an operator converts existing rows.
             None if settings.mode != Mode::Causal && may_have_keys(engine, name) => {
-                settings.mode = Mode::Causal;
+                (settings.mode, settings.placement) = (Mode::Causal, Placement::Sharded);
             }
             None => {}
         }

@@ -35,7 +35,8 @@ impl Vnode {
         job: &Job<'_>,
         budget: Duration,
     ) -> Result<Done<CoveragePage>, Stopped> {
-        let role = guard.role(job.number);
+        let roles = job.numbers().map(|number| guard.role(number));
+        let role = roles.fold(Role::Compared, Role::max);
         if self.candidate.is_none() {
             // The guard is lifted, but a rollback is still possible.
             let instance = self.instance()?;

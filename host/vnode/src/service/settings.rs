@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use vnode_config::{Config, Consistency, Demands, Replication};
 
-use vnode_ring::service::{Mode, N_MAX, Settings};
+use vnode_ring::service::{Mode, N_MAX, Placement, Settings};
 use vnode_wasm::Guest;
 
 const _: () = assert!(N_MAX == vnode_config::N_MAX);
@@ -19,6 +19,9 @@ pub fn from_flags(config: &Config, service: &str, guest: &Guest) -> Settings {
     let wanted = config.consistency.get(service);
     if wanted.map_or(guest.is_strong(), |wanted| *wanted == Consistency::Strong) {
         settings.mode = Mode::Strong;
+    }
+    if config.placement.get(service) == Some(&vnode_config::Placement::Single) {
+        (settings.mode, settings.placement) = (Mode::Strong, Placement::Single);
     }
     settings
 }

@@ -39,7 +39,11 @@ impl Vnode {
         budget: Duration,
     ) -> Option<Box<Request>> {
         let terms = Terms::of(&request, replies);
-        match self.first_reply(&request) {
+        let known = match request.work {
+            Work::Watch => self.stamp(request.words.get(0), request.now_ms).map(Some),
+            _ => self.first_reply(&request),
+        };
+        match known {
             Ok(Some(reply)) => replies.answer(request.reply_to, None, false, &reply),
             Err(failure) => replies.fail(request.reply_to, &failure),
             Ok(None) => {

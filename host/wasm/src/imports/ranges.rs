@@ -18,6 +18,10 @@ impl wit::Host for VnodeState {
         })
     }
 
+    fn private_prefix(&mut self, key: Vec<u8>) -> Answer<Vec<u8>> {
+        self.answer(|state| VnodeState::private_prefix(state, &key))
+    }
+
     fn delete(&mut self, range: Range, limit: u32) -> Answer<(u32, Option<Range>)> {
         self.answer(|state| {
             let (count, rest) = state.delete_range(&range.check(state)?, limit as usize)?;

@@ -2,6 +2,7 @@
 //!
 //! They are checked and collected here, and become rows only in the commit.
 
+use std::collections::BTreeMap;
 use std::mem;
 
 use vnode_protocol::descriptor::CommandKind;
@@ -67,11 +68,12 @@ pub enum EffectError {
 pub(super) struct Deferrals {
     /// The hash of its first key, if it may have effects.
     owner: Option<u64>,
-    /// The hash of its first key, if it may wait.
-    awaitable: Option<u64>,
+    /// The hashes of its keys, if it may wait.
+    awaitable: Vec<u64>,
     wait_ms: Option<u64>,
     ran_for: Option<TaskVersion>,
-    pending: Vec<Deferred>,
+    /// Each with its owner, which may differ among commands that share a commit.
+    pub(super) pending: Vec<(u64, Deferred)>,
     /// Those of the last commit.
     committed: Vec<Deferred>,
 }
@@ -79,7 +81,8 @@ pub(super) struct Deferrals {
 impl Deferrals {
     #[inline]
     pub(super) fn clear(&mut self) {
-        (self.owner, self.awaitable) = (None, None);
+        self.owner = None;
+        self.awaitable.clear();
         (self.wait_ms, self.ran_for) = (None, None);
         self.pending.clear();
         self.committed.clear();
@@ -122,17 +125,23 @@ fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
 impl VnodeState {
     /// Notes the tag of a command that has just begun.
     pub(crate) fn allow_effects(&mut self, command: &TypedCommand) {
+        self.deferrals.owner = None;
+        self.deferrals.awaitable.clear();
         let guest = self.values.guest();
         let Some((_, spec)) = guest.descriptor().command(&command.name) else {
             return;
         };
-        let position = spec.key_positions(command.args.len() + 1).next();
-        let key = position.and_then(|position| command.args.get(position - 1));
-        let hash = key.map(|key| self.placement.hash_of(key));
+        let words = command.args.len() + 1;
+        let word = |position: usize| Some(command.args.get(position.checked_sub(1)?)?.as_slice());
+        let hash = |position| Some(self.placement.hash_of(word(position)?));
         let is_write = spec.kind == CommandKind::Write;
-        let may_wait = (is_write || spec.kind == CommandKind::Read) && guest.may_wait(&spec.name);
-        self.deferrals.owner = hash.filter(|_| is_write);
-        self.deferrals.awaitable = hash.filter(|_| may_wait);
+        if is_write {
+            self.deferrals.owner = spec.key_positions(words).next().and_then(hash);
+        }
+        if (is_write || spec.kind == CommandKind::Read) && guest.may_wait(&spec.name) {
+            let keys = guest.details(&spec.name).key_positions(spec, words, word);
+            self.deferrals.awaitable.extend(keys.filter_map(hash));
+        }
     }
 
     pub(crate) fn set_timer(
@@ -217,7 +226,7 @@ impl VnodeState {
     }
 
     pub(crate) fn request_wait(&mut self, timeout_ms: u64) -> Result<(), Refusal> {
-        if self.deferrals.awaitable.is_none() {
+        if self.deferrals.awaitable.is_empty() {
             let why = "to wait, a command needs a key and must be declared as waiting (in Rust, in WAITS)";
             return Err(EffectError::Invalid(why.into()).into());
         }
@@ -225,42 +234,49 @@ impl VnodeState {
         Ok(())
     }
 
-    /// If the command has asked to wait: discards what it did, has the next change of its tag
+    /// If the command has asked to wait: discards what it did, has the next change of its tags
     /// reported, and returns its timeout.
     pub fn begin_wait(&mut self) -> Option<u64> {
-        let (hash, timeout_ms) = self.deferrals.awaitable.zip(self.deferrals.wait_ms)?;
+        let timeout_ms = self.deferrals.wait_ms?;
+        for hash in &self.deferrals.awaitable {
+            self.replica.watch(*hash);
+        }
         self.roll_back();
-        self.replica.watch(hash);
         Some(timeout_ms)
     }
 
     /// Has the commit of the running command complete a task of its tag.
     pub fn complete_task(&mut self, task: TaskVersion) {
-        self.deferrals.owner = Some(task.id.hash);
         self.deferrals.ran_for = Some(task);
     }
 
     /// What the last command has deferred, whether or not it is committed yet.
     pub fn deferred(&self) -> Vec<Deferred> {
-        [&*self.deferrals.pending, &self.deferrals.committed].concat()
+        let pending = self.deferrals.pending.iter().map(|(_, effect)| effect);
+        pending.chain(&self.deferrals.committed).cloned().collect()
     }
 
     /// Commits the staged rows together with the deferred effects.
     pub(super) fn commit_with_deferred(
         &mut self,
     ) -> Result<Option<vnode_store::Commit>, StoreError> {
-        let Some(owner) = self.deferrals.owner.take() else {
+        let ran_for = self.deferrals.ran_for.take();
+        if ran_for.is_none() && self.deferrals.pending.is_empty() {
             return self.replica.commit();
-        };
-        let of = (owner, self.deferrals.ran_for.take());
-        let deferred = mem::take(&mut self.deferrals.pending);
-        match self
-            .replica
-            .stage_deferred(of, &deferred, self.scope.now_ms)
-        {
-            Ok(()) => {}
-            Err(ReplicaError::Store(error)) => return Err(error),
-            Err(ReplicaError::Object(_)) => return Err(StoreError::Closed),
+        }
+        let deferred = self.deferred();
+        let task_owner = ran_for.map(|task| (task.id.hash, Vec::new()));
+        let mut by_owner = BTreeMap::from_iter(task_owner);
+        for (owner, effect) in mem::take(&mut self.deferrals.pending) {
+            by_owner.entry(owner).or_default().push(effect);
+        }
+        for (owner, effects) in by_owner {
+            let of = (owner, ran_for.filter(|task| task.id.hash == owner));
+            match self.replica.stage_deferred(of, &effects, self.scope.now_ms) {
+                Ok(()) => {}
+                Err(ReplicaError::Store(error)) => return Err(error),
+                Err(ReplicaError::Object(_)) => return Err(StoreError::Closed),
+            }
         }
         let commit = self.replica.commit()?;
         self.replica.note_published(&deferred);
@@ -304,7 +320,9 @@ impl VnodeState {
         let (owner, kind) = (self.deferrals.owner, action.kind());
         let stored = owner.map_or(0, |owner| self.replica.queue_len(owner, kind, queue));
         let pending = self.deferrals.pending.iter();
-        let pending = pending.filter(|one| matches!(one, Deferred::Add(to, _) if *to == queue));
+        let pending = pending.filter(|(of, one)| {
+            Some(*of) == owner && matches!(one, Deferred::Add(to, _) if *to == queue)
+        });
         if stored + pending.count() >= QUEUE_MAX {
             return Err(EffectError::Backlog.into());
         }
@@ -312,7 +330,7 @@ impl VnodeState {
     }
 
     fn defer(&mut self, effect: Deferred, bytes: usize) -> Result<(), Refusal> {
-        self.deferrals.owner.ok_or(EffectError::NoOwner)?;
+        let owner = self.deferrals.owner.ok_or(EffectError::NoOwner)?;
         if !self.values.allows_deadlines() {
             return Err(Refusal::ExpiryUnavailable);
         }
@@ -321,7 +339,7 @@ impl VnodeState {
         let max = self.limits().value_bytes_max;
         check_size("an effect's size (value_bytes_max)", bytes, max)?;
         self.count_written(bytes)?;
-        self.deferrals.pending.push(effect);
+        self.deferrals.pending.push((owner, effect));
         Ok(())
     }
 }

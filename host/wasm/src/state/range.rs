@@ -72,7 +72,7 @@ impl VnodeState {
         if bytes > max {
             return Err(Refusal::KeyTooBig { bytes, max });
         }
-        if !self.placement.hash.keeps_together(prefix) {
+        if !self.placement.has_tag(prefix) {
             let prefix = String::from_utf8_lossy(prefix).into_owned();
             return Err(Refusal::NoTag { prefix });
         }
@@ -83,6 +83,15 @@ impl VnodeState {
             end: end.map_or(&*above, |end| end.min(&above)).to_vec(),
             reverse,
         })
+    }
+
+    /// The prefix of the private rows of a key's tag.
+    pub(crate) fn private_prefix(&self, key: &[u8]) -> Result<Vec<u8>, Refusal> {
+        let (bytes, max) = (key.len(), self.limits().key_bytes_max);
+        if bytes > max {
+            return Err(Refusal::KeyTooBig { bytes, max });
+        }
+        Ok(vnode_ring::private_prefix(self.row(key)?.hash))
     }
 
     /// Up to `limit` live rows, with their values if `values` is set, and the rest of the range.

@@ -3,12 +3,11 @@
 //! A command's writes are buffered until [`VnodeState::commit`], and its reads see them.
 
 use std::borrow::Cow;
-use std::collections::btree_map::Entry;
 use std::ops::Bound;
 
 use vnode_protocol::descriptor::MergePolicy;
 use vnode_replica::{Update, cursor};
-use vnode_ring::{ClientContext, Context, Dot, Life, Object};
+use vnode_ring::{ClientContext, Context, Dot, Life, Object, is_private};
 use vnode_store::{KEY_BYTES_MAX, Liveness, RowKey};
 
 use super::{Lifetime, VnodeState};
@@ -171,7 +170,9 @@ impl VnodeState {
     /// The number of live rows in the command's range.
     pub(crate) fn count(&mut self) -> Result<u64, Refusal> {
         if let Some(committed) = self.replica.live_rows(self.scope.range) {
-            let added = self.writes.values().map(|write| write.live.delta()).sum();
+            let writes = self.writes.iter();
+            let keys = writes.filter(|(at, _)| !is_private(cursor::row(at).key));
+            let added = keys.map(|(_, write)| write.live.delta()).sum();
             return Ok(committed.saturating_add_signed(added));
         }
         let mut live = 0;
@@ -216,18 +217,17 @@ impl VnodeState {
         }
     }
 
-    fn buffer(&mut self, row: RowKey<'_>, write: Write) -> Result<(), Refusal> {
+    fn buffer(&mut self, row: RowKey<'_>, mut write: Write) -> Result<(), Refusal> {
         self.count_written(row.key.len() + write.object.len())?;
-        match self.writes.entry(cursor::encode(row.hash, row.key)) {
-            Entry::Occupied(mut earlier) => {
-                let earlier = earlier.get_mut();
-                earlier.object = write.object;
-                earlier.live.after = write.live.after;
-            }
-            Entry::Vacant(first) => {
-                first.insert(write);
-            }
+        let at = cursor::encode(row.hash, row.key);
+        let earlier = self.writes.remove(&at);
+        if let Some(earlier) = &earlier {
+            write.live.before = earlier.live.before;
         }
+        if let Some(savepoint) = &mut self.savepoint {
+            savepoint.replaced.push((at.clone(), earlier));
+        }
+        self.writes.insert(at, write);
         Ok(())
     }
 }

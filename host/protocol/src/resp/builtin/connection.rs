@@ -1,10 +1,8 @@
-//! PING, ECHO, HELLO, AUTH, QUIT, RESET, MULTI, SELECT, TIME and WAIT.
+//! PING, ECHO, HELLO, AUTH, QUIT, RESET, SELECT, TIME, WAIT, and the replies around MULTI.
 
 use super::client::set_name;
 use super::info::REDIS_VERSION;
 use super::{After, Call, integer, lossy, wrong_arity};
-use crate::resp::codec::Words;
-use crate::resp::session::Session;
 use crate::resp::value::Value;
 use crate::resp::{Protocol, write};
 
@@ -35,42 +33,21 @@ pub(super) fn reset(call: &mut Call<'_>) -> After {
     After::Continue
 }
 
-/// There are no transactions, and what a client sends behind this is not to run without one. It learns so from the answers to that:
-/// refused here, it would either wait for those, or send the rest over another connection.
+/// The node queues what follows, and takes `EXEC` and `DISCARD` while that lasts.
 pub(super) fn multi(call: &mut Call<'_>) -> After {
     call.session.follows_multi = true;
     call.ok()
 }
 
-/// Answers a command of a transaction. False: the command stands outside of it, whatever came before.
-pub(super) fn refuse(words: Words<'_>, session: &mut Session, out: &mut Vec<u8>) -> bool {
-    let name = words.get(0).unwrap_or_default().to_ascii_uppercase();
-    match name.as_slice() {
-        b"QUIT" | b"RESET" => {
-            session.follows_multi = false;
-            return false;
-        }
-        b"DISCARD" => {
-            session.follows_multi = false;
-            write::simple(out, "OK");
-        }
-        b"EXEC" => {
-            session.follows_multi = false;
-            write::error(
-                out,
-                "EXECABORT",
-                "Transaction discarded: nothing of it was run",
-            );
-        }
-        b"MULTI" => write::error(out, "ERR", "MULTI calls can not be nested"),
-        _ => write::error(
-            out,
-            "ERR",
-            "not run: there are no transactions, since each key has a vnode of its own; send the pipeline without MULTI \
-             (redis-py: transaction=False)",
-        ),
-    }
-    true
+/// `EXEC` or `DISCARD` outside a transaction.
+pub(super) fn without_multi(call: &mut Call<'_>) -> After {
+    let name = lossy(call.word(0)).to_ascii_uppercase();
+    call.err(&format!("{name} without MULTI"))
+}
+
+/// The node forgets the watched keys.
+pub(super) fn unwatch(call: &mut Call<'_>) -> After {
+    call.ok()
 }
 
 pub(super) fn select(call: &mut Call<'_>) -> After {

@@ -30,6 +30,11 @@ const PUBSUB: Builtin = Builtin {
     ..BASE
 };
 
+const TRANSACTIONS: Builtin = Builtin {
+    group: "transactions",
+    ..BASE
+};
+
 const VNODE: Builtin = Builtin {
     group: "vnode",
     ..BASE
@@ -51,11 +56,16 @@ pub static TABLE: &[Builtin] = &[
     Builtin { name: "time", arity: 1, summary: "Return the node's time", run: Run::Here(connection::time), ..SERVER },
     Builtin { name: "config", arity: -2, summary: "Look at the node's settings", subcommands: CONFIG, ..SERVER },
     Builtin { name: "wait", arity: 3, group: "generic", syntax: "numreplicas timeout", summary: "Wait until replicas have this connection's writes, and count them", run: Run::Here(connection::wait), ..BASE },
-    Builtin { name: "subscribe", arity: -2, syntax: "channel [channel ...]", summary: "Receive what guests publish to these channels", ..PUBSUB },
-    Builtin { name: "psubscribe", arity: -2, syntax: "pattern [pattern ...]", summary: "Receive what guests publish to matching channels", ..PUBSUB },
+    Builtin { name: "subscribe", arity: -2, syntax: "channel [channel ...]", summary: "Receive what is published to these channels", ..PUBSUB },
+    Builtin { name: "psubscribe", arity: -2, syntax: "pattern [pattern ...]", summary: "Receive what is published to matching channels", ..PUBSUB },
     Builtin { name: "unsubscribe", arity: -1, syntax: "[channel [channel ...]]", summary: "Stop receiving from these channels, or from all", ..PUBSUB },
     Builtin { name: "punsubscribe", arity: -1, syntax: "[pattern [pattern ...]]", summary: "Stop receiving by these patterns, or by all", ..PUBSUB },
-    Builtin { name: "multi", arity: 1, group: "transactions", summary: "Refused, and all that belongs to it: there are no transactions", run: Run::Here(connection::multi), ..BASE },
+    Builtin { name: "publish", arity: 3, syntax: "channel message", summary: "Send a message to the subscribers of all nodes", run: Run::Node(NodeCommand::Publish), ..PUBSUB },
+    Builtin { name: "multi", arity: 1, summary: "Start a transaction in a strong service", run: Run::Here(connection::multi), ..TRANSACTIONS },
+    Builtin { name: "exec", arity: 1, summary: "Run the queued commands atomically", run: Run::Here(connection::without_multi), ..TRANSACTIONS },
+    Builtin { name: "discard", arity: 1, summary: "Drop the queued commands", run: Run::Here(connection::without_multi), ..TRANSACTIONS },
+    Builtin { name: "watch", arity: -2, key: Some(1), syntax: "key [key ...]", summary: "Abort the next transaction if one of these keys changes", run: Run::Node(NodeCommand::Watch), ..TRANSACTIONS },
+    Builtin { name: "unwatch", arity: 1, summary: "Forget the watched keys", run: Run::Here(connection::unwatch), ..TRANSACTIONS },
     Builtin { name: "cluster", arity: -2, group: "cluster", summary: "Tells clients that this is no Redis Cluster", subcommands: CLUSTER, ..BASE },
     Builtin { name: "vnode.preflist", arity: -2, key: Some(1), syntax: "key [SERVICE service]", summary: "The vnodes that are responsible for a key", run: Run::Node(NodeCommand::Preflist), ..VNODE },
     Builtin { name: "vnode.trace", arity: -2, syntax: "command [arg [arg ...]]", summary: "Run a command of a guest, and tell what each vnode did", run: Run::Node(NodeCommand::Wished), ..VNODE },

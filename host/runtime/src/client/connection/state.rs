@@ -9,6 +9,7 @@ use vnode::service::traffic::outcome_of;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::session::Session;
+use vnode_protocol::resp::wire::Resp2Form;
 use vnode_protocol::resp::{Protocol, wire, write};
 
 use crate::Limits;
@@ -42,6 +43,7 @@ pub(crate) struct Pending {
     pub(crate) reserved_bytes: usize,
     /// The client does not want the reply.
     pub(crate) silent: bool,
+    pub(crate) form: Resp2Form,
 }
 
 /// One place in the order of replies.
@@ -237,15 +239,15 @@ impl State {
         // Falls slowly and rises at once: what is expected had better be too much than too little.
         self.usual_reply = reply.len().max(self.usual_reply - self.usual_reply / 64);
         if nth == 0 {
-            wire::transcode(reply, proto, self.out.tail());
+            command.form.transcode(reply, proto, self.out.tail());
             self.advance();
         } else if reply.len() < LARGE_REPLY_BYTES {
             let start = self.early.len();
-            wire::transcode(reply, proto, &mut self.early);
+            command.form.transcode(reply, proto, &mut self.early);
             slot.content = Content::Small(start..self.early.len());
         } else {
             let mut own = Vec::new();
-            wire::transcode(reply, proto, &mut own);
+            command.form.transcode(reply, proto, &mut own);
             self.large_bytes += own.len();
             slot.content = Content::Large(own);
         }
@@ -299,6 +301,7 @@ mod tests {
                     request_bytes: 0,
                     reserved_bytes: 0,
                     silent: false,
+                    form: Resp2Form::default(),
                 });
             }
             state.end_batch();

@@ -40,6 +40,10 @@ impl Replicator {
                            one was cancelled; convert it again, or leave the token out";
                 return port.queue_failure(request.reply_to, &Failure::Usage(why.into()));
             }
+            Work::Watch => {
+                let why = "WATCH needs a strong service, and this one is causal again";
+                return port.queue_failure(request.reply_to, &Failure::Usage(why.into()));
+            }
             Work::Tasks if port.replicator().read_only => {
                 return match failover::next_remote_primary(port, &request) {
                     Some(holder) => failover::forward(port, request, &holder),

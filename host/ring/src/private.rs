@@ -1,0 +1,27 @@
+//! The keys of private rows, which a guest keeps beside a key of any bytes.
+//!
+//! Such a key names its own hash. It starts with a marker that no stored key has by accident.
+
+/// Never change it: it is part of stored keys.
+const MARKER: &[u8] = b"\xff\x1c\xa7\x5e\x93\x0b\xd4\x68\xe2\x71\x8f\xc6";
+
+/// What the keys of the private rows with this hash start with.
+#[must_use]
+pub fn private_prefix(hash: u64) -> Vec<u8> {
+    [MARKER, &hash.to_be_bytes()].concat()
+}
+
+/// The hash of a private row; `None` for any other key.
+#[inline]
+#[must_use]
+pub fn private_hash(key: &[u8]) -> Option<u64> {
+    let hash = key.strip_prefix(MARKER)?.first_chunk()?;
+    Some(u64::from_be_bytes(*hash))
+}
+
+/// Whether a key is that of a private row.
+#[inline]
+#[must_use]
+pub fn is_private(key: &[u8]) -> bool {
+    private_hash(key).is_some()
+}

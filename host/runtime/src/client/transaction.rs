@@ -1,0 +1,309 @@
+//! `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`: what a connection queues, and its replies.
+
+use std::ops::Range;
+
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode_protocol::descriptor::CommandSpec;
+use vnode_protocol::resp::builtin::{self, Next};
+use vnode_protocol::resp::catalog::Target;
+use vnode_protocol::resp::codec::Words;
+use vnode_protocol::resp::write;
+
+use crate::client::{Task, node_commands};
+use crate::registry::command_table::CommandTable;
+use crate::router::options::{RequestOptions, WithOptions};
+use crate::router::reply::{self, Reply};
+use crate::router::transaction::{self, Command, Watch};
+
+/// The limits on what one connection queues and watches.
+const COMMANDS_MAX: usize = 65_536;
+const BYTES_MAX: usize = 16 << 20;
+const WATCHED_MAX: usize = 1024;
+/// What a queued word costs besides its bytes.
+const WORD_BYTES: usize = 32;
+
+/// The built-ins that may be queued. They run after the guest's commands have committed.
+const BUILTINS: [&str; 12] = [
+    "ping",
+    "echo",
+    "select",
+    "time",
+    "publish",
+    "unwatch",
+    "client|id",
+    "client|getname",
+    "client|setname",
+    "client|setinfo",
+    "config|get",
+    "command|count",
+];
+
+/// A connection's next transaction.
+#[derive(Default)]
+pub(super) struct Queue {
+    commands: Vec<(Target, CommandArgs)>,
+    bytes: usize,
+    /// A command was refused, so that none may run.
+    has_failed: bool,
+    watches: Vec<Watch>,
+    watched_keys: usize,
+}
+
+/// What became of a request that belongs to a transaction.
+pub(super) enum Taken {
+    /// This is its reply.
+    Answered(Vec<u8>),
+    /// The transaction is to run.
+    Exec,
+}
+
+impl Queue {
+    fn push(&mut self, target: Target, words: Words<'_>) -> Result<(), Failure> {
+        self.bytes += words
+            .iter()
+            .map(|word| word.len() + WORD_BYTES)
+            .sum::<usize>();
+        if self.commands.len() >= COMMANDS_MAX || self.bytes > BYTES_MAX {
+            return Err(Failure::TooBig(format!(
+                "a transaction has {COMMANDS_MAX} commands and {BYTES_MAX} bytes at most; split it"
+            )));
+        }
+        if !self.has_failed {
+            let words: Vec<_> = words.iter().collect();
+            self.commands.push((target, CommandArgs::copy(words)));
+        }
+        Ok(())
+    }
+}
+
+fn encoded(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut reply = Vec::new();
+    write(&mut reply);
+    reply
+}
+
+impl Task {
+    /// Whether the client has sent `MULTI` or watches keys.
+    #[inline]
+    pub(super) fn has_transaction(&self) -> bool {
+        self.follows_multi() || self.transaction.borrow().watched_keys > 0
+    }
+
+    fn follows_multi(&self) -> bool {
+        self.connection.state.borrow().session.follows_multi
+    }
+
+    /// Makes the next `EXEC` fail, if the client has sent `MULTI`.
+    pub(super) fn fail_transaction(&self) {
+        if self.follows_multi() {
+            let mut queue = self.transaction.borrow_mut();
+            (queue.has_failed, queue.commands) = (true, Vec::new());
+        }
+    }
+
+    fn end_transaction(&self) -> Queue {
+        self.connection.state.borrow_mut().session.follows_multi = false;
+        self.transaction.take()
+    }
+
+    /// Takes a request of a client that [has a transaction](Self::has_transaction), unless it runs
+    /// as usual.
+    pub(super) fn take_for_transaction(&self, words: Words<'_>, now_ms: u64) -> Option<Taken> {
+        let name = words.get(0).unwrap_or_default();
+        let is = |text: &str| name.eq_ignore_ascii_case(text.as_bytes()) && words.len() == 1;
+        let follows_multi = self.follows_multi();
+        if is("reset") || is("unwatch") && !follows_multi {
+            self.end_transaction();
+            return None;
+        }
+        if !follows_multi || name.eq_ignore_ascii_case(b"quit") || builtin::is_http(name) {
+            return None;
+        }
+        let error = |message| encoded(|out| write::error(out, "ERR", message));
+        Some(Taken::Answered(if is("exec") {
+            return Some(Taken::Exec);
+        } else if is("discard") {
+            self.end_transaction();
+            encoded(write::ok)
+        } else if is("multi") {
+            error("MULTI calls can not be nested")
+        } else if name.eq_ignore_ascii_case(b"watch") && words.len() > 1 {
+            error("WATCH inside MULTI is not allowed")
+        } else if let Err(refusal) = self.enqueue(words, now_ms) {
+            self.fail_transaction();
+            refusal
+        } else {
+            encoded(|out| write::simple(out, "QUEUED"))
+        }))
+    }
+
+    fn enqueue(&self, words: Words<'_>, now_ms: u64) -> Result<(), Vec<u8>> {
+        let (table, mut refusal) = (self.executor.borrow().command_table(), Vec::new());
+        let target = self.info.with_facts(&table, now_ms, &[], |facts| {
+            builtin::admit(
+                words,
+                &self.connection.state.borrow().session,
+                facts,
+                &mut refusal,
+            )
+        });
+        let target = target.ok_or(refusal)?;
+        let allowed = match target {
+            Target::Builtin(builtin) if BUILTINS.contains(&builtin.name) => Ok(()),
+            Target::Builtin(builtin) => Err(Failure::Usage(format!(
+                "not run: '{}' cannot be part of a transaction; send it without MULTI",
+                builtin.name
+            ))),
+            Target::Guest(target) => {
+                let found = self
+                    .runtime
+                    .service_at(target.service)
+                    .zip(table.spec(target));
+                found.map_or(Ok(()), |(service, spec)| transaction::check(service, spec))
+            }
+        };
+        let queued = allowed.and_then(|()| self.transaction.borrow_mut().push(target, words));
+        queued.map_err(|failure| reply::encode(&failure))
+    }
+
+    /// `WATCH key...`. A key that is watched already keeps its earlier stamp.
+    pub(super) async fn watch(&self, words: &CommandArgs) -> Reply {
+        let (mut keys, watched) = {
+            let queue = self.transaction.borrow();
+            let is_new = |key: &&[u8]| queue.watches.iter().all(|watch| watch.key != *key);
+            (
+                words.args().filter(is_new).collect::<Vec<_>>(),
+                queue.watched_keys,
+            )
+        };
+        keys.sort_unstable();
+        keys.dedup();
+        if watched + keys.len() > WATCHED_MAX {
+            let why = format!("a connection watches {WATCHED_MAX} keys at most; UNWATCH first");
+            return Failure::TooBig(why).into();
+        }
+        match self
+            .meanwhile(Box::pin(transaction::watch(&self.runtime, &keys)))
+            .await
+        {
+            Ok(watches) => {
+                let mut queue = self.transaction.borrow_mut();
+                queue.watches.extend(watches);
+                queue.watched_keys += keys.len();
+                Reply::Whole(encoded(write::ok))
+            }
+            Err(failure) => failure.into(),
+        }
+    }
+
+    /// Runs the queued commands and answers `EXEC`.
+    pub(super) async fn exec(&self, silent: bool) {
+        let (queue, table) = (
+            self.end_transaction(),
+            self.executor.borrow().command_table(),
+        );
+        let protocol = self.connection.state.borrow().session.protocol();
+        let mut out = Vec::new();
+        match self.commit(&queue, &table).await {
+            Err(failure) => failure.write(&mut out),
+            Ok(None) => write::null_array(&mut out, protocol),
+            Ok(Some(replies)) => {
+                let mut replies = replies.into_iter();
+                write::array(&mut out, queue.commands.len());
+                for (target, words) in &queue.commands {
+                    match target {
+                        Target::Builtin(_) => self.run_builtin(words, &table, &mut out),
+                        Target::Guest(target) => {
+                            let form = table.details(*target).resp2_form(words.len());
+                            let reply = replies.next();
+                            form.transcode(
+                                reply.as_deref().unwrap_or(b"_\r\n"),
+                                protocol,
+                                &mut out,
+                            );
+                        }
+                    }
+                }
+            }
+        }
+        if !silent {
+            self.connection
+                .state
+                .borrow_mut()
+                .reply(|to| to.append(&mut out));
+        }
+    }
+
+    /// Runs the guest's commands of a queue; see [`transaction::execute`].
+    async fn commit(
+        &self,
+        queue: &Queue,
+        table: &CommandTable,
+    ) -> Result<Option<Vec<Vec<u8>>>, Failure> {
+        if queue.has_failed {
+            return Err(Failure::Refused {
+                code: "EXECABORT".into(),
+                message: "Transaction discarded because of previous errors.".into(),
+            });
+        }
+        let of_guest = |(target, words): &(Target, CommandArgs)| match target {
+            Target::Guest(target) => Some((*target, words.clone())),
+            Target::Builtin(_) => None,
+        };
+        let commands: Vec<Command> = queue.commands.iter().filter_map(of_guest).collect();
+        let mut all = commands.iter();
+        let write = all.find(|(target, _)| table.spec(*target).is_some_and(CommandSpec::writes));
+        if let Some((target, words)) = write {
+            // All keys are in one range, so one command stands for all in `WAIT`.
+            self.note_writes(&WithOptions {
+                target: *target,
+                words: words.clone(),
+                wishes: RequestOptions::default(),
+                traced: false,
+            });
+        }
+        let executed = transaction::execute(&self.runtime, &commands, &queue.watches);
+        let replies = self.meanwhile(executed).await;
+        if write.is_some() {
+            let error = replies
+                .as_ref()
+                .err()
+                .map(reply::encode)
+                .unwrap_or_default();
+            self.connection
+                .state
+                .borrow_mut()
+                .pipeline
+                .write_answered(&error);
+        }
+        replies
+    }
+
+    fn run_builtin(&self, words: &CommandArgs, table: &CommandTable, out: &mut Vec<u8>) {
+        let (buffer, mut end) = (words.iter().collect::<Vec<_>>().concat(), 0);
+        let range = |word: &[u8]| {
+            end += word.len();
+            end - word.len()..end
+        };
+        let ranges: Vec<Range<usize>> = words.iter().map(range).collect();
+        let (session, now_ms) = (
+            &mut self.connection.state.borrow_mut().session,
+            self.runtime.clock.now_ms(),
+        );
+        let next = self.info.with_facts(table, now_ms, &[], |facts| {
+            builtin::dispatch(Words::new(&ranges, &buffer), session, facts, out)
+        });
+        match next {
+            Next::Replied(_) => {}
+            Next::Node(command) => out.extend(node_commands::run(
+                &self.runtime,
+                &*self.info,
+                command,
+                words,
+            )),
+            // A guest that was deployed meanwhile has taken the name.
+            Next::Guest(_) => write::error(out, "ERR", "not run: the command has changed"),
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! Sends the commands of a transaction to the one vnode that has all their keys.
+
+use std::sync::Arc;
+
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::request::Work;
+use vnode::service::Service;
+use vnode::service::traffic::outcome_of;
+use vnode::transaction::Transaction;
+use vnode_protocol::descriptor::CommandSpec;
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_protocol::resp::wire;
+use vnode_ring::PartitionId;
+use vnode_ring::service::Mode;
+
+use super::aggregation::Aggregation;
+use super::reply::{self, Reply};
+use super::retry;
+use super::route;
+use super::submit::{Submission, submit};
+use crate::registry::command_table::CommandTable;
+use crate::{Runtime, join_all};
+
+/// A command with its words, whose number agrees with its arity.
+pub(crate) type Command = (GuestCommand, CommandArgs);
+
+/// A key as one service had it when a client began to watch it.
+pub(crate) struct Watch {
+    service: usize,
+    pub(crate) key: Vec<u8>,
+    /// The vnode's reply. An error equals no stamp, so it makes the key look changed.
+    stamp: Vec<u8>,
+}
+
+/// The request for a transaction.
+pub(super) struct Plan {
+    lead: GuestCommand,
+    pub(super) place: (PartitionId, u64),
+    pub(super) words: CommandArgs,
+}
+
+/// Refuses a command that no transaction can have.
+pub(crate) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure> {
+    let name = service.name();
+    if service.mode() == Mode::Causal {
+        return Err(Failure::Usage(format!(
+            "not run: transactions need a strong service, and {name} is causal; send the pipeline \
+             without MULTI (redis-py: transaction=False), or see `host service set {name} \
+             --consistency strong`"
+        )));
+    }
+    match spec.covers() {
+        true => Err(Failure::Usage(format!(
+            "not run: '{}' covers the whole ring and cannot be part of a transaction; send it \
+             without MULTI",
+            spec.name.to_ascii_lowercase()
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// Checks that the commands and the watched keys can be one transaction.
+pub(super) fn plan(
+    runtime: &Runtime,
+    table: &CommandTable,
+    commands: &[Command],
+    watches: &[Watch],
+) -> Result<Plan, Failure> {
+    let unknown = || Failure::Usage("no such command".into());
+    // The lead decides how a lost reply is reported, so it writes if any command does.
+    let rank = |(target, _): &&Command| {
+        table
+            .spec(*target)
+            .map(|one| (one.writes(), one.keys.is_some()))
+    };
+    let (lead, lead_words) = commands.iter().max_by_key(rank).ok_or_else(unknown)?;
+    let service = runtime.service_at(lead.service).ok_or_else(unknown)?;
+    let version = table.guest_version(lead.service).ok_or_else(unknown)?;
+    let watches = || watches.iter().filter(|watch| watch.service == lead.service);
+    let mut keys: Vec<&[u8]> = watches().map(|watch| watch.key.as_slice()).collect();
+    let mut specs = Vec::with_capacity(commands.len());
+    for (target, words) in commands {
+        if target.service != lead.service {
+            let message = "a transaction can only have commands of one service".into();
+            let code = "CROSSSLOT".into();
+            return Err(Failure::Refused { code, message });
+        }
+        let spec = table.spec(*target).ok_or_else(unknown)?;
+        check(service, spec)?;
+        keys.extend(route::keys(table, *target, spec, words));
+        specs.push(spec);
+    }
+    let mut first = None;
+    for key in keys {
+        route::check_key(version, key)?;
+        let hash = service.placement.hash_of(key);
+        if !service.keeps_together(*first.get_or_insert(hash), hash) {
+            return Err(route::cross_slot("the transaction"));
+        }
+    }
+    let hash = first.unwrap_or_default();
+    let range = table.ring_size().range_of(hash);
+    for (target, _) in commands {
+        table.check_active(*target, Some(range))?;
+    }
+    let command = |(spec, (_, words)): (&CommandSpec, &Command)| {
+        (
+            spec.name.clone(),
+            words.args().map(<[u8]>::to_vec).collect(),
+        )
+    };
+    let transaction = Transaction {
+        watched: watches()
+            .map(|watch| (watch.key.clone(), watch.stamp.clone()))
+            .collect(),
+        commands: specs.into_iter().zip(commands).map(command).collect(),
+    };
+    let lead_spec = table.spec(*lead).ok_or_else(unknown)?;
+    Ok(Plan {
+        lead: *lead,
+        place: (range, hash),
+        words: transaction.words(&first_call(lead_spec, lead_words)),
+    })
+}
+
+/// The words by which a command is routed again after a resize.
+fn first_call(spec: &CommandSpec, words: &CommandArgs) -> CommandArgs {
+    match spec
+        .calls(words.len())
+        .next()
+        .filter(|_| spec.runs_per_key(words.len()))
+    {
+        Some(positions) => CommandArgs::copy(positions.map(|at| words.get(at))),
+        None => words.clone(),
+    }
+}
+
+/// Runs a transaction and returns the reply to each command; `None` if a watched key has changed.
+pub(crate) async fn execute(
+    runtime: &Arc<Runtime>,
+    commands: &[Command],
+    watches: &[Watch],
+) -> Result<Option<Vec<Vec<u8>>>, Failure> {
+    let _under_way = runtime.router.begin_call();
+    check_serving(runtime)?;
+    if commands.is_empty() {
+        let now = watches
+            .iter()
+            .map(|watch| stamp(runtime, watch.service, &watch.key));
+        let now = join_all(now.collect()).await;
+        let is_same = |(watch, now): (&Watch, &Vec<u8>)| watch.stamp == *now && is_stamp(now);
+        return Ok(watches.iter().zip(&now).all(is_same).then(Vec::new));
+    }
+    let table = runtime.registry.command_table();
+    let plan = plan(runtime, &table, commands, watches)?;
+    // The service was deployed after some key was watched, which therefore has no stamp in it.
+    let is_stamped = |watch: &Watch| {
+        watches
+            .iter()
+            .any(|own| own.service == plan.lead.service && own.key == watch.key)
+    };
+    if !watches
+        .iter()
+        .all(|watch| watch.service == plan.lead.service || is_stamped(watch))
+    {
+        return Ok(None);
+    }
+    let Some(lead) = table.spec(plan.lead) else {
+        return Err(Failure::Usage("no such command".into()));
+    };
+    let submission = Submission {
+        service: plan.lead.service,
+        command: plan.lead.command,
+        work: Work::Command,
+        id: runtime.router.next_id(),
+        range: plan.place.0,
+        hash: plan.place.1,
+        words: plan.words,
+        consistency: runtime.registry.consistency(&table, plan.lead),
+        is_traced: false,
+    };
+    let reply = submit(runtime, submission, lead.writes()).await;
+    let reply = reply.unwrap_or_else(|failure| reply::encode(&failure));
+    let reply = retry::correct(lead.kind, &reply).unwrap_or(reply);
+    match reply.first() {
+        Some(b'*') => {}
+        Some(b'_') => return Ok(None),
+        _ => {
+            runtime.registry.count_answer(plan.lead, outcome_of(&reply));
+            return Err(Failure::of_answer(&reply));
+        }
+    }
+    let joined = |((target, _), calls): (&Command, &[u8])| {
+        let reply = join(runtime, table.spec(*target)?, calls);
+        runtime.registry.count_answer(*target, outcome_of(&reply));
+        Some(reply)
+    };
+    Ok(Some(
+        commands
+            .iter()
+            .zip(wire::each_member(&reply))
+            .filter_map(joined)
+            .collect(),
+    ))
+}
+
+/// The reply to one command, from its error or the array of the replies of its calls.
+pub(super) fn join(runtime: &Runtime, spec: &CommandSpec, calls: &[u8]) -> Vec<u8> {
+    match wire::each_member(calls).collect::<Vec<_>>().as_slice() {
+        [] => calls.to_vec(),
+        [only] => only.to_vec(),
+        replies => {
+            let mut joined = Aggregation::new(spec.aggregate, &runtime.limits);
+            let added = replies.iter().try_for_each(|reply| joined.add(reply));
+            added
+                .map_or_else(Reply::from, |()| joined.into_reply())
+                .into_bytes()
+        }
+    }
+}
+
+/// Stamps keys in every strong service, since `WATCH` does not name one.
+pub(crate) async fn watch(runtime: &Arc<Runtime>, keys: &[&[u8]]) -> Result<Vec<Watch>, Failure> {
+    let _under_way = runtime.router.begin_call();
+    check_serving(runtime)?;
+    let (view, mut watches) = (runtime.view(), Vec::new());
+    let serves = |service: &&Arc<Service>| {
+        service.mode() != Mode::Causal && !view.map().services().is_removed(service.name())
+    };
+    let services: Vec<_> = runtime.services().filter(serves).collect();
+    let Some(any) = services.first() else {
+        let why = "WATCH needs a strong service, and there is none; see `host service list`";
+        return Err(Failure::Usage(why.into()));
+    };
+    for key in keys {
+        route::check_key(&any.base_version(), key)?;
+        let of_service = |service: &&Arc<Service>| {
+            let service = usize::from(service.index);
+            async move {
+                let stamp = stamp(runtime, service, key).await;
+                Watch {
+                    service,
+                    key: key.to_vec(),
+                    stamp,
+                }
+            }
+        };
+        let stamped = join_all(services.iter().map(of_service).collect()).await;
+        if let Some(first) = stamped.first()
+            && !stamped.iter().any(|watch| is_stamp(&watch.stamp))
+        {
+            return Err(Failure::of_answer(&first.stamp));
+        }
+        watches.extend(stamped);
+    }
+    Ok(watches)
+}
+
+/// The stamp of a key, or an error.
+async fn stamp(runtime: &Runtime, index: usize, key: &[u8]) -> Vec<u8> {
+    let Some(service) = runtime.service_at(index) else {
+        return reply::encode(&Failure::Usage("no such service".into()));
+    };
+    let hash = service.placement.hash_of(key);
+    let submission = Submission {
+        service: index,
+        command: 0,
+        work: Work::Watch,
+        id: runtime.router.next_id(),
+        range: runtime.ring_size().range_of(hash),
+        hash,
+        words: CommandArgs::copy([key]),
+        consistency: service.consistency(),
+        is_traced: false,
+    };
+    let stamp = submit(runtime, submission, false).await;
+    stamp.unwrap_or_else(|failure| reply::encode(&failure))
+}
+
+fn is_stamp(reply: &[u8]) -> bool {
+    reply.starts_with(b"$")
+}
+
+fn check_serving(runtime: &Runtime) -> Result<(), Failure> {
+    match runtime.router.is_draining() {
+        true => Err(Failure::Draining),
+        false => route::check_membership(runtime),
+    }
+}

@@ -1,0 +1,184 @@
+//! Runs several commands of a strong service in one commit, and stamps the keys that clients watch.
+//!
+//! A transaction travels as a request for its *lead*, one of its commands, so it is routed, queued
+//! and replicated like that command. It takes the place of the lead's name.
+
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use tokio::time::Instant;
+use vnode_protocol::descriptor::CommandSpec;
+use vnode_protocol::resp::{Protocol, write};
+use vnode_ring::strong::{decode, encode};
+use vnode_store::RowKey;
+use vnode_wasm::{GuestError, Instance, Refusal, Scope, TypedCommand, VnodeState};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::args::CommandArgs;
+use crate::failure::Failure;
+use crate::request::Request;
+use crate::{Vnode, seed};
+
+/// No name of a command starts with this byte.
+const MARK: u8 = 0xfe;
+
+/// Commands that commit together.
+///
+/// The reply is nil if a watched key has changed, and nothing has run then. Otherwise it is an
+/// array that has, for each command, either its error or the array of the replies of its
+/// [calls](CommandSpec::calls). A command that fails leaves nothing behind, and the others run.
+#[derive(Clone, Debug, Default, Encode, Decode)]
+pub struct Transaction {
+    /// The keys that must be unchanged, each with the reply to its [`Work::Watch`].
+    ///
+    /// [`Work::Watch`]: crate::request::Work::Watch
+    pub watched: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The name in the descriptor and the arguments of each command.
+    pub commands: Vec<(String, Vec<Vec<u8>>)>,
+}
+
+/// A command of a transaction, as the guest gets it.
+pub(crate) struct Step {
+    /// Its number in the service.
+    pub(crate) number: u16,
+    calls: Vec<TypedCommand>,
+}
+
+impl Transaction {
+    /// The words of its request, given those of its lead.
+    pub fn words(&self, lead: &CommandArgs) -> CommandArgs {
+        let name = [&[MARK], &*encode(self)].concat();
+        let mut words = vec![name.as_slice()];
+        words.extend(lead.args());
+        CommandArgs::copy(words)
+    }
+
+    #[inline]
+    pub(crate) fn is_in(request: &Request) -> bool {
+        request.words.get(0).first() == Some(&MARK)
+    }
+
+    pub(crate) fn of(request: &Request) -> Result<Option<Transaction>, Failure> {
+        let unreadable = || Failure::Usage("the transaction cannot be decoded".into());
+        let bytes = request.words.get(0).strip_prefix(&[MARK]);
+        bytes
+            .map(|bytes| decode(bytes).ok_or_else(unreadable))
+            .transpose()
+    }
+}
+
+impl Vnode {
+    /// The stamp of a key as a RESP value. A key without a `{tag}` is itself a tag, and its stamp
+    /// covers all rows of that.
+    pub(crate) fn stamp(&mut self, key: &[u8], now_ms: u64) -> Result<Vec<u8>, Failure> {
+        let state = self.state().ok_or(Failure::Draining)?;
+        Ok(stamp(state, key, now_ms)?)
+    }
+
+    /// The steps of a transaction; `None` if a watched key has changed.
+    pub(crate) fn steps(
+        &mut self,
+        transaction: Transaction,
+        request: &Request,
+    ) -> Result<Option<Vec<Step>>, Failure> {
+        for (key, stamp) in &transaction.watched {
+            if self.stamp(key, request.now_ms)? != *stamp {
+                return Ok(None);
+            }
+        }
+        let mut ids = (0_u64..).map(|nth| xxh3_64_with_seed(&nth.to_le_bytes(), request.id));
+        let mut steps = Vec::with_capacity(transaction.commands.len());
+        for (name, args) in transaction.commands {
+            let number = self.service.command_number(&name).unwrap_or(u16::MAX);
+            let spec = self.guest_version.command(number);
+            let spec = spec.filter(|spec| spec.takes(args.len() + 1) && !spec.covers());
+            let spec = spec.ok_or_else(|| self.lacks())?;
+            let call = |(args, request_id)| TypedCommand {
+                name: name.clone(),
+                args,
+                request_id,
+                fallback: false,
+                scope: Scope {
+                    range: request.range,
+                    writes: spec.writes(),
+                    now_ms: request.now_ms,
+                    seed: seed(request_id),
+                },
+            };
+            let calls = split(spec, args)
+                .into_iter()
+                .zip(&mut ids)
+                .map(call)
+                .collect();
+            steps.push(Step { number, calls });
+        }
+        Ok(Some(steps))
+    }
+}
+
+fn stamp(state: &mut VnodeState, key: &[u8], now_ms: u64) -> Result<Vec<u8>, Refusal> {
+    let placement = state.placement();
+    let (hash, whole_tag) = (placement.hash_of(key), !placement.has_tag(key));
+    let row = RowKey { hash, key };
+    // Expiry is a change too, so a row that has expired is removed first.
+    state.roll_back();
+    state.set_time(now_ms);
+    state.deadline_of(row)?;
+    let replica = state.replica_mut();
+    replica.remove_expired()?;
+    let mut reply = Vec::new();
+    write::bulk(&mut reply, &encode(&replica.stamp(row, whole_tag)));
+    Ok(reply)
+}
+
+/// The arguments of each call of a command.
+fn split(spec: &CommandSpec, args: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
+    if !spec.runs_per_key(args.len() + 1) {
+        return vec![args];
+    }
+    let arg = |position: usize| args.get(position.checked_sub(1)?).cloned();
+    let calls = spec.calls(args.len() + 1);
+    calls
+        .map(|positions| positions.filter_map(arg).collect())
+        .collect()
+}
+
+/// Runs the steps within one budget, without committing them, and appends the reply.
+pub(crate) fn prepare(
+    instance: &mut Instance,
+    steps: &[Step],
+    budget: Duration,
+    out: &mut Vec<u8>,
+) -> Result<(), GuestError> {
+    let deadline = Instant::now() + budget;
+    let max = instance.state().limits().reply_bytes_max;
+    instance.state().roll_back();
+    write::array(out, steps.len());
+    for step in steps {
+        let start = out.len();
+        instance.state().set_savepoint();
+        write::array(out, step.calls.len());
+        for call in &step.calls {
+            let left = deadline.checked_duration_since(Instant::now());
+            let prepared = instance.prepare_next(call, left.ok_or(GuestError::Deadline)?, out)?;
+            if out.len() > max {
+                let why = format!("replies of more than {max} bytes in all (reply_bytes_max)");
+                return Err(GuestError::TooBig(why));
+            }
+            if let Err((code, message)) = prepared {
+                instance.state().roll_back_to_savepoint();
+                out.truncate(start);
+                write::error(out, &code, &message);
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The reply to a transaction whose watched keys have changed.
+pub(crate) fn aborted() -> Vec<u8> {
+    let mut reply = Vec::new();
+    write::nil(&mut reply, Protocol::Resp3);
+    reply
+}

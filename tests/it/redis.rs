@@ -1,0 +1,45 @@
+//! The `redis` guest on real nodes.
+
+mod placement;
+mod transactions;
+
+use tests::Cluster;
+use tests::resp::{Client, Reply};
+
+use crate::strong::{await_in_sync, in_memory};
+
+/// So many nodes in memory whose `redis` has all keys in one range.
+fn single(nodes: usize) -> Cluster {
+    serving(Cluster::of_redis(nodes, "single", &in_memory()))
+}
+
+/// The same with the default placement.
+fn sharded(nodes: usize) -> Cluster {
+    serving(Cluster::of_redis(nodes, "sharded", &in_memory()))
+}
+
+fn serving(cluster: Cluster) -> Cluster {
+    cluster.seated();
+    await_in_sync(&cluster);
+    cluster
+}
+
+/// A reply on one line: arrays in brackets, and errors by their first word.
+pub(crate) fn shown(reply: Reply) -> String {
+    match reply {
+        Reply::Nil => "nil".into(),
+        Reply::Int(number) => number.to_string(),
+        Reply::Error(error) => error.split(' ').next().unwrap().into(),
+        Reply::Array(items) => {
+            let items: Vec<_> = items.into_iter().map(shown).collect();
+            format!("[{}]", items.join(" "))
+        }
+        other => other.text(),
+    }
+}
+
+/// Sends commands that are separated by `; `, and returns the last reply [`shown`].
+pub(crate) fn run(client: &mut Client, commands: &str) -> String {
+    let commands: Vec<_> = commands.split("; ").map(tests::resp::line).collect();
+    shown(client.pipeline(&commands).pop().unwrap())
+}

@@ -1,0 +1,175 @@
+//! Transactions, `WATCH`, `PUBLISH` and blocking pops between several clients.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use tests::eventually;
+use tests::resp::{Reply, line};
+
+use super::{run, sharded, shown, single};
+use crate::strong::retry;
+
+#[test]
+fn keys_of_different_tags_fan_out_or_are_refused() {
+    let cluster = sharded(1);
+    let client = &mut cluster.node(1).client();
+    assert_eq!(run(client, "MSET a 1 b 2; MGET a b c"), "[1 2 nil]");
+    assert_eq!(run(client, "DEL a b c"), "2");
+    // Some of these share a range by chance, which a resize would end.
+    for nth in 0..64 {
+        assert_eq!(run(client, &format!("MSETNX a 1 k{nth} 1")), "CROSSSLOT");
+        assert_eq!(run(client, &format!("ZUNION 2 a k{nth}")), "CROSSSLOT");
+    }
+    assert!(
+        client
+            .run("RENAME a b")
+            .text()
+            .contains("placement = \"single\"")
+    );
+    assert_eq!(run(client, "WATCH a; MULTI; SET b 1; EXEC"), "CROSSSLOT");
+    assert_eq!(
+        run(client, "MULTI; MSET {u}a 1 {u}b 2; MGET {u}a {u}b; EXEC"),
+        "[OK [1 2]]"
+    );
+    assert_eq!(run(client, "MULTI; DBSIZE; EXEC"), "EXECABORT");
+}
+
+#[test]
+fn watch_aborts_on_every_change_of_its_key_and_on_no_other() {
+    let cluster = single(1);
+    let (client, other) = (&mut cluster.node(1).client(), &mut cluster.node(1).client());
+    for (change, reply) in [
+        ("SET {u}b 1", "[PONG nil]"),
+        ("DEL {u}a", "[PONG nil]"),
+        ("SET {u}a 1; DEL {u}a", "nil"),
+        ("SET {u}a 1", "nil"),
+        ("SET {u}a 1 NX", "[PONG 1]"),
+        ("FLUSHALL", "nil"),
+    ] {
+        run(client, "WATCH {u}a");
+        run(other, change);
+        assert_eq!(
+            run(client, "MULTI; PING; GET {u}a; EXEC"),
+            reply,
+            "{change}"
+        );
+    }
+    assert_eq!(run(client, "WATCH k; SET k 1; MULTI; EXEC"), "nil");
+    assert_eq!(
+        run(client, "WATCH k; SET k 2; WATCH k; MULTI; GET k; EXEC"),
+        "nil"
+    );
+    assert_eq!(
+        run(client, "WATCH k; SET k 3; UNWATCH; MULTI; GET k; EXEC"),
+        "[3]"
+    );
+
+    if run(client, "SET k 1 PX 200; WATCH k; EXISTS k") == "1" {
+        eventually("k to expire", || {
+            (run(other, "EXISTS k") == "0").then_some(())
+        });
+        assert_eq!(run(client, "MULTI; GET k; EXEC"), "nil");
+    }
+}
+
+#[test]
+fn a_command_that_is_too_big_fails_its_transaction() {
+    let cluster = single(1);
+    let client = &mut cluster.node(1).client();
+    run(client, "MULTI; SET a 1");
+    assert!(
+        client
+            .call(&["SET", "b", &"x".repeat(40 << 20)])
+            .is_error("TOOBIG")
+    );
+    assert_eq!(run(client, "EXEC"), "EXECABORT");
+    assert_eq!(run(client, "EXISTS a b"), "0");
+}
+
+#[test]
+fn transfers_under_watch_keep_their_total_through_a_kill() {
+    let mut cluster = single(3);
+    let list = cluster.node(1).client().run("VNODE.PREFLIST a");
+    let primary = list.items().remove(0).items().remove(1).text();
+    let primary = (1..=3)
+        .find(|nth| cluster.node(*nth).name == primary)
+        .unwrap();
+    let others = [primary % 3 + 1, (primary + 1) % 3 + 1];
+    retry(cluster.node(primary), "MSET a 0 b 0");
+    let clients = [others, others].concat().into_iter();
+    let clients: Vec<_> = clients.map(|nth| cluster.node(nth).client()).collect();
+    let (done, unknown, stop) = (AtomicI64::new(0), AtomicI64::new(0), AtomicBool::new(false));
+    let transfer = |client: &mut tests::resp::Client| {
+        let is_watched = run(client, "UNWATCH; WATCH a b") == "OK";
+        let (true, Reply::Array(both)) = (is_watched, client.run("MGET a b")) else {
+            return;
+        };
+        let [a, b] = [0, 1].map(|nth| both[nth].text().parse::<i64>().unwrap());
+        assert_eq!(a + b, 0, "MGET is atomic");
+        let script = format!("MULTI; SET a {}; SET b {}; EXEC", a + 1, b - 1);
+        match run(client, &script).as_str() {
+            "[OK OK]" => done.fetch_add(1, Ordering::Relaxed),
+            "TIMEOUT" => unknown.fetch_add(1, Ordering::Relaxed),
+            _ => 0,
+        };
+    };
+    let await_progress = || {
+        let enough = done.load(Ordering::Relaxed) + 50;
+        eventually("transfers", || {
+            (done.load(Ordering::Relaxed) > enough).then_some(())
+        });
+    };
+    std::thread::scope(|scope| {
+        for mut client in clients {
+            let (stop, transfer) = (&stop, &transfer);
+            scope.spawn(move || {
+                while !stop.load(Ordering::Relaxed) {
+                    transfer(&mut client);
+                }
+            });
+        }
+        let faults = scope.spawn(|| {
+            await_progress();
+            cluster.kill(primary);
+            await_progress();
+        });
+        let outcome = faults.join();
+        stop.store(true, Ordering::Relaxed);
+        outcome.unwrap();
+    });
+    let a: i64 = retry(cluster.node(others[0]), "GET a")
+        .text()
+        .parse()
+        .unwrap();
+    let (done, unknown) = (done.into_inner(), unknown.into_inner());
+    assert!(
+        (done..=done + unknown).contains(&a),
+        "{a} of {done} and {unknown} unknown"
+    );
+}
+
+#[test]
+fn publications_and_pops_reach_clients_of_other_nodes() {
+    let cluster = single(2);
+    let (writer, reader) = (&mut cluster.node(1).client(), &mut cluster.node(2).client());
+    reader.send(&line("BLMPOP 0 3 x y z LEFT"));
+    eventually("the pop to wait", || {
+        (cluster.node(2).metric("vnode_waiting_commands") == Some(1.0)).then_some(())
+    });
+    run(writer, "RPUSH z job");
+    assert_eq!(shown(reader.reply()), "[z [job]]");
+
+    run(reader, "SUBSCRIBE news");
+    run(
+        writer,
+        "WATCH k; SET k 0; MULTI; SET k 1; PUBLISH news aborted; EXEC",
+    );
+    assert_eq!(
+        run(writer, "MULTI; SET k 2; PUBLISH news committed; EXEC"),
+        "[OK 0]"
+    );
+    assert_eq!(shown(reader.reply()), "[message news committed]");
+    assert_eq!(
+        run(&mut cluster.node(2).client(), "PUBLISH news local"),
+        "1"
+    );
+}

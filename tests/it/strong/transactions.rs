@@ -1,0 +1,105 @@
+//! `MULTI` and `WATCH` with guests that know nothing of them.
+
+use tests::{Cluster, eventually};
+
+use super::{await_in_sync, deploy, in_memory, retry, vaults_with};
+use crate::redis::{run, shown};
+
+fn serving(guest: &str, flags: &[&str]) -> Cluster {
+    let cluster = Cluster::of(1, &in_memory());
+    deploy(cluster.node(1), guest, flags);
+    await_in_sync(&cluster);
+    cluster
+}
+
+#[test]
+fn a_failed_command_leaves_nothing_and_the_others_commit() {
+    let cluster = serving("wallet", &[]);
+    let client = &mut cluster.node(1).client();
+    // SAVE has written the savings when it finds that the balance is too low.
+    let script = "MULTI; DEPOSIT ann 10; SAVE ann 11; SAVE ann 4; BALANCE ann; PING; EXEC";
+    assert_eq!(run(client, script), "[10 INSUFFICIENT 6 [6 4] PONG]");
+    assert_eq!(run(client, "BALANCE ann"), "[6 4]");
+
+    assert_eq!(
+        run(client, "MULTI; DEPOSIT ann 1; DEPOSIT bob 1; EXEC"),
+        "CROSSSLOT"
+    );
+    assert_eq!(
+        run(client, "MULTI; DEPOSIT ann 1; DEPOSIT ann; EXEC"),
+        "EXECABORT"
+    );
+    assert_eq!(
+        run(client, "MULTI; DEPOSIT ann 1; SET ann 1; EXEC"),
+        "EXECABORT"
+    );
+    assert_eq!(
+        run(client, "MULTI; DEPOSIT ann 1; DISCARD; BALANCE ann"),
+        "[6 4]"
+    );
+}
+
+#[test]
+fn each_tag_of_a_transaction_sends_its_own_messages() {
+    let cluster = serving("wallet", &["--placement", "single"]);
+    let node = cluster.node(1);
+    let script = "MULTI; DEPOSIT ann 9; DEPOSIT bob 9; TRANSFER ann 1 cy; TRANSFER bob 99 cy; \
+                  TRANSFER bob 2 cy; TRANSFER ann 4 cy; EXEC";
+    assert_eq!(run(&mut node.client(), script), "[9 9 8 INSUFFICIENT 7 4]");
+    let pending = r#"vnode_tasks_pending{service="wallet",kind="message"}"#;
+    eventually("all three messages", || {
+        let is_done = shown(retry(node, "BALANCE cy")) == "[7 0]";
+        (is_done && node.metric(pending) == Some(0.0)).then_some(())
+    });
+    assert_eq!(shown(retry(node, "BALANCE cy")), "[7 0]");
+}
+
+#[test]
+fn watching_a_tag_follows_all_its_rows_and_ends_with_a_failover() {
+    let mut cluster = vaults_with(3, &in_memory());
+    let list = cluster
+        .node(1)
+        .client()
+        .run("VNODE.PREFLIST v SERVICE vault");
+    let primary = list.items().remove(0).items().remove(1).text();
+    let primary = (1..=3)
+        .find(|nth| cluster.node(*nth).name == primary)
+        .unwrap();
+    let client = &mut cluster.node(primary % 3 + 1).client();
+    assert_ne!(run(client, "WATCH v; MULTI; STORE v 1; EXEC"), "nil");
+    assert_eq!(
+        run(client, "WATCH v; STORE v 2; MULTI; STORE v 3; EXEC"),
+        "nil"
+    );
+
+    assert_eq!(run(client, "WATCH v"), "OK");
+    cluster.kill(primary);
+    let before = retry(cluster.node(primary % 3 + 1), "PEEK v");
+    assert_eq!(run(client, "MULTI; STORE v 4; EXEC"), "nil");
+    assert_eq!(client.run("PEEK v"), before);
+}
+
+#[test]
+fn a_guarded_rollout_compares_transactions() {
+    let cluster = serving("courier", &[]);
+    let (node, other) = (cluster.node(1), tests::guest("courier-other"));
+    node.must(&[
+        "guest",
+        "upgrade",
+        tests::arg(&other),
+        "--all-at-once",
+        "--soak",
+        "1h",
+    ]);
+    eventually("the rollback", || {
+        let script = "MULTI; SEND k0 k1; NOTE k0 sent; EXEC";
+        assert_eq!(run(&mut node.client(), script), "[OK OK]");
+        let rollout = node.json("/v1/services/courier/rollouts/current");
+        (rollout["state"] == "rolled-back").then_some(())
+    });
+    assert_eq!(
+        retry(node, "STATE k1").items()[4].int(),
+        0,
+        "none was the new version's"
+    );
+}
