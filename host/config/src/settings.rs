@@ -74,7 +74,7 @@ const VNODE: Setting = Setting {
     env: "VNODE_VNODE",
     kind: Kind::List,
     value_name: "GUEST",
-    help: "Guest to serve: FILE.wasm, or the built-in kv, ping or counter; repeat for more services",
+    help: "Guest to serve: FILE.wasm, or the built-in redis, kv, ping or counter; repeat for more services",
     set: |config, values| {
         config.vnodes = guests(values)?;
         Ok(())

@@ -151,7 +151,7 @@ fn storage(shared: &super::Shared) -> String {
 /// A first command that the guests of this node understand.
 fn try_it(shared: &super::Shared) -> &'static str {
     let names = |name: &str| shared.runtime().registry.service(name).is_some();
-    if names("kv") {
+    if names("kv") || names("redis") {
         "set hello world"
     } else if names("counter") {
         "incr hits"
