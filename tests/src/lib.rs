@@ -24,6 +24,7 @@ pub mod distortion;
 pub mod nemesis;
 mod network;
 mod node;
+mod redis_server;
 pub mod resp;
 mod web;
 pub mod workload;
@@ -38,6 +39,7 @@ pub use cluster::{Cluster, agree, up};
 pub use compiled::bring_guest;
 pub use network::Network;
 pub use node::{Ended, Node, Starter};
+pub use redis_server::RedisServer;
 pub use web::{Answer, Events, Pending};
 
 /// Longest that anything is waited for. A busy machine takes a minute to compile a guest in Python.
