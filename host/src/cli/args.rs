@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use super::bench_args::Bench;
+use super::import::Import;
 use super::language::Language;
 use super::run_args::RunArgs;
 use super::service_args::Service;
@@ -190,6 +191,8 @@ pub enum Command {
         /// Where the pages go, such as ~/.local/share/man/man1
         dir: PathBuf,
     },
+    /// Copy the keys of a running Redis or Valkey into a service
+    Import(Import),
 }
 
 /// A command of a guest.

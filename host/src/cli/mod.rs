@@ -16,6 +16,7 @@ mod dead_letters;
 mod deploy;
 mod dev;
 pub mod guest;
+mod import;
 mod json_error;
 mod language;
 mod new;
@@ -175,6 +176,7 @@ impl Invocation {
             Some(Command::Vnode(args::Vnode::List)) => vnode::list(session),
             Some(Command::Vnode(args::Vnode::Show { id })) => vnode::show(session, id),
             Some(Command::Service(command)) => deploy::run(session, command),
+            Some(Command::Import(args)) => import::run(session, args),
             Some(Command::Guest(command)) => guest_command(session, command),
             Some(Command::Config(args::Settings::Default)) => settings::default(session),
             Some(Command::Config(args::Settings::Check { file })) => settings::check(session, file),

@@ -97,7 +97,7 @@ fn write_pretty(text: &mut String, value: &Value, indent: usize) {
 }
 
 /// In double quotes, with what is not printable escaped: bytes of a user never steer the terminal.
-fn quoted(bytes: &[u8]) -> String {
+pub(super) fn quoted(bytes: &[u8]) -> String {
     let mut text = String::from("\"");
     for byte in bytes {
         match byte {

@@ -162,7 +162,7 @@ impl ServiceSettings {
 }
 
 /// A name becomes part of a URL, so it is checked here too.
-fn name(text: &str) -> Result<String, String> {
+pub(super) fn name(text: &str) -> Result<String, String> {
     check_service_name(text).map_err(|error| error.to_string())?;
     Ok(text.to_owned())
 }

@@ -1,0 +1,167 @@
+//! `host import`: copies a running Redis or Valkey into a service that has Redis's commands.
+//!
+//! `source` reads, `target` writes and retries, `plan` sizes the steps, `copy` runs them, `ledger`
+//! records unfinished keys in the target, and `summary` counts the outcomes.
+
+mod copy;
+mod ledger;
+mod plan;
+mod source;
+mod summary;
+mod target;
+mod wire;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use tokio::signal::unix::{SignalKind, signal};
+use vnode_api::service::{Consistency, Services};
+
+use self::copy::Copier;
+use self::source::{Source, SourceUrl};
+use self::target::Target;
+use super::client::Client;
+use super::output::{ANSWER, Session};
+use super::progress::Bar;
+use super::report::{Exit, Failure};
+
+/// The commands that an import sends to the service.
+const COMMANDS: [&str; 11] = [
+    "SET",
+    "GET",
+    "DEL",
+    "EXISTS",
+    "PTTL",
+    "PEXPIREAT",
+    "HSET",
+    "RPUSH",
+    "LRANGE",
+    "SADD",
+    "ZADD",
+];
+/// Time between lines of progress when there is no terminal for a bar.
+const LINE_EVERY: Duration = Duration::from_secs(2);
+
+/// The arguments of `host import`.
+#[derive(Args, Debug)]
+pub struct Import {
+    /// The server to copy: `redis://[USER:PASSWORD@]HOST:PORT[/DB]`. The password may also be in
+    /// REDISCLI_AUTH
+    #[arg(value_name = "URL")]
+    source: SourceUrl,
+    /// The service that receives the keys
+    #[arg(long, value_name = "NAME", default_value = "redis", value_parser = super::service_args::name)]
+    service: String,
+    /// Overwrite keys that exist in the service, instead of skipping them
+    #[arg(long)]
+    replace: bool,
+    /// RESP address of a node to write to; repeatable [default: the addresses that the members
+    /// report]
+    #[arg(long, value_name = "HOST:PORT")]
+    node: Vec<String>,
+}
+
+pub(super) fn run(session: &mut Session<'_>, args: &Import) -> anyhow::Result<Exit> {
+    let timeout = session.timeout().unwrap_or(ANSWER);
+    let url = args.source.parse(std::env::var("REDISCLI_AUTH").ok())?;
+    let client = session.client()?;
+    check_service(&client, &args.service)?;
+    let source = Source::open(url, timeout)?;
+    let interrupt = Interrupt::watch()?;
+    let target = Target::open(&client, args, source.info(), timeout, interrupt.clone())?;
+    let (copier, ledger) = Copier::new(source, target, args, interrupt)?;
+
+    let bar = Bar::new(session, "importing");
+    let mut last_line = Instant::now();
+    let (summary, result) = copier.run(ledger, &mut |summary, detail| {
+        let (done, total) = summary.progress();
+        if bar.is_visible() {
+            bar.count(done, total, detail);
+        } else if !session.wants_json() && last_line.elapsed() >= LINE_EVERY {
+            last_line = Instant::now();
+            // A closed pipe is no reason to stop halfway through a key.
+            drop(bar.println(session, &format!("{done}/{total} {detail}")));
+        }
+    });
+    drop(bar);
+
+    match session.wants_json() {
+        true => session.print_json(&summary),
+        false => session.print(&summary.to_string()),
+    }?;
+    result?;
+    Ok(match summary.has_failures() {
+        true => Exit::Failed,
+        false => Exit::Ok,
+    })
+}
+
+fn check_service(client: &Client, name: &str) -> anyhow::Result<()> {
+    let Services { services, .. } = client.fetch("/v1/services")?;
+    let deploy = "deploy one with `host service deploy redis`, or name one with --service";
+    let Some(service) = services.iter().find(|service| service.name == name) else {
+        let failure = Failure::new(format!("there is no service {name:?} to import into"));
+        return Err(failure.place(client.endpoint()).next(deploy).into());
+    };
+    let has = |wanted: &str| {
+        let mut commands = service.commands.iter();
+        commands.any(|command| command.name.eq_ignore_ascii_case(wanted))
+    };
+    if let Some(missing) = COMMANDS.iter().find(|command| !has(command)) {
+        let what = format!("{name} is not a Redis service: it has no command {missing}");
+        return Err(Failure::new(what).next(deploy).into());
+    }
+    if service.consistency != Consistency::Strong {
+        let what = format!("{name} is not a strong service, so writes cannot be retried safely");
+        let next = format!("run `host service set {name} --consistency strong` first");
+        return Err(Failure::refused(what).next(next).into());
+    }
+    Ok(())
+}
+
+/// Set by SIGINT or SIGTERM, so that the import stops between two steps and prints its summary.
+#[derive(Clone, Default)]
+struct Interrupt(Arc<AtomicBool>);
+
+impl Interrupt {
+    fn watch() -> std::io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .build()?;
+        let (mut int, mut term) = {
+            let _context = runtime.enter();
+            (
+                signal(SignalKind::interrupt())?,
+                signal(SignalKind::terminate())?,
+            )
+        };
+        let flag = Self::default();
+        let set = flag.clone();
+        std::thread::Builder::new().spawn(move || {
+            loop {
+                runtime.block_on(async {
+                    tokio::select! {
+                        _ = int.recv() => {}
+                        _ = term.recv() => {}
+                    }
+                });
+                // The second signal does not wait. The ledger still lists the unfinished keys.
+                if set.0.swap(true, Ordering::Relaxed) {
+                    std::process::exit(Exit::Failed as i32);
+                }
+            }
+        })?;
+        Ok(flag)
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        match self.0.load(Ordering::Relaxed) {
+            true => Err(Failure::new("the import was interrupted").next(RUN_AGAIN)),
+            false => Ok(()),
+        }
+    }
+}
+
+const RUN_AGAIN: &str = "run the import again; it skips the keys that are complete";

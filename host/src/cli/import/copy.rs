@@ -1,0 +1,324 @@
+//! The steps of an import: scan the source, choose the keys, and copy them in groups.
+
+use redis::{Cmd, Value};
+
+use super::ledger::{self, Ledger};
+use super::plan::{self, Entry, Kind, Limits};
+use super::source::{Page, Reader, Source};
+use super::summary::{Reason, Skip, Summary};
+use super::target::Target;
+use super::{Import, Interrupt, wire};
+use crate::cli::reply::quoted;
+use crate::cli::report::Failure;
+
+/// Receives the counts so far, and a few words about the current step.
+type Progress<'a> = dyn FnMut(&Summary, &str) + 'a;
+
+/// Why an import ends early.
+enum Stop {
+    /// Every write has been answered, so half-copied keys can be removed.
+    Orderly(Failure),
+    /// Writes may still take effect. Half-copied keys stay in the ledger for the next import.
+    Target(Failure),
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Self {
+        Self::Target(failure)
+    }
+}
+
+/// One key on its way.
+struct Job {
+    reader: Reader,
+    /// Whether the target has an older value.
+    exists: bool,
+    /// Whether the ledger lists it, which precedes any write to a collection.
+    is_recorded: bool,
+    elements: usize,
+    outcome: Option<Result<(), Skip>>,
+}
+
+impl Job {
+    fn key(&self) -> &Vec<u8> {
+        &self.reader.entry.key
+    }
+
+    fn is_half_copied(&self) -> bool {
+        self.is_recorded && self.outcome != Some(Ok(()))
+    }
+}
+
+/// The writes for one page. A step starts when the one before has been answered.
+type Steps = std::vec::IntoIter<Vec<Cmd>>;
+
+pub(super) struct Copier {
+    source: Source,
+    target: Target,
+    limits: Limits,
+    replace: bool,
+    interrupt: Interrupt,
+    summary: Summary,
+}
+
+impl Copier {
+    pub(super) fn new(
+        source: Source,
+        mut target: Target,
+        args: &Import,
+        interrupt: Interrupt,
+    ) -> Result<(Self, Ledger), Failure> {
+        let limits = target.limits()?;
+        let ledger = Ledger::open(&mut target, &interrupt)?;
+        let copier = Self {
+            summary: Summary::new(&source.name, source.database, source.info(), &args.service),
+            source,
+            target,
+            limits,
+            replace: args.replace,
+            interrupt,
+        };
+        Ok((copier, ledger))
+    }
+
+    pub(super) fn run(
+        mut self,
+        mut ledger: Ledger,
+        progress: &mut Progress<'_>,
+    ) -> (Summary, Result<(), Failure>) {
+        let result = self.copy_all(&mut ledger, progress);
+        self.summary.finish(result.is_ok());
+        if !matches!(result, Err(Stop::Target(_))) {
+            // The lease also runs out by itself.
+            drop(ledger.close(&mut self.target));
+        }
+        let result = result.map_err(|(Stop::Orderly(failure) | Stop::Target(failure))| failure);
+        (self.summary, result)
+    }
+
+    fn copy_all(&mut self, ledger: &mut Ledger, progress: &mut Progress<'_>) -> Result<(), Stop> {
+        let leftovers = ledger.unfinished(&mut self.target)?;
+        self.summary.set_incomplete(&leftovers);
+        ledger.settle(&mut self.target, &leftovers)?;
+        self.summary.set_incomplete(&[]);
+        self.summary.set_leftovers_removed(&leftovers);
+        let mut cursor = 0;
+        loop {
+            self.interrupt.check().map_err(Stop::Orderly)?;
+            ledger.renew(&mut self.target)?;
+            let (next, keys) = self.source.scan(cursor).map_err(Stop::Orderly)?;
+            let (entries, existing) = self.choose(keys)?;
+            for group in plan::groups(entries) {
+                let job = |entry: Entry| Job {
+                    exists: existing.binary_search(&entry.key).is_ok(),
+                    reader: Reader::new(entry),
+                    is_recorded: false,
+                    elements: 0,
+                    outcome: None,
+                };
+                let mut jobs: Vec<Job> = group.into_iter().map(job).collect();
+                let result = self.copy_group(ledger, &mut jobs, progress);
+                self.conclude(ledger, jobs, result)?;
+            }
+            progress(&self.summary, "keys");
+            cursor = next;
+            if cursor == 0 {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Of sorted keys, those to copy, and the names of those among them that the target has.
+    fn choose(&mut self, keys: Vec<Vec<u8>>) -> Result<(Vec<Entry>, Vec<Vec<u8>>), Stop> {
+        let surveyed = self.source.survey(&keys).map_err(Stop::Orderly)?;
+        let mut candidates = Vec::new();
+        for (key, entry) in keys.iter().zip(surveyed) {
+            match entry.and_then(|entry| self.admit(entry)) {
+                Ok(entry) => candidates.push(entry),
+                Err(skip) => self.summary.skip(key, skip),
+            }
+        }
+        let exists = |entry: &Entry| self.target.repeatable("EXISTS", &entry.key);
+        let commands: Vec<Cmd> = candidates.iter().map(exists).collect();
+        let (mut entries, mut existing) = (Vec::new(), Vec::new());
+        for (entry, reply) in candidates.into_iter().zip(self.target.send(&commands)?) {
+            match reply {
+                Value::Int(0) => entries.push(entry),
+                Value::Int(_) if self.replace => {
+                    existing.push(entry.key.clone());
+                    entries.push(entry);
+                }
+                Value::Int(_) => self.summary.skip(&entry.key, Reason::Exists.into()),
+                error => self.summary.skip(&entry.key, refusal(&error)),
+            }
+        }
+        Ok((entries, existing))
+    }
+
+    fn admit(&self, entry: Entry) -> Result<Entry, Skip> {
+        if ledger::is_reserved(&entry.key) {
+            return Err(Reason::Refused.because("the import itself uses this name"));
+        }
+        fits("a key", entry.key.len(), self.limits.key_bytes)?;
+        if entry.kind == Kind::String {
+            fits("a value", entry.length, self.limits.value_bytes)?;
+        }
+        Ok(entry)
+    }
+
+    /// Copies a page of every open job in each round.
+    fn copy_group(
+        &mut self,
+        ledger: &mut Ledger,
+        jobs: &mut [Job],
+        progress: &mut Progress<'_>,
+    ) -> Result<(), Stop> {
+        loop {
+            let open = jobs.iter_mut().filter(|job| job.outcome.is_none());
+            let mut open: Vec<&mut Job> = open.collect();
+            match open.as_slice() {
+                [] => return Ok(()),
+                [job] if job.elements > 0 => {
+                    let (done, total) = (job.elements, job.reader.entry.length);
+                    let detail = format!("keys, and {done}/{total} of {}", quoted(job.key()));
+                    progress(&self.summary, &detail);
+                }
+                _ => progress(&self.summary, "keys"),
+            }
+            self.interrupt.check().map_err(Stop::Orderly)?;
+            let readers = open.iter_mut().map(|job| &mut job.reader).collect();
+            let pages = self.source.read(readers).map_err(Stop::Orderly)?;
+            let (mut writes, mut new_keys) = (Vec::new(), Vec::new());
+            for (job, page) in open.into_iter().zip(pages) {
+                match page.and_then(|page| Ok((self.steps(job, &page)?, page.is_last))) {
+                    Err(skip) => job.outcome = Some(Err(skip)),
+                    Ok((steps, is_last)) => {
+                        if job.reader.entry.kind != Kind::String && !job.is_recorded {
+                            job.is_recorded = true;
+                            new_keys.push(job.key().clone());
+                        }
+                        writes.push((job, steps, is_last));
+                    }
+                }
+            }
+            ledger.renew(&mut self.target)?;
+            ledger.record(&mut self.target, &self.limits, &new_keys)?;
+            self.write(ledger, writes)?;
+        }
+    }
+
+    fn steps(&mut self, job: &mut Job, page: &Page) -> Result<Steps, Skip> {
+        let Entry { key, kind, .. } = &job.reader.entry;
+        let longest = page.words.iter().map(Vec::len).max().unwrap_or(0);
+        fits("an element", longest, self.limits.value_bytes)?;
+        job.elements += page.words.len() / kind.width();
+        if page.is_last && job.elements == 0 {
+            return Err(Reason::Vanished.into());
+        }
+        let mut steps = Vec::new();
+        if *kind == Kind::String {
+            let mut set = self.target.repeatable(kind.write_command(), key);
+            set.arg(&page.words).arg((!self.replace).then_some("NX"));
+            if let Some(time) = page.expires_at {
+                set.arg("PXAT").arg(time);
+            }
+            return Ok(vec![vec![set]].into_iter());
+        }
+        if job.exists && !job.is_recorded {
+            steps.push(vec![self.target.once("DEL", key)]);
+        }
+        let chunks = self.limits.chunks(&page.words, kind.width()).into_iter();
+        let add = |chunk| {
+            self.target
+                .once(kind.write_command(), key)
+                .arg(chunk)
+                .take()
+        };
+        match kind {
+            // If a chunk were refused while the next one ran, its retry would be out of order.
+            Kind::List => steps.extend(chunks.map(add).map(|command| vec![command])),
+            _ => steps.push(chunks.map(add).collect()),
+        }
+        // Set earlier, it could expire the first pages and leave the others without a TTL.
+        if let Some(time) = page.expires_at.filter(|_| page.is_last) {
+            let expire = self.target.repeatable("PEXPIREAT", key).arg(time).take();
+            steps.push(vec![expire]);
+        }
+        Ok(steps.into_iter())
+    }
+
+    /// Runs the next step of all jobs in one pipeline, until none is left.
+    fn write(
+        &mut self,
+        ledger: &mut Ledger,
+        mut writes: Vec<(&mut Job, Steps, bool)>,
+    ) -> Result<(), Failure> {
+        while !writes.is_empty() {
+            let (mut commands, mut counts) = (Vec::new(), Vec::new());
+            for (_, steps, _) in &mut writes {
+                let step = steps.next().unwrap_or_default();
+                counts.push(step.len());
+                commands.extend(step);
+            }
+            ledger.renew(&mut self.target)?;
+            let mut replies = self.target.send(&commands)?.into_iter();
+            let mut counts = counts.into_iter();
+            writes.retain_mut(|(job, steps, is_last)| {
+                let own = replies.by_ref().take(counts.next().unwrap_or(0));
+                if let Some(error) = own.filter(|reply| wire::error_code(reply).is_some()).last() {
+                    job.outcome = Some(Err(refusal(&error)));
+                } else if steps.len() == 0 && *is_last {
+                    job.outcome = Some(Ok(()));
+                }
+                job.outcome.is_none() && steps.len() > 0
+            });
+        }
+        Ok(())
+    }
+
+    /// Counts a group's outcomes, and removes or reports its half-copied keys.
+    fn conclude(
+        &mut self,
+        ledger: &mut Ledger,
+        jobs: Vec<Job>,
+        result: Result<(), Stop>,
+    ) -> Result<(), Stop> {
+        let half_copied = jobs.iter().filter(|job| job.is_half_copied());
+        let half_copied: Vec<Vec<u8>> = half_copied.map(|job| job.key().clone()).collect();
+        let has_records = jobs.iter().any(|job| job.is_recorded);
+        for job in jobs {
+            let Entry { key, kind, .. } = &job.reader.entry;
+            let is_lost = job.exists && job.is_half_copied();
+            match job.outcome {
+                Some(Ok(())) => self.summary.copied(*kind),
+                Some(Err(skip)) => self.summary.skip(key, skip),
+                None => {}
+            }
+            if is_lost {
+                self.summary.add_old_value_lost(key);
+            }
+        }
+        self.summary.set_incomplete(&half_copied);
+        if !matches!(result, Err(Stop::Target(_))) && has_records {
+            ledger.settle(&mut self.target, &half_copied)?;
+            self.summary.set_incomplete(&[]);
+        }
+        result
+    }
+}
+
+fn fits(what: &str, bytes: usize, limit: usize) -> Result<(), Skip> {
+    if bytes > limit {
+        let detail = format!("{what} of {bytes} bytes; the limit is {limit}");
+        return Err(Reason::TooLarge.because(detail));
+    }
+    Ok(())
+}
+
+fn refusal(error: &Value) -> Skip {
+    let reason = match wire::error_code(error) {
+        Some("TOOBIG") => Reason::TooLarge,
+        _ => Reason::Refused,
+    };
+    reason.because(wire::describe(error))
+}

@@ -1,0 +1,121 @@
+//! The two keys that an import keeps in the target while it runs.
+//!
+//! A collection takes several commands to write. Its name is on a list before the first of them and
+//! until after the last, so the next import can remove what a killed one left. A lease keeps two
+//! imports from taking each other's keys for such leftovers.
+
+use std::time::{Duration, Instant};
+
+use redis::Value;
+
+use super::plan::Limits;
+use super::target::Target;
+use super::{Interrupt, RUN_AGAIN, wire};
+use crate::cli::output::warn;
+use crate::cli::report::Failure;
+
+const UNFINISHED: &[u8] = b"vnode-import:unfinished";
+const LEASE: &[u8] = b"vnode-import:lease";
+const LEASE_MS: u64 = 10_000;
+const RENEW_AFTER: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_millis(200);
+
+pub(super) fn is_reserved(key: &[u8]) -> bool {
+    key == UNFINISHED || key == LEASE
+}
+
+/// This import's hold on the two keys.
+pub(super) struct Ledger {
+    renewed: Instant,
+}
+
+impl Ledger {
+    /// Takes the lease. It waits for one that is running out, and refuses one that is being renewed.
+    pub(super) fn open(target: &mut Target, interrupt: &Interrupt) -> Result<Self, Failure> {
+        let mut remaining_before = None;
+        loop {
+            let renewed = Instant::now();
+            if claim(target)? {
+                return Ok(Self { renewed });
+            }
+            let remaining = match target.must(target.repeatable("PTTL", LEASE))? {
+                Value::Int(remaining) => remaining,
+                _ => -1,
+            };
+            if remaining == -1 || remaining_before.is_some_and(|before| remaining > before) {
+                return Err(
+                    Failure::refused("another import into this service is running")
+                        .next("wait until it has finished; it holds the key vnode-import:lease"),
+                );
+            }
+            if remaining_before.replace(remaining).is_none() {
+                warn("another import holds the lease; waiting in case it has died");
+            }
+            interrupt.check()?;
+            std::thread::sleep(POLL);
+        }
+    }
+
+    /// Extends the lease if that is due. Call it before every write.
+    pub(super) fn renew(&mut self, target: &mut Target) -> Result<(), Failure> {
+        if self.renewed.elapsed() < RENEW_AFTER {
+            return Ok(());
+        }
+        let renewed = Instant::now();
+        if !claim(target)? {
+            let next = format!("when it has finished, {RUN_AGAIN}");
+            return Err(Failure::refused("another import has taken over the service").next(next));
+        }
+        target.must(lease(target))?;
+        self.renewed = renewed;
+        Ok(())
+    }
+
+    /// The keys on the list. They are of one group at most.
+    pub(super) fn unfinished(&self, target: &mut Target) -> Result<Vec<Vec<u8>>, Failure> {
+        let command = target
+            .repeatable("LRANGE", UNFINISHED)
+            .arg(0)
+            .arg(-1)
+            .take();
+        Ok(wire::strings(target.must(command)?).unwrap_or_default())
+    }
+
+    pub(super) fn record(
+        &self,
+        target: &mut Target,
+        limits: &Limits,
+        keys: &[Vec<u8>],
+    ) -> Result<(), Failure> {
+        let push = |chunk| target.once("RPUSH", UNFINISHED).arg(chunk).take();
+        let commands: Vec<_> = limits.chunks(keys, 1).into_iter().map(push).collect();
+        target.must_all(&commands).map(drop)
+    }
+
+    /// Deletes these keys, and then empties the list.
+    pub(super) fn settle(&mut self, target: &mut Target, keys: &[Vec<u8>]) -> Result<(), Failure> {
+        self.renew(target)?;
+        let commands: Vec<_> = keys.iter().map(|key| target.once("DEL", key)).collect();
+        target.must_all(&commands)?;
+        let clear = target.once("DEL", UNFINISHED);
+        target.must(clear).map(drop)
+    }
+
+    pub(super) fn close(mut self, target: &mut Target) -> Result<(), Failure> {
+        self.renew(target)?;
+        let release = target.once("DEL", LEASE);
+        target.must(release).map(drop)
+    }
+}
+
+fn lease(target: &Target) -> redis::Cmd {
+    let mut command = target.repeatable("SET", LEASE);
+    command.arg(&target.run_id).arg("PX").arg(LEASE_MS).take()
+}
+
+/// Takes the lease if it is free, and tells whether it is ours.
+fn claim(target: &mut Target) -> Result<bool, Failure> {
+    target.must(lease(target).arg("NX").take())?;
+    let holder = target.must(target.repeatable("GET", LEASE))?;
+    Ok(holder == Value::BulkString(target.run_id.clone().into()))
+}

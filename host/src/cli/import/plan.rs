@@ -1,0 +1,212 @@
+//! The sizes of an import's steps, which bound its memory and each command. No I/O.
+
+use bytesize::ByteSize;
+
+/// The bytes to read from the source in one round trip, as far as its estimates are right.
+const ROUND_BYTES: usize = 4 << 20;
+/// The elements of one collection to read in one round trip.
+const PAGE_ELEMENTS_MAX: usize = 1000;
+/// The elements of all collections to read in one round trip.
+const ROUND_ELEMENTS: usize = 5000;
+/// Assumed for an element if the source does not answer MEMORY USAGE.
+const ELEMENT_BYTES_GUESS: usize = 16 << 10;
+/// Keeps one write well within a guest's time budget.
+const CHUNK_WORDS_MAX: usize = 500;
+const CHUNK_BYTES: usize = 256 << 10;
+/// `VNODE.WITH TIMEOUT ms ID token -- COMMAND key`
+const HEAD_WORDS: usize = 8;
+
+/// The types that can be copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    String,
+    Hash,
+    List,
+    Set,
+    Zset,
+}
+
+impl Kind {
+    pub(super) const ALL: [Self; 5] = [Self::String, Self::Hash, Self::List, Self::Set, Self::Zset];
+
+    /// As TYPE answers it.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Hash => "hash",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::Zset => "zset",
+        }
+    }
+
+    pub(super) fn length_command(self) -> &'static str {
+        match self {
+            Self::String => "STRLEN",
+            Self::Hash => "HLEN",
+            Self::List => "LLEN",
+            Self::Set => "SCARD",
+            Self::Zset => "ZCARD",
+        }
+    }
+
+    pub(super) fn write_command(self) -> &'static str {
+        match self {
+            Self::String => "SET",
+            Self::Hash => "HSET",
+            Self::List => "RPUSH",
+            Self::Set => "SADD",
+            Self::Zset => "ZADD",
+        }
+    }
+
+    /// The words of one element.
+    pub(super) fn width(self) -> usize {
+        match self {
+            Self::Hash | Self::Zset => 2,
+            Self::String | Self::List | Self::Set => 1,
+        }
+    }
+}
+
+/// A key of the source, before its value is read.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) key: Vec<u8>,
+    pub(super) kind: Kind,
+    /// The bytes of a string, or the elements of a collection.
+    pub(super) length: usize,
+    /// The source's estimate of a collection's bytes.
+    pub(super) memory: Option<usize>,
+}
+
+impl Entry {
+    fn element_bytes(&self) -> usize {
+        let average = self.memory.map(|bytes| bytes / self.length.max(1));
+        average.unwrap_or(ELEMENT_BYTES_GUESS).max(1)
+    }
+
+    /// The elements to ask for at once. At least two, because the pages of a list overlap by one.
+    pub(super) fn page_elements(&self) -> usize {
+        (ROUND_BYTES / self.element_bytes()).clamp(2, PAGE_ELEMENTS_MAX)
+    }
+
+    /// The bytes and elements that it adds to a round. A collection of several pages fills one.
+    fn weight(&self) -> (usize, usize) {
+        match self.kind {
+            Kind::String => (self.length, 1),
+            _ if self.length >= self.page_elements() => (ROUND_BYTES, ROUND_ELEMENTS),
+            _ => (self.length * self.element_bytes(), self.length),
+        }
+    }
+}
+
+/// Splits keys into groups that are each copied together.
+pub(super) fn groups(entries: Vec<Entry>) -> Vec<Vec<Entry>> {
+    let mut groups: Vec<Vec<Entry>> = Vec::new();
+    let (mut bytes, mut elements) = (0_usize, 0_usize);
+    for entry in entries {
+        let weight = entry.weight();
+        (bytes, elements) = (bytes.saturating_add(weight.0), elements + weight.1);
+        match groups.last_mut() {
+            Some(group) if bytes <= ROUND_BYTES && elements <= ROUND_ELEMENTS => group.push(entry),
+            _ => {
+                (bytes, elements) = weight;
+                groups.push(vec![entry]);
+            }
+        }
+    }
+    groups
+}
+
+/// What the target accepts in a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    pub(super) key_bytes: usize,
+    pub(super) value_bytes: usize,
+    pub(super) words: usize,
+}
+
+impl Limits {
+    /// Fewer words leave no room for a hash field and its value.
+    pub(super) const WORDS_MIN: usize = HEAD_WORDS + 4;
+
+    /// Reads the names and values that `CONFIG GET limits.*` answers.
+    pub(super) fn parse(settings: &[Vec<u8>]) -> Option<Self> {
+        let number = |wanted: &str| {
+            let mut pairs = settings.as_chunks::<2>().0.iter();
+            let [_, value] = pairs.find(|[name, _]| name == wanted.as_bytes())?;
+            let size: ByteSize = str::from_utf8(value).ok()?.parse().ok()?;
+            usize::try_from(size.as_u64()).ok()
+        };
+        Some(Self {
+            key_bytes: number("limits.key_bytes_max")?,
+            value_bytes: number("limits.value_bytes_max")?,
+            words: number("limits.args_max")?,
+        })
+    }
+
+    /// Splits words into the arguments of several commands, and keeps each `width` together.
+    pub(super) fn chunks<'a>(&self, words: &'a [Vec<u8>], width: usize) -> Vec<&'a [Vec<u8>]> {
+        let words_max = self.words.saturating_sub(HEAD_WORDS).min(CHUNK_WORDS_MAX);
+        let (mut chunks, mut rest) = (Vec::new(), words);
+        while !rest.is_empty() {
+            let (mut count, mut bytes) = (0, 0);
+            for element in rest.chunks(width) {
+                bytes += element.iter().map(Vec::len).sum::<usize>();
+                if count > 0 && (count + width > words_max || bytes > CHUNK_BYTES) {
+                    break;
+                }
+                count += element.len();
+            }
+            let (chunk, after) = rest.split_at(count);
+            chunks.push(chunk);
+            rest = after;
+        }
+        chunks
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(kind: Kind, length: usize, memory: usize) -> Entry {
+        Entry {
+            key: Vec::new(),
+            kind,
+            length,
+            memory: Some(memory),
+        }
+    }
+
+    #[test]
+    fn chunks_keep_pairs_and_order_within_the_limits() {
+        let limits = Limits {
+            key_bytes: 0,
+            value_bytes: 0,
+            words: HEAD_WORDS + 5,
+        };
+        let mut words: Vec<Vec<u8>> = (0..14).map(|byte| vec![byte]).collect();
+        words[7] = vec![0; 2 * CHUNK_BYTES];
+        let chunks = limits.chunks(&words, 2);
+        let lengths: Vec<usize> = chunks.iter().map(|chunk| chunk.len()).collect();
+        assert_eq!(lengths, [4, 2, 2, 4, 2]);
+        assert_eq!(chunks.concat(), words);
+    }
+
+    #[test]
+    fn pages_shrink_as_elements_grow() {
+        let page = |bytes: usize| entry(Kind::List, 100, 100 * bytes).page_elements();
+        assert_eq!([0, 10, 1 << 20, 1 << 29].map(page), [1000, 1000, 4, 2]);
+    }
+
+    #[test]
+    fn groups_are_bounded_and_a_large_collection_is_alone() {
+        let mut entries = vec![entry(Kind::String, 1 << 20, 0); 5];
+        entries.push(entry(Kind::Hash, 1_000_000, 50_000_000));
+        entries.extend(vec![entry(Kind::Set, 900, 9000); 6]);
+        let sizes: Vec<usize> = groups(entries).iter().map(Vec::len).collect();
+        assert_eq!(sizes, [4, 1, 1, 5, 1]);
+    }
+}

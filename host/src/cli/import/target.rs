@@ -1,0 +1,315 @@
+//! Writes to the service over RESP, and retries through failovers on any node that answers.
+
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::time::{Duration, Instant, SystemTime};
+
+use redis::{Cmd, Connection, IntoConnectionInfo, Value, cmd};
+use vnode_api::cluster::{Cluster, Member};
+
+use super::plan::Limits;
+use super::wire::{self, Info};
+use super::{Import, Interrupt, RUN_AGAIN};
+use crate::cli::client::Client;
+use crate::cli::report::Failure;
+
+/// The commands in flight at once.
+const WINDOW: usize = 512;
+/// The import gives up after this many timeouts in which no command was answered.
+const PATIENCE_TIMEOUTS: u32 = 6;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The errors after which the same command may succeed.
+const TRANSIENT: [&str; 6] = [
+    "TIMEOUT",
+    "TRYAGAIN",
+    "CLUSTERDOWN",
+    "NOREPLICAS",
+    "BUSY",
+    "LOADING",
+];
+
+/// The service that receives the keys.
+pub(super) struct Target {
+    /// Unique to this import.
+    pub(super) run_id: String,
+    service: String,
+    members: Vec<String>,
+    /// The first is the one in use.
+    addresses: Vec<SocketAddr>,
+    connection: Option<Connection>,
+    source_run_id: Option<String>,
+    timeout: Duration,
+    tokens: u64,
+    interrupt: Interrupt,
+}
+
+impl Target {
+    pub(super) fn open(
+        client: &Client,
+        args: &Import,
+        source: &Info,
+        timeout: Duration,
+        interrupt: Interrupt,
+    ) -> anyhow::Result<Self> {
+        let cluster: Cluster = client.fetch("/v1/cluster")?;
+        let endpoint = resolve(client.endpoint().trim_start_matches("http://"));
+        let address_of = |member: &Member| {
+            let is_endpoint = Some(&member.name) == cluster.as_seen_by.as_ref();
+            let resp = resolve(&member.addresses.resp)?;
+            let peer = resolve(&member.addresses.peer).map(|peer| peer.ip());
+            reachable(resp, peer, endpoint?.ip(), is_endpoint)
+        };
+        let mut members: Vec<&Member> = cluster.members.iter().collect();
+        members.sort_by_key(|member| Some(&member.name) != cluster.as_seen_by.as_ref());
+        let mut addresses = Vec::new();
+        for node in &args.node {
+            let what = format!("{node:?} is not the address of a node");
+            let failure = Failure::usage(what).next("write it as HOST:PORT");
+            addresses.push(resolve(node).ok_or(failure)?);
+        }
+        if addresses.is_empty() {
+            addresses.extend(members.iter().filter_map(|member| address_of(member)));
+        }
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let mut target = Self {
+            run_id: format!("import-{:x}-{:x}", now.as_nanos(), std::process::id()),
+            service: args.service.clone(),
+            members: members.iter().map(|member| member.name.clone()).collect(),
+            addresses,
+            connection: None,
+            source_run_id: source.get("run_id").map(str::to_owned),
+            timeout,
+            tokens: 0,
+            interrupt,
+        };
+        if target.includes(source) {
+            return Err(
+                Failure::refused("the source is a node of the target cluster")
+                    .next(
+                        "give the URL of the Redis to copy; -e names the cluster that receives it",
+                    )
+                    .into(),
+            );
+        }
+        let connection = target.reconnect().map_err(|why| {
+            Failure::new(format!("cannot reach the RESP port of any node: {why}"))
+                .next("name it with --node HOST:PORT")
+        })?;
+        target.connection = Some(connection);
+        Ok(target)
+    }
+
+    /// Whether a server is a member. Another cluster may use the same names, so the namesake must
+    /// answer, and be another process.
+    fn includes(&self, server: &Info) -> bool {
+        let is_namesake_of_it = |address: &SocketAddr| {
+            self.greet(*address).is_ok_and(|(_, info)| {
+                info.node() == server.node() && info.get("run_id") != server.get("run_id")
+            })
+        };
+        self.has_member(server) && !self.addresses.iter().any(is_namesake_of_it)
+    }
+
+    fn has_member(&self, server: &Info) -> bool {
+        let is_named = |member: &String| Some(member.as_str()) == server.node();
+        self.members.iter().any(is_named)
+    }
+
+    fn greet(&self, address: SocketAddr) -> redis::RedisResult<(Connection, Info)> {
+        let url = (address.ip().to_string(), address.port()).into_connection_info()?;
+        let mut connection = wire::connect(url, self.timeout)?;
+        let info: Vec<u8> = cmd("INFO").arg("server").query(&mut connection)?;
+        // The node's own TIMEOUT should arrive first.
+        connection.set_read_timeout(Some(self.timeout.saturating_add(self.timeout / 2)))?;
+        Ok((connection, Info::parse(&info)))
+    }
+
+    /// Connects to the first address at which a member answers. Behind a port mapping, a reported
+    /// address may lead to another server, even the source.
+    fn reconnect(&mut self) -> Result<Connection, String> {
+        let mut why = "no member has one that this machine can reach".to_owned();
+        for _ in 0..self.addresses.len() {
+            let Some(&address) = self.addresses.first() else {
+                break;
+            };
+            why = match self.greet(address) {
+                Ok((connection, info))
+                    if self.has_member(&info)
+                        && info.get("run_id") != self.source_run_id.as_deref() =>
+                {
+                    return Ok(connection);
+                }
+                Ok(_) => format!("{address} is not a node of this cluster"),
+                Err(error) => format!("{address}: {error}"),
+            };
+            self.addresses.rotate_left(1);
+        }
+        Err(why)
+    }
+
+    pub(super) fn limits(&mut self) -> Result<Limits, Failure> {
+        let reply = self.must(cmd("CONFIG").arg("GET").arg("limits.*").take())?;
+        let limits = wire::strings(reply).and_then(|settings| Limits::parse(&settings));
+        let least = Limits::WORDS_MIN;
+        limits
+            .filter(|limits| limits.words >= least)
+            .ok_or_else(|| {
+                Failure::new(format!(
+                    "the node does not accept commands of {least} words"
+                ))
+                .next("raise its limits.args_max")
+            })
+    }
+
+    /// Starts a command that may run more than once.
+    pub(super) fn repeatable(&self, name: &str, key: &[u8]) -> Cmd {
+        self.command(name, key, None)
+    }
+
+    /// Starts a command that takes effect once, however often it is sent. An attempt that timed out
+    /// cannot then undo or repeat anything after its retry has succeeded.
+    pub(super) fn once(&mut self, name: &str, key: &[u8]) -> Cmd {
+        self.tokens += 1;
+        self.command(name, key, Some(format!("{}-{}", self.run_id, self.tokens)))
+    }
+
+    fn command(&self, name: &str, key: &[u8], token: Option<String>) -> Cmd {
+        let mut command = cmd("VNODE.WITH");
+        let timeout_ms = self.timeout.as_millis().max(1).to_string();
+        command.arg("TIMEOUT").arg(timeout_ms);
+        if let Some(token) = token {
+            command.arg("ID").arg(token);
+        }
+        let name = format!("{}.{name}", self.service);
+        command.arg("--").arg(name).arg(key).take()
+    }
+
+    /// Runs one command, and takes an error reply as a failure.
+    pub(super) fn must(&mut self, command: Cmd) -> Result<Value, Failure> {
+        Ok(self.must_all(&[command])?.pop().unwrap_or_default())
+    }
+
+    /// Like [`Self::send`], and takes an error reply as a failure.
+    pub(super) fn must_all(&mut self, commands: &[Cmd]) -> Result<Vec<Value>, Failure> {
+        let replies = self.send(commands)?;
+        match replies
+            .iter()
+            .find(|reply| wire::error_code(reply).is_some())
+        {
+            Some(error) => Err(self.refusal(error)),
+            None => Ok(replies),
+        }
+    }
+
+    /// Repeats each command until its reply is final. They may run in any order.
+    pub(super) fn send(&mut self, commands: &[Cmd]) -> Result<Vec<Value>, Failure> {
+        let mut replies = Vec::with_capacity(commands.len());
+        for window in commands.chunks(WINDOW) {
+            replies.extend(self.settle(window)?);
+        }
+        let is_full = |reply: &&Value| wire::error_code(reply) == Some("OOM");
+        match replies.iter().find(is_full) {
+            Some(error) => Err(self.refusal(error)),
+            None => Ok(replies),
+        }
+    }
+
+    fn settle(&mut self, commands: &[Cmd]) -> Result<Vec<Value>, Failure> {
+        let mut replies: Vec<Option<Value>> = vec![None; commands.len()];
+        let mut last_progress = Instant::now();
+        loop {
+            let open = commands.iter().zip(&mut replies);
+            let (open, slots): (Vec<_>, Vec<_>) = open.filter(|(_, slot)| slot.is_none()).unzip();
+            let mut trouble = None;
+            match self.attempt(open) {
+                Err(why) => trouble = Some(why),
+                Ok(answers) => {
+                    for (slot, reply) in slots.into_iter().zip(answers) {
+                        if wire::error_code(&reply).is_some_and(|code| TRANSIENT.contains(&code)) {
+                            trouble = Some(wire::describe(&reply));
+                        } else {
+                            *slot = Some(reply);
+                            last_progress = Instant::now();
+                        }
+                    }
+                }
+            }
+            let Some(why) = trouble else {
+                return Ok(replies.into_iter().flatten().collect());
+            };
+            self.interrupt.check()?;
+            let patience = self.timeout.saturating_mul(PATIENCE_TIMEOUTS);
+            if last_progress.elapsed() > patience {
+                let patience = humantime::format_duration(patience);
+                let what = format!("{} did not answer for {patience}: {why}", self.service);
+                return Err(Failure::new(what).next(format!("see `host status`, then {RUN_AGAIN}")));
+            }
+            // This node may be draining, or cut off from the others.
+            if self.connection.take().is_some() {
+                self.addresses.rotate_left(1);
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    fn attempt(&mut self, commands: Vec<&Cmd>) -> Result<Vec<Value>, String> {
+        let connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.reconnect()?,
+        };
+        wire::pipeline(self.connection.insert(connection), commands)
+            .map_err(|error| error.to_string())
+    }
+
+    fn refusal(&self, reply: &Value) -> Failure {
+        Failure::new(format!(
+            "{} answers {}",
+            self.service,
+            wire::describe(reply)
+        ))
+        .next(format!("remove the cause, then {RUN_AGAIN}"))
+    }
+}
+
+fn resolve(address: &str) -> Option<SocketAddr> {
+    let with_port = address.to_socket_addrs();
+    let mut all = with_port.or_else(|_| format!("{address}:80").to_socket_addrs());
+    // Nodes listen on IPv4 by default, and `localhost` may resolve to `::1` first.
+    all.as_mut().ok()?.min_by_key(SocketAddr::is_ipv6)
+}
+
+/// Where this machine finds a member that listens on `resp`. A wildcard stands for the address at
+/// which the member is known otherwise. The loopback of another machine is out of reach.
+fn reachable(
+    resp: SocketAddr,
+    peer: Option<IpAddr>,
+    endpoint: IpAddr,
+    is_endpoint: bool,
+) -> Option<SocketAddr> {
+    let peer = peer.filter(|peer| !is_endpoint && !peer.is_unspecified() && !peer.is_loopback());
+    let machine = peer.unwrap_or(endpoint);
+    match resp.ip() {
+        ip if ip.is_unspecified() => Some((machine, resp.port()).into()),
+        ip if ip.is_loopback() && !endpoint.is_loopback() => None,
+        _ => Some(resp),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcard_and_loopback_addresses_are_those_of_the_members_machine() {
+        for (resp, endpoint, is_endpoint, expected) in [
+            ("0.0.0.0:1", "192.0.2.1", true, Some("192.0.2.1:1")),
+            ("[::]:1", "192.0.2.1", false, Some("192.0.2.2:1")),
+            ("192.0.2.3:1", "192.0.2.1", false, Some("192.0.2.3:1")),
+            ("127.0.0.1:1", "127.0.0.1", true, Some("127.0.0.1:1")),
+            ("127.0.0.1:1", "192.0.2.1", true, None),
+        ] {
+            let (resp, endpoint) = (resp.parse().unwrap(), endpoint.parse().unwrap());
+            let found = reachable(resp, "192.0.2.2".parse().ok(), endpoint, is_endpoint);
+            assert_eq!(found, expected.map(|text| text.parse().unwrap()));
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! RESP connections and replies, for both the source and the target.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use redis::{Cmd, Connection, ConnectionInfo, RedisResult, Value};
+
+pub(super) fn connect(to: ConnectionInfo, timeout: Duration) -> RedisResult<Connection> {
+    let tcp = to.tcp_settings().clone().set_nodelay(true);
+    let client = redis::Client::open(to.set_tcp_settings(tcp))?;
+    let connection = client.get_connection_with_timeout(timeout)?;
+    connection.set_read_timeout(Some(timeout))?;
+    connection.set_write_timeout(Some(timeout))?;
+    Ok(connection)
+}
+
+/// Sends all commands and then reads their replies. Error replies are values.
+///
+/// The crate's own pipeline reads on after a timeout, which waits once for every command.
+pub(super) fn pipeline<'a>(
+    connection: &mut Connection,
+    commands: impl IntoIterator<Item = &'a Cmd>,
+) -> RedisResult<Vec<Value>> {
+    let (mut bytes, mut count) = (Vec::new(), 0);
+    for command in commands {
+        command.write_packed_command(&mut bytes);
+        count += 1;
+    }
+    connection.send_packed_command(&bytes)?;
+    (0..count).map(|_| connection.recv_response()).collect()
+}
+
+/// The first word of an error reply.
+pub(super) fn error_code(reply: &Value) -> Option<&str> {
+    match reply {
+        Value::ServerError(error) => Some(error.code()),
+        _ => None,
+    }
+}
+
+/// Describes a reply that was not the expected one, without control characters.
+pub(super) fn describe(reply: &Value) -> String {
+    match reply {
+        Value::ServerError(error) => {
+            let text = format!("{} {}", error.code(), error.details().unwrap_or_default());
+            text.trim_end().replace(char::is_control, " ")
+        }
+        _ => "an unexpected reply".to_owned(),
+    }
+}
+
+/// The items of an array of bulk strings.
+pub(super) fn strings(reply: Value) -> Option<Vec<Vec<u8>>> {
+    let Value::Array(items) = reply else {
+        return None;
+    };
+    let bytes = |item| match item {
+        Value::BulkString(bytes) => Some(bytes),
+        _ => None,
+    };
+    items.into_iter().map(bytes).collect()
+}
+
+/// The cursor and the items of a reply to SCAN or one of its relatives.
+pub(super) fn scan_page(reply: Value) -> Option<(u64, Vec<Vec<u8>>)> {
+    let Value::Array(parts) = reply else {
+        return None;
+    };
+    let Ok([Value::BulkString(cursor), items]) = <[Value; 2]>::try_from(parts) else {
+        return None;
+    };
+    Some((str::from_utf8(&cursor).ok()?.parse().ok()?, strings(items)?))
+}
+
+/// The fields of a reply to INFO.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Info(BTreeMap<String, String>);
+
+impl Info {
+    pub(super) fn parse(text: &[u8]) -> Self {
+        let text = String::from_utf8_lossy(text);
+        let fields = text.lines().filter_map(|line| line.split_once(':'));
+        Self(
+            fields
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+        )
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    /// The node's name, if the server is one of ours.
+    pub(super) fn node(&self) -> Option<&str> {
+        self.get("vnode_host_version").and(self.get("node"))
+    }
+
+    /// One figure of each database's keyspace line, such as `keys`, where it is not zero.
+    pub(super) fn per_database(&self, figure: &str) -> BTreeMap<i64, usize> {
+        let read = |(name, line): (&String, &String)| {
+            let mut figures = line.split(',').filter_map(|part| part.split_once('='));
+            let (_, count) = figures.find(|(name, _)| *name == figure)?;
+            Some((name.strip_prefix("db")?.parse().ok()?, count.parse().ok()?))
+        };
+        let all = self.0.iter().filter_map(read);
+        all.filter(|(_, count)| *count > 0).collect()
+    }
+}
