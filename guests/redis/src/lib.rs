@@ -10,6 +10,8 @@ mod long_double;
 mod number;
 mod options;
 mod random;
+#[cfg(test)]
+mod reference;
 mod storage;
 mod table;
 

@@ -4,7 +4,7 @@ use guest_sdk::prelude::*;
 
 use crate::table::{self, Definition, Handler};
 
-/// Defines `COMMANDS` from features and their command names. The feature becomes the summary.
+/// Defines `COMMANDS` from features and their command names. The summary names the feature.
 macro_rules! unsupported {
     ($($feature:literal: $($name:ident)+;)+) => {
         pub(crate) const COMMANDS: [Definition; [$($(stringify!($name)),+),+].len()] = [$($(
@@ -15,7 +15,7 @@ macro_rules! unsupported {
 }
 
 unsupported! {
-    "Lua scripts and functions": EVAL EVAL_RO EVALSHA EVALSHA_RO SCRIPT FCALL FCALL_RO FUNCTION;
+    "Lua scripts or functions": EVAL EVAL_RO EVALSHA EVALSHA_RO SCRIPT FCALL FCALL_RO FUNCTION;
     "streams": XACK XADD XAUTOCLAIM XCLAIM XDEL XGROUP XINFO XLEN XPENDING XRANGE XREAD XREADGROUP
         XREVRANGE XSETID XTRIM;
     "geospatial indexes": GEOADD GEODIST GEOHASH GEOPOS GEORADIUS GEORADIUS_RO GEORADIUSBYMEMBER
@@ -23,16 +23,19 @@ unsupported! {
     "bitmaps": BITCOUNT BITFIELD BITFIELD_RO BITOP BITPOS GETBIT SETBIT;
     "HyperLogLog": PFADD PFCOUNT PFMERGE;
     "serialized values": DUMP RESTORE MIGRATE;
-    "multiple databases": MOVE SWAPDB;
+    "databases other than 0": MOVE SWAPDB;
     "object internals": OBJECT;
 }
 
+/// The feature to which one of these commands belongs.
+pub(crate) fn feature(command: &Definition) -> &'static str {
+    command.spec.summary.trim_start_matches("Not supported: ")
+}
+
 fn refuse(command: &Command) -> Result<Reply> {
-    let summary = table::get(command.index()).map_or("", |found| found.spec.summary);
-    let feature = summary.trim_start_matches("Not supported: ");
-    Err(format!(
-        "{} is not supported: the redis service has no {feature}",
-        command.name()
-    )
-    .into())
+    let (name, feature) = (
+        command.name(),
+        table::get(command.index()).map_or("", feature),
+    );
+    Err(format!("{name} is not supported: the redis service has no {feature}").into())
 }

@@ -11,6 +11,8 @@ mod head;
 mod node;
 mod pages;
 pub(crate) mod reclaim;
+#[cfg(test)]
+mod tests;
 mod tree;
 
 pub(crate) use collection::Collection;

@@ -93,5 +93,7 @@ fn load(prefix: &[u8], page: u64) -> Result<Node> {
 }
 
 fn row_key(prefix: &[u8], page: u64) -> Vec<u8> {
+    #[cfg(test)]
+    super::tests::count_page_access();
     [prefix, &page.to_be_bytes()].concat()
 }

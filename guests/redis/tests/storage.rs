@@ -1,0 +1,208 @@
+//! What becomes of the rows of large collections.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "a test fails by panicking"
+)]
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use guest_sdk::Reply;
+use guest_sdk::testing::TestVnode;
+use redis_guest::Redis;
+
+type Vnode = TestVnode<Redis>;
+
+const HOUR: Duration = Duration::from_secs(3600);
+/// Each type's commands to add and to count. Their arguments are pairs of numbers.
+const TYPES: [(&str, &str); 4] = [
+    ("HSET", "HLEN"),
+    ("RPUSH", "LLEN"),
+    ("SADD", "SCARD"),
+    ("ZADD", "ZCARD"),
+];
+
+fn fill(redis: &mut Vnode, add: &str, key: &[u8], pairs: usize) -> Reply {
+    let numbers = (0..2 * pairs).map(|n| format!("{n:040}").into_bytes());
+    let words: Vec<_> = [add.into(), key.to_vec()].into_iter().chain(numbers).collect();
+    redis.call(&words[..]).unwrap()
+}
+
+fn run(redis: &mut Vnode, commands: &str) {
+    for command in commands.split("; ") {
+        redis.call(command).unwrap();
+    }
+}
+
+#[test]
+fn no_row_is_left_however_a_collection_ends() {
+    let endings = [
+        ("DEL k", Duration::ZERO),
+        ("UNLINK k", Duration::ZERO),
+        ("SUNIONSTORE k missing", Duration::ZERO),
+        ("RENAME k other; DEL other", Duration::ZERO),
+        ("COPY k other; RENAME other k; DEL k", Duration::ZERO),
+        ("SET k v; DEL k", HOUR),
+        ("EXPIRE k 100", HOUR),
+        ("EXPIRE k -1", HOUR),
+        ("RENAME k other; EXPIRE other 100", HOUR),
+        ("FLUSHALL", HOUR),
+    ];
+    for (add, _) in TYPES {
+        for (ending, delay) in endings {
+            for age in [Duration::ZERO, 100 * HOUR] {
+                let mut redis = Vnode::new().single();
+                fill(&mut redis, add, b"k", 5000);
+                redis.advance(age);
+                assert!(
+                    redis.rows().len() > 256,
+                    "{add}: more pages than one step deletes"
+                );
+                run(&mut redis, ending);
+                redis.advance(delay);
+                assert_eq!(redis.rows().len(), 0, "{add}; {ending}");
+                assert_eq!(redis.dead_letters(), []);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_collection_that_shrinks_gives_up_its_pages_without_a_timer() {
+    let mut redis = Vnode::new();
+    fill(&mut redis, "RPUSH", b"list", 5000);
+    fill(&mut redis, "ZADD", b"zset", 5000);
+    run(
+        &mut redis,
+        "LTRIM list 4000 4002; ZREMRANGEBYRANK zset 2 -2",
+    );
+    assert_eq!(
+        redis.rows().into_keys().collect::<Vec<_>>(),
+        [b"list", b"zset"]
+    );
+    run(&mut redis, "LPOP list 3; ZPOPMAX zset 3");
+    assert_eq!(redis.rows().len(), 0);
+}
+
+#[test]
+fn timers_leave_living_collections_alone() {
+    let mut redis = Vnode::new().single();
+    fill(&mut redis, "HSET", b"old", 500);
+    let content = redis.call("HGETALL old").unwrap();
+    run(
+        &mut redis,
+        "COPY old copy; RENAME old new; EXPIRE new 10; PERSIST new",
+    );
+    fill(&mut redis, "SADD", b"old", 500);
+    let rows = redis.rows();
+    redis.advance(48 * HOUR);
+    assert_eq!(redis.rows(), rows);
+    run(&mut redis, "DEL old copy");
+    redis.advance(HOUR);
+    assert_eq!(redis.call("HGETALL new").unwrap(), content);
+    assert_eq!(redis.call("DBSIZE").unwrap(), 1);
+}
+
+#[test]
+fn reclaim_is_harmless_with_any_arguments() {
+    let mut redis = Vnode::new().single();
+    fill(&mut redis, "HSET", b"k", 500);
+    // A string whose type byte and content spell an owner row, and a key that looks like its page.
+    redis.call([&b"SET"[..], b"{k}forged", b"\x01k\x04gone\x00"]).unwrap();
+    run(&mut redis, "SET {k}forged-page v");
+    let rows = redis.rows();
+    for row in rows.keys() {
+        for end in 0..=row.len() {
+            for key in [&b"k"[..], b"other"] {
+                assert_eq!(redis.call([b"RECLAIM", key, &row[..end]]).unwrap(), 0);
+            }
+        }
+    }
+    redis.advance(HOUR);
+    assert_eq!(redis.rows(), rows);
+}
+
+#[test]
+fn any_bytes_are_a_key() {
+    let keys: [&[u8]; 6] = [b"", b"a}b", b"{}x", b"{", b"\xff\x00\r\n", &[b'k'; 4096]];
+    for (add, count) in TYPES {
+        let mut redis = Vnode::new();
+        let lengths = keys.map(|key| fill(&mut redis, add, key, 300));
+        redis.advance(HOUR);
+        assert_eq!(redis.call("KEYS *").unwrap().items().len(), keys.len());
+        for (key, length) in keys.into_iter().zip(lengths) {
+            assert_eq!(redis.call([count.as_bytes(), key]).unwrap(), length);
+            assert_eq!(redis.call([b"DEL", key]).unwrap(), 1);
+        }
+        redis.advance(Duration::ZERO);
+        assert_eq!(redis.rows().len(), 0);
+    }
+}
+
+#[test]
+fn members_may_be_almost_as_long_as_a_row() {
+    let mut redis = Vnode::new();
+    let members: Vec<_> = (b'a'..=b'h').map(|byte| vec![byte; 1_000_000]).collect();
+    for member in &members {
+        redis.call([&b"ZADD"[..], b"zset", b"1", member]).unwrap();
+        redis.call([&b"HSET"[..], b"hash", member, b"v"]).unwrap();
+        redis.call([&b"RPUSH"[..], b"list", b"short", member]).unwrap();
+    }
+    for (rank, member) in members.iter().enumerate() {
+        assert_eq!(
+            redis.call([&b"ZRANK"[..], b"zset", member]).unwrap(),
+            Reply::count(rank)
+        );
+        assert_eq!(redis.call([&b"HGET"[..], b"hash", member]).unwrap(), "v");
+        assert_eq!(
+            redis.call([&b"LPOS"[..], b"list", member]).unwrap(),
+            Reply::count(2 * rank + 1)
+        );
+    }
+    assert!(["zset", "hash", "list"].iter().all(|key| redis.value(key).unwrap().len() < 500));
+    let rows = redis.rows();
+    let refused = redis.call([&b"RPUSH"[..], b"list", b"fits", &vec![0; 1 << 20]]);
+    assert_eq!(refused.unwrap_err().code(), "TOOBIG");
+    assert!(redis.rows() == rows);
+}
+
+#[test]
+fn long_shared_prefixes_keep_a_sorted_set_usable() {
+    let mut redis = Vnode::new();
+    let member = |n: usize| format!("{}{n:03}", "-".repeat(100_000));
+    for n in 0..100 {
+        redis.call(["ZADD", "z", "0", &member(n)]).unwrap();
+    }
+    assert_eq!(redis.call(["ZRANK", "z", &member(77)]).unwrap(), 77);
+    assert!(redis.rows().len() < 350);
+}
+
+#[test]
+fn a_scan_returns_every_member_that_stays() {
+    let mut redis = Vnode::new();
+    let mut stayers: BTreeSet<_> = (0..1000).map(|n| format!("stays:{n}").into_bytes()).collect();
+    for member in &stayers {
+        redis.call([&b"SADD"[..], b"s", member]).unwrap();
+    }
+    let mut cursor = b"0".to_vec();
+    for step in 0.. {
+        let reply = redis.call([&b"SSCAN"[..], b"s", &cursor]).unwrap();
+        assert!(reply.items()[1].items().len() <= 11);
+        for member in reply.items()[1].items() {
+            stayers.remove(member.as_bytes().unwrap());
+        }
+        cursor = reply.items()[0].as_bytes().unwrap().to_vec();
+        if cursor == b"0" {
+            break;
+        }
+        for n in 0..20 {
+            run(
+                &mut redis,
+                &format!("SADD s {step}:{n}; SREM s {}:{n}", step - 30),
+            );
+        }
+    }
+    assert_eq!(stayers.len(), 0);
+}
