@@ -1,5 +1,6 @@
 //! The `redis` guest on real nodes.
 
+mod differential;
 mod placement;
 mod transactions;
 

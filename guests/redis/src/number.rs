@@ -17,12 +17,13 @@ pub(crate) fn integer(word: &[u8]) -> Result<i64> {
 /// An integer whose sign gives a direction, so that its negation must exist too.
 pub(crate) fn signed_count(word: &[u8]) -> Result<i64> {
     match integer(word)? {
-        i64::MIN => {
-            let max = i64::MAX;
-            Err(format!("value is out of range, value must between -{max} and {max}").into())
-        }
+        i64::MIN => Err(out_of_range(-i64::MAX, i64::MAX)),
         count => Ok(count),
     }
+}
+
+pub(crate) fn out_of_range(min: i64, max: i64) -> Error {
+    format!("value is out of range, value must between {min} and {max}").into()
 }
 
 /// A count of at least `min`. Anything else fails with `complaint`.

@@ -67,7 +67,9 @@ fn random_commands_get_the_replies_of_redis() {
             if let Err(difference) = result {
                 let commands: Vec<_> = commands.iter().map(|words| show(words)).collect();
                 let commands = commands.join("\n");
-                panic!("REDIS_SEEDS={seed}, RESP{protocol}: {difference}\nstep {step}:\n{commands}");
+                panic!(
+                    "REDIS_SEEDS={seed}, RESP{protocol}: {difference}\nstep {step}:\n{commands}"
+                );
             }
         }
     }

@@ -94,8 +94,8 @@ fn copy(command: &Command) -> Result<Reply> {
     while options.remain() {
         if options.flag("REPLACE") {
             replaces = true;
-        } else if number::integer(options.value("DB").ok_or_else(Error::syntax)?)? != 0 {
-            return Err("DB index is out of range".into());
+        } else {
+            check_database(options.value("DB").ok_or_else(Error::syntax)?)?;
         }
     }
     if from == to {
@@ -111,6 +111,14 @@ fn copy(command: &Command) -> Result<Reply> {
         _ => Collection::from_head(command, from, &head)?.copy_to(to)?,
     }
     Ok(flag(true))
+}
+
+fn check_database(index: &[u8]) -> Result<()> {
+    match i32::try_from(number::integer(index)?) {
+        Ok(0) => Ok(()),
+        Ok(_) => Err("DB index is out of range".into()),
+        Err(_) => Err(number::out_of_range(i32::MIN.into(), i32::MAX.into())),
+    }
 }
 
 fn memory(command: &Command) -> Result<Reply> {

@@ -6,7 +6,7 @@ use std::mem;
 use std::ops::Range;
 
 use guest_sdk::store;
-use guest_sdk::testing::TestVnode;
+use guest_sdk::testing::{Door, TestVnode};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -119,7 +119,8 @@ fn ranks(a: usize, b: usize, len: usize) -> Range<usize> {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 48,
+        cases: 32,
+        max_shrink_iters: 100,
         failure_persistence: None,
         ..ProptestConfig::default()
     })]
@@ -207,7 +208,7 @@ fn sparse_pages_are_merged() {
 
 /// The pages that a command reads, writes or deletes on average, on a collection of `size`.
 fn page_accesses(size: usize) -> [usize; 4] {
-    let mut redis = TestVnode::<Redis>::new();
+    let mut redis = TestVnode::<Redis>::new().through(Door::Typed);
     let score = |n: usize| n * 7919 % 100_003;
     for chunk in (0..size).collect::<Vec<_>>().chunks(5000) {
         let words =

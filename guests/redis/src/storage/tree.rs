@@ -337,7 +337,9 @@ fn merge(pages: &mut Pages, parent: &mut Node, page: u64) -> Result<()> {
     let links: Vec<_> = parent.links().map(|(_, link)| link).collect();
     let pairs = links.iter().zip(links.iter().skip(1));
     for (left, right) in pairs.filter(|(left, right)| left.page == page || right.page == page) {
-        if pages.get(left.page)?.size() + pages.get(right.page)?.size() <= PAGE_BYTES {
+        // Between branches the separator moves down, so its link counts too.
+        let size = pages.get(left.page)?.size() + right.span.len() + pages.get(right.page)?.size();
+        if size <= PAGE_BYTES {
             let mut merged = pages.take(left.page)?;
             merged.merge(parent.separator(right), pages.get(right.page)?);
             let mut link = Node::new(parent.height);

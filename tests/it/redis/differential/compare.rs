@@ -41,13 +41,25 @@ impl Pair<'_> {
         }
         let shown = |value: &Value| format!("{value:?}");
         is_same.then_some(()).ok_or_else(|| {
-            format!("{}\n ours: {:.600}\nRedis: {:.600}", show(words), shown(&ours), shown(&redis))
+            format!(
+                "{}\n ours: {:.600}\nRedis: {:.600}",
+                show(words),
+                shown(&ours),
+                shown(&redis)
+            )
         })
     }
 
     /// Compares the whole content of every key. All but one command per key fail with WRONGTYPE.
     pub(super) fn check_contents(&mut self) -> Result<(), String> {
-        let commands = ["GET", "HGETALL", "LRANGE 0 -1", "SMEMBERS", "ZRANGE 0 -1 WITHSCORES", "TTL"];
+        let commands = [
+            "GET",
+            "HGETALL",
+            "LRANGE 0 -1",
+            "SMEMBERS",
+            "ZRANGE 0 -1 WITHSCORES",
+            "TTL",
+        ];
         for key in KEYS.into_iter().chain([&b"lex"[..]]) {
             for command in commands {
                 let mut words: Words = command.split(' ').map(Vec::from).collect();
@@ -62,7 +74,12 @@ impl Pair<'_> {
     /// many members, or that of SREM if it lacks one of ours.
     fn spop(&mut self, words: &[Vec<u8>]) -> (Value, Value) {
         let ours = (self.ours)(words);
-        let popped: Words = ours.items().iter().filter_map(Value::bulk).map(Vec::from).collect();
+        let popped: Words = ours
+            .items()
+            .iter()
+            .filter_map(Value::bulk)
+            .map(Vec::from)
+            .collect();
         if popped.is_empty() {
             return (ours, (self.redis)(words));
         }
@@ -75,7 +92,10 @@ impl Pair<'_> {
 }
 
 pub(super) fn show(words: &[Vec<u8>]) -> String {
-    let words = words.iter().take(16).map(|word| format!("\"{:.40}\"", word.escape_ascii().to_string()));
+    let words = words
+        .iter()
+        .take(16)
+        .map(|word| format!("\"{:.40}\"", word.escape_ascii().to_string()));
     words.collect::<Vec<_>>().join(" ")
 }
 
@@ -96,7 +116,10 @@ fn scan(server: Server, words: &[Vec<u8>], cursor_at: usize, width: usize) -> Va
 }
 
 fn agree(name: &str, ours: &Value, redis: &Value) -> bool {
-    let (tolerance, has_doubles) = (CLOCK_TOLERANCE, name.trim_start_matches('B').starts_with('Z'));
+    let (tolerance, has_doubles) = (
+        CLOCK_TOLERANCE,
+        name.trim_start_matches('B').starts_with('Z'),
+    );
     match name {
         "KEYS" | "HKEYS" | "HVALS" | "SMEMBERS" | "SUNION" | "SINTER" | "SDIFF" => {
             sorted(ours, 1) == sorted(redis, 1)
@@ -108,7 +131,9 @@ fn agree(name: &str, ours: &Value, redis: &Value) -> bool {
         "TTL" | "EXPIRETIME" => alike(ours, redis, &|_, a, b| is_near(a, b, tolerance)),
         "PTTL" | "PEXPIRETIME" => alike(ours, redis, &|_, a, b| is_near(a, b, 1000.0 * tolerance)),
         // Redis prints 17 digits, and we print the shortest form of the same number.
-        _ if has_doubles => alike(ours, redis, &|_, a, b| number(a).is_some() && number(a) == number(b)),
+        _ if has_doubles => alike(ours, redis, &|_, a, b| {
+            number(a).is_some() && number(a) == number(b)
+        }),
         _ => ours == redis,
     }
 }
@@ -143,5 +168,7 @@ fn number(text: &[u8]) -> Option<f64> {
 }
 
 fn is_near(a: &[u8], b: &[u8], tolerance: f64) -> bool {
-    number(a).zip(number(b)).is_some_and(|(a, b)| a > 0.0 && b > 0.0 && (a - b).abs() < tolerance)
+    number(a)
+        .zip(number(b))
+        .is_some_and(|(a, b)| a > 0.0 && b > 0.0 && (a - b).abs() < tolerance)
 }

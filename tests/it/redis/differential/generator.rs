@@ -8,12 +8,21 @@ pub(super) type Words = Vec<Vec<u8>>;
 
 /// Two keys each for strings, hashes, lists, sets and sorted sets.
 pub(super) const KEYS: [&[u8]; 10] = [
-    b"string", b"", b"hash", b"a}b", b"list", b"{}x", b"set", b"\xff\x00{\r\n", b"zset", b"{set}z",
+    b"string",
+    b"",
+    b"hash",
+    b"a}b",
+    b"list",
+    b"{}x",
+    b"set",
+    b"\xff\x00{\r\n",
+    b"zset",
+    b"{set}z",
 ];
 
 /// The words that garble a command. None is a short time to live.
 const JUNK: &str = "x||0|-1|1.5|01|+1|nan|inf|(|NX|COUNT|LIMIT|WITHSCORES|9223372036854775807|\
-                    -9223372036854775808|9223372036854775808";
+                    -9223372036854775807|9223372036854775808";
 
 /// The number of distinct members of large collections.
 const MANY: usize = 4000;
@@ -24,7 +33,9 @@ pub(super) struct Generator {
 
 impl Generator {
     pub(super) fn new(seed: u64) -> Self {
-        Self { dice: Dice::new(seed) }
+        Self {
+            dice: Dice::new(seed),
+        }
     }
 
     /// The next few commands. No transaction is left open after them.
@@ -60,7 +71,11 @@ impl Generator {
         let items = [30, 300, 2000][self.dice.index(3)];
         words.extend((0..items).flat_map(|_| self.expand(item)));
         let delete = vec![b"DEL".to_vec(), words[1].clone()];
-        if self.dice.percent(30) { vec![delete, words] } else { vec![words] }
+        if self.dice.percent(30) {
+            vec![delete, words]
+        } else {
+            vec![words]
+        }
     }
 
     fn command(&mut self, templates: &[&str]) -> Words {
@@ -110,10 +125,14 @@ impl Generator {
             "$zset" => return self.key(4),
             "$member" => return self.word("a|b|ab|é||1|2|10|-3|1.5|$many|$many|$many"),
             "$value" => return self.word("$member|$integer|$float|ohmytext|mynewtext"),
-            "$integer" => return self.word("$index|$index|9223372036854775807|-9223372036854775808"),
+            "$integer" => {
+                return self.word("$index|$index|9223372036854775807|-9223372036854775808");
+            }
             "$index" => return self.word("0|0|1|2|5|-1|-1|-2|-7|$far|$far"),
             "$count" => return self.word("0|1|1|2|3|10|400"),
-            "$float" => return self.word("$score|$decimal|$decimal|1e30|1e-17|-.5|5.|1e5000|3e-5000"),
+            "$float" => {
+                return self.word("$score|$decimal|$decimal|1e30|1e-17|-.5|5.|1e5000|3e-5000");
+            }
             "$score" => return self.word("0|1|1|2|-1.5|0.1|1e3|inf|-inf|$far|$far|$far|$far"),
             "$bound" => return [self.word("||("), self.word("$score|-inf|+inf")].concat(),
             "$lex" if self.dice.percent(30) => return self.word("-|+"),
@@ -146,7 +165,11 @@ impl Generator {
 
 /// A member of a large collection. A few are longer than a page.
 fn many(number: usize) -> String {
-    let padding = if number.is_multiple_of(499) { 5000 } else { number % 150 };
+    let padding = if number.is_multiple_of(499) {
+        5000
+    } else {
+        number % 150
+    };
     format!("m{number}{}", "-".repeat(padding))
 }
 

@@ -36,7 +36,9 @@ impl fmt::Debug for Value {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         match self {
             Value::Nil(kind) => write!(f, "{}nil", char::from(*kind)),
-            Value::Scalar(kind, bytes) => write!(f, "{}{}", char::from(*kind), bytes.escape_ascii()),
+            Value::Scalar(kind, bytes) => {
+                write!(f, "{}{}", char::from(*kind), bytes.escape_ascii())
+            }
             Value::Aggregate(kind, items) => write!(f, "{}{items:?}", char::from(*kind)),
         }
     }
