@@ -71,6 +71,7 @@ fn small_collections_have_the_order_of_redis() {
             "0 a 2 z 3",
         ),
         ("SADD s 10 -3 2; SMEMBERS s", "-3 2 10"),
+        ("ZADD z 1 a 2 b 3 c; ZRANGE z (a [c BYLEX", "b c"),
         ("ZADD z 2 a 1.5 b; ZSCAN z 0", "0 b 1.5 a 2"),
     ]);
 }
@@ -85,6 +86,7 @@ fn floats_are_added_with_extended_precision() {
             "9007199254740993",
         ),
         ("INCRBYFLOAT n -1e-30", "0"),
+        ("INCRBYFLOAT n 3e-5000", "ERR"),
         ("INCRBYFLOAT n 1e4932; STRLEN n", "4933"),
         ("INCRBYFLOAT n 1e4932; INCRBYFLOAT n 1e4932", "ERR"),
         ("INCRBYFLOAT n 1e99999999999999999999", "ERR"),

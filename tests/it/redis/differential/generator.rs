@@ -6,7 +6,8 @@ use super::templates::{BULK, KEYED, UNQUEUED};
 
 pub(super) type Words = Vec<Vec<u8>>;
 
-/// Two keys each for strings, hashes, lists, sets and sorted sets.
+/// Two keys each for strings, hashes, lists, sets and sorted sets. No key is the tag of another,
+/// because watching it would also watch the other.
 pub(super) const KEYS: [&[u8]; 10] = [
     b"string",
     b"",
@@ -17,7 +18,7 @@ pub(super) const KEYS: [&[u8]; 10] = [
     b"set",
     b"\xff\x00{\r\n",
     b"zset",
-    b"{set}z",
+    b"{tag}z",
 ];
 
 /// The words that garble a command. None is a short time to live.
@@ -44,7 +45,9 @@ impl Generator {
             0 => vec![self.command(&["FLUSHALL|FLUSHDB [SYNC]"])],
             1..16 => self.bulk(),
             16..70 => self.transaction(),
-            70..150 => vec![self.command(UNQUEUED)],
+            // On an empty keyspace the reply differs; see the guest's README.
+            70..73 => vec![self.expand("SETNX $string 1"), self.expand("RANDOMKEY")],
+            73..150 => vec![self.command(UNQUEUED)],
             _ => vec![self.command(KEYED)],
         }
     }
@@ -67,15 +70,18 @@ impl Generator {
     /// Adds or removes enough members for a tree of several levels.
     fn bulk(&mut self) -> Vec<Words> {
         let (name, key, item) = BULK[self.dice.index(BULK.len())];
-        let mut words = self.expand(&format!("{name} {key}"));
-        let items = [30, 300, 2000][self.dice.index(3)];
-        words.extend((0..items).flat_map(|_| self.expand(item)));
-        let delete = vec![b"DEL".to_vec(), words[1].clone()];
+        let start = self.expand(&format!("{name} {key}"));
+        let mut commands = Vec::new();
         if self.dice.percent(30) {
-            vec![delete, words]
-        } else {
-            vec![words]
+            commands.push(vec![b"DEL".to_vec(), start[1].clone()]);
         }
+        // A request has at most 1024 words.
+        let (requests, items) = [(1, 30), (1, 300), (4, 500)][self.dice.index(3)];
+        for _ in 0..requests {
+            let items = (0..items).flat_map(|_| self.expand(item));
+            commands.push(start.iter().cloned().chain(items).collect());
+        }
+        commands
     }
 
     fn command(&mut self, templates: &[&str]) -> Words {
@@ -131,7 +137,7 @@ impl Generator {
             "$index" => return self.word("0|0|1|2|5|-1|-1|-2|-7|$far|$far"),
             "$count" => return self.word("0|1|1|2|3|10|400"),
             "$float" => {
-                return self.word("$score|$decimal|$decimal|1e30|1e-17|-.5|5.|1e5000|3e-5000");
+                return self.word("$score|$decimal|$decimal|1e30|1e-17|-.5|5.");
             }
             "$score" => return self.word("0|1|1|2|-1.5|0.1|1e3|inf|-inf|$far|$far|$far|$far"),
             "$bound" => return [self.word("||("), self.word("$score|-inf|+inf")].concat(),

@@ -16,7 +16,8 @@ pub(super) const KEYED: &[&str] = &[
     "GETEX $string [EX|PX $ttl] [PERSIST]",
     "GETEX $string EXAT|PXAT $unixms|1",
     "MGET {$key}",
-    "MSET|MSETNX {$string $value}",
+    "!MSET {$string $value}",
+    "MSETNX {$string $value}",
     "GETRANGE|SUBSTR $string $index $index",
     "SETRANGE $string $count $value",
     "INCRBY|DECRBY $string $integer",
@@ -104,7 +105,8 @@ pub(super) const KEYED: &[&str] = &[
 pub(super) const UNQUEUED: &[&str] = &[
     "KEYS $pattern",
     "DBSIZE",
-    "!RANDOMKEY",
+    // The host refuses a key without a value when MSET is queued, and Redis when it runs.
+    "MSET {$string $value}",
     "!SCAN 0 [MATCH $pattern] [COUNT $count] [TYPE string|HASH|list|set|zset|x]",
     "!HSCAN $hash 0|0|0|x [MATCH $pattern] [COUNT 100|1000|0|x]",
     "!SSCAN $set 0 [MATCH $pattern] [COUNT 100|1000] [TYPE|MATCH]",

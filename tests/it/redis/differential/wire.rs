@@ -73,6 +73,8 @@ impl Connection {
                 let items = if kind == b'%' { 2 * length() } else { length() };
                 Value::Aggregate(kind, (0..items).map(|_| self.read()).collect())
             }
+            // The host trims error messages, which shows when one quotes an empty word.
+            (b'-', _) => Value::Scalar(kind, rest.trim_ascii_end().to_vec()),
             _ => Value::Scalar(kind, rest.to_vec()),
         }
     }

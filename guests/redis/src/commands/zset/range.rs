@@ -23,7 +23,6 @@ enum Cut {
     End,
     BelowScore(f64),
     AboveScore(f64),
-    /// Among members that all have the same score.
     BelowMember(Vec<u8>),
 }
 
@@ -61,10 +60,7 @@ impl Cut {
             Self::End => Ok(set.len()),
             Self::BelowScore(score) => set.count_below(*score, &[]),
             Self::AboveScore(score) => set.count_up_to(*score),
-            Self::BelowMember(member) => match set.range(0..1, Forward)?.first() {
-                Some(first) => set.count_below(first.score, member),
-                None => Ok(0),
-            },
+            Self::BelowMember(member) => set.count_named_below(member),
         }
     }
 }

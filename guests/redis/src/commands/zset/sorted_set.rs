@@ -64,6 +64,21 @@ impl<'a> SortedSet<'a> {
         self.0.ranking().rank(&(encode_score(score) + 1).to_be_bytes())
     }
 
+    /// How many members have a name below `member`, provided that the set is in order of names.
+    pub(super) fn count_named_below(&mut self, member: &[u8]) -> Result<usize> {
+        // Redis asks for equal scores, but also handles scores that rise with the names.
+        let (mut low, mut high) = (0, self.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.0.ranking().at(middle)?.key.get(SCORE_BYTES..) < Some(member) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        Ok(low)
+    }
+
     pub(super) fn range(
         &mut self,
         ranks: Range<usize>,
