@@ -25,7 +25,7 @@ SOURCES = Cargo.toml Cargo.lock $(shell find host guest-sdk guests wit -type f \
   -not -path '*/node_modules/*' -not -path '*/target/*' -not -path '*/.*' -not -name '*.pyc')
 
 .PHONY: run build guests host faults test lint check-pure unit simulate conformance-guests
-.PHONY: sdks integration docs nodes tools quick release-check upgrade-test soak
+.PHONY: sdks integration docs nodes tools quick release-check upgrade-test soak libraries
 .PHONY: bench pgo dist dist-check install-check clean
 
 run: build
@@ -63,7 +63,7 @@ lint: guests tools
 	@$(CARGO) clippy $(TESTED) --all-targets --features nodes -- -D warnings
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) -- -D warnings
 	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
-	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,deploy.sh languages.sh ranges.sh strong.sh timers.sh))
+	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,deploy.sh languages.sh ranges.sh strong.sh timers.sh valkey.sh))
 
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets
@@ -115,6 +115,12 @@ upgrade-test: nodes
 	@echo "== rolling upgrade from the last release"
 	@tests/upgrade/released-host.sh
 	@$(PROCESS_TESTS) -- --include-ignored replication::upgrade:: released::
+
+# Django, Flask, Express, huey and Celery against the redis guest, while a node is killed.
+libraries: nodes
+	@echo "== real libraries on the redis guest"
+	@tests/libraries/install.sh
+	@$(PROCESS_TESTS) -- --ignored --nocapture redis::libraries::
 
 # The long runs: more seeds, longer fault schedules, and the tests marked `#[ignore = "soak"]`.
 soak: nodes conformance-guests tools

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Lints the SDKs, templates and examples in Python and TypeScript, and runs their native tests.
-# It uses the tools that tests/conformance/build-guests.sh has installed.
+# It also lints tests/libraries. It uses the tools that tests/conformance/build-guests.sh has installed.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 cd "$root"
@@ -23,12 +23,18 @@ python() {
       PYTHONPATH=$sdk pytest --quiet -p no:cacheprovider
     )
   done
+  (
+    cd tests/libraries
+    ruff format --quiet --check --config "$sdk/pyproject.toml" .
+    ruff check --quiet --config "$sdk/pyproject.toml" .
+  )
 }
 
 typescript() {
   for project in guest-sdk/typescript guests/chat; do
     (cd "$project" && npm run --silent lint && npm test --silent)
   done
+  node --check tests/libraries/express-session.cjs
 }
 
 # check LANGUAGE TOOL: an installation that failed has been reported, and fails only in CI.

@@ -1,6 +1,8 @@
 //! The `redis` guest on real nodes.
 
 mod differential;
+mod import;
+mod libraries;
 mod placement;
 mod transactions;
 
@@ -23,6 +25,14 @@ fn serving(cluster: Cluster) -> Cluster {
     cluster.seated();
     await_in_sync(&cluster);
     cluster
+}
+
+/// The number of the node that is the primary of a key.
+fn primary(cluster: &Cluster, key: &str) -> usize {
+    let preflist = cluster.node(1).client().call(&["VNODE.PREFLIST", key]);
+    let first = shown(preflist.items().remove(0));
+    let is_first = |node: &tests::Node| first.contains(&node.name);
+    cluster.nodes().position(is_first).unwrap() + 1
 }
 
 /// A reply on one line: arrays in brackets, and errors by their first word.

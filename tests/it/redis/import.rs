@@ -1,0 +1,360 @@
+//! `host import` from a real redis-server.
+
+use std::process::{Child, Output, Stdio};
+
+use serde_json::{Value, json};
+use tests::resp::{Client, Reply, encode};
+use tests::{Node, RedisServer, eventually, text};
+
+use super::{primary, run, sharded, single};
+use crate::strong::retry;
+
+/// Long enough that a test can act while the list is being copied.
+const LONG: i64 = 60_000;
+
+fn start(node: &Node, url: &str, flags: &[&str]) -> Child {
+    let endpoint = format!("http://{}", node.http);
+    let mut command = tests::command();
+    command.args(["-e", &endpoint, "--format", "json", "import", url]);
+    command.args(flags).env_remove("REDISCLI_AUTH");
+    let command = command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.spawn().unwrap()
+}
+
+fn summary(output: &Output, exit_code: i32) -> Value {
+    assert_eq!(output.status.code(), Some(exit_code), "{}", text(output));
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+fn import(node: &Node, url: &str, flags: &[&str], exit_code: i32) -> Value {
+    let output = start(node, url, flags).wait_with_output().unwrap();
+    summary(&output, exit_code)
+}
+
+/// The names in one part of a summary, sorted.
+fn names(part: &Value) -> Vec<&str> {
+    let keys = part["keys"].as_array().into_iter().flatten();
+    let mut names: Vec<&str> = keys.map(|key| key["key"].as_str().unwrap()).collect();
+    names.sort_unstable();
+    names
+}
+
+fn fill(client: &mut Client, command: &str, key: &str, words: impl Iterator<Item = String>) {
+    let words: Vec<String> = [command.into(), key.into()]
+        .into_iter()
+        .chain(words)
+        .collect();
+    assert!(client.call(&words).int() > 0);
+}
+
+/// A key's type, expiry and content, in a form that does not depend on the server.
+fn content(client: &mut Client, key: &[u8]) -> (Reply, Reply, Vec<Vec<u8>>) {
+    let mut ask = |command: &str, rest: &str| {
+        let rest = rest.split_whitespace().map(str::as_bytes);
+        client.call(
+            &[command.as_bytes(), key]
+                .into_iter()
+                .chain(rest)
+                .collect::<Vec<_>>(),
+        )
+    };
+    let bytes = |reply| match reply {
+        Reply::Bulk(bytes) => bytes,
+        other => panic!("{other:?}"),
+    };
+    let (kind, expiry) = (ask("TYPE", ""), ask("PEXPIRETIME", ""));
+    let items = match kind.text().as_str() {
+        "none" => Vec::new(),
+        "string" => vec![ask("GET", "")],
+        "hash" => ask("HGETALL", "").items(),
+        "list" => ask("LRANGE", "0 -1").items(),
+        "set" => ask("SMEMBERS", "").items(),
+        _ => ask("ZRANGE", "0 -1 WITHSCORES").items(),
+    };
+    let mut words: Vec<Vec<u8>> = items.into_iter().map(bytes).collect();
+    match kind.text().as_str() {
+        "hash" => words.as_chunks_mut::<2>().0.sort(),
+        "set" => words.sort(),
+        "zset" => {
+            for [_, score] in words.as_chunks_mut().0 {
+                let number: f64 = str::from_utf8(score).unwrap().parse().unwrap();
+                *score = number.to_be_bytes().into();
+            }
+        }
+        _ => {}
+    }
+    (kind, expiry, words)
+}
+
+fn assert_same(source: &RedisServer, node: &Node) {
+    let (mut from, mut to) = (source.client(), node.client());
+    assert_eq!(retry(node, "DBSIZE"), from.run("DBSIZE"));
+    for key in from.run("KEYS *").items() {
+        let Reply::Bulk(key) = key else { panic!() };
+        let is_same = content(&mut from, &key) == content(&mut to, &key);
+        assert!(is_same, "{} differs", key.escape_ascii());
+    }
+}
+
+/// A source with one long list that expires, and an import that has copied a part of it.
+fn begin_long_list(node: &Node) -> Option<(RedisServer, Child)> {
+    let source = RedisServer::start(&[])?;
+    let mut client = source.client();
+    fill(
+        &mut client,
+        "RPUSH",
+        "long",
+        (0..LONG).map(|n| n.to_string()),
+    );
+    assert_eq!(run(&mut client, "EXPIRE long 9999"), "1");
+    let import = start(node, &source.url(), &[]);
+    let mut to = node.client();
+    eventually("the first items", || {
+        (to.run("LLEN long").int() > 0).then_some(())
+    });
+    // It stays there until the test has acted, however busy the machine is.
+    tests::signal("STOP", &import.id().to_string());
+    assert!(to.run("LLEN long").int() < LONG);
+    Some((source, import))
+}
+
+fn resume(import: Child, exit_code: i32) -> Value {
+    tests::signal("CONT", &import.id().to_string());
+    summary(&import.wait_with_output().unwrap(), exit_code)
+}
+
+#[test]
+fn every_type_arrives_with_its_bytes_scores_and_expiry_and_the_source_is_only_read() {
+    let Some(source) = RedisServer::start(&[]) else {
+        return;
+    };
+    let mut from = source.client();
+    let odd: &[u8] = b"\xff\0\r\n{a}}";
+    let key = |kind: &str| [kind.as_bytes(), odd].concat();
+    from.pipeline(&[
+        encode(&[b"SET".as_slice(), b"", b""]),
+        encode(&[b"SET".as_slice(), &key("s"), &odd.repeat(100_000)]),
+        encode(&[b"HSET".as_slice(), &key("h"), odd, b"", b"", odd]),
+        encode(&[b"RPUSH".as_slice(), &key("l"), odd, b"", odd]),
+        encode(&[b"SADD".as_slice(), &key("e"), odd, b""]),
+        encode(&[
+            b"ZADD".as_slice(),
+            &key("z"),
+            b"-inf",
+            odd,
+            b"5e-324",
+            b"",
+            b"0.1",
+            b"a",
+        ]),
+    ]);
+    for n in 0..600 {
+        run(&mut from, &format!("SET n{n} {n} PX {}", 9_000_000 + n));
+    }
+    // The list ends exactly where a page does.
+    let numbers = || (0..1999).map(|n| n.to_string());
+    fill(&mut from, "RPUSH", "list", numbers());
+    fill(&mut from, "SADD", "set", numbers());
+    fill(
+        &mut from,
+        "HSET",
+        "hash",
+        numbers().flat_map(|n| [format!("f{n}"), n]),
+    );
+    let scored = (0..1999).flat_map(|n| [(f64::from(n) / 7.0).to_string(), format!("m{n}")]);
+    fill(&mut from, "ZADD", "zset", scored);
+    run(
+        &mut from,
+        "EXPIRE list 9001; EXPIRE set 9002; EXPIRE hash 9003; EXPIRE zset 9004",
+    );
+    let changes = |client: &mut Client| {
+        let info = client.run("INFO persistence").text();
+        let line = info.lines().find(|line| line.starts_with("rdb_changes"));
+        line.unwrap().to_owned()
+    };
+    let before = changes(&mut from);
+
+    let cluster = sharded(1);
+    let summary = import(cluster.node(1), &source.url(), &[], 0);
+    let by_type = json!({"string": 602, "hash": 2, "list": 2, "set": 2, "zset": 2});
+    assert_eq!(summary["copied_by_type"], by_type);
+    assert_eq!(summary["skipped"], json!({}));
+    assert_same(&source, cluster.node(1));
+    assert_eq!(changes(&mut from), before);
+}
+
+#[test]
+fn what_is_skipped_is_named_and_only_replace_overwrites() {
+    let Some(source) = RedisServer::start(&[]) else {
+        return;
+    };
+    let (mut from, huge) = (source.client(), "x".repeat((1 << 20) + 1));
+    let long_key = "k".repeat(5000);
+    run(&mut from, "XADD events * a 1; RPUSH taken new; SET fine 1");
+    from.call(&["SET", "huge", &huge]);
+    from.call(&["SET", &long_key, "1"]);
+    // Its first pages are written before the last one turns out to be too large.
+    let items = (0..1500).map(|n| n.to_string()).chain([huge]);
+    fill(&mut from, "RPUSH", "late", items);
+    run(&mut from, "SELECT 3; SET elsewhere 1");
+    let cluster = single(1);
+    let (node, url) = (cluster.node(1), source.url());
+    let mut to = node.client();
+    run(&mut to, "RPUSH taken old");
+
+    let summary = import(node, &url, &[], 0);
+    let skipped = &summary["skipped"];
+    let stream = json!([{"key": "events", "detail": "stream"}]);
+    assert_eq!(skipped["unsupported_type"]["keys"], stream);
+    assert_eq!(names(&skipped["too_large"]), ["huge", &long_key, "late"]);
+    assert_eq!(names(&skipped["exists"]), ["taken"]);
+    assert_eq!(summary["other_databases"], json!({"3": 1}));
+    assert_eq!(run(&mut to, "LRANGE taken 0 -1"), "[old]");
+    assert_eq!(run(&mut to, "DBSIZE"), "2");
+
+    run(&mut to, "SET late old");
+    let printed = node.must(&["import", &url, "--replace"]);
+    for part in [
+        "copied 2 keys",
+        "\"events\"  stream",
+        "database 3",
+        "lost 1 key",
+    ] {
+        assert!(printed.contains(part), "{printed}");
+    }
+    assert_eq!(run(&mut to, "LRANGE taken 0 -1"), "[new]");
+
+    node.must(&["service", "deploy", "redis", "--as", "other"]);
+    import(node, &format!("{url}/3"), &["--service", "other"], 0);
+    assert_eq!(run(&mut to, "OTHER.KEYS *"), "[elsewhere]");
+}
+
+#[test]
+fn a_list_is_copied_exactly_when_its_primary_and_the_connection_die() {
+    let mut cluster = single(3);
+    let victim = primary(&cluster, "long");
+    let Some((source, import)) = begin_long_list(cluster.node(victim)) else {
+        return;
+    };
+    cluster.kill(victim);
+    assert_eq!(resume(import, 0)["copied"], 1);
+    assert_same(&source, cluster.node(victim % 3 + 1));
+}
+
+#[test]
+fn the_next_import_redoes_the_key_that_a_killed_one_left() {
+    let cluster = single(1);
+    let node = cluster.node(1);
+    let Some((source, mut first)) = begin_long_list(node) else {
+        return;
+    };
+    first.kill().unwrap();
+    first.wait().unwrap();
+    run(&mut node.client(), "SET vnode-import:lease other");
+    let refusal = import(node, &source.url(), &[], 5);
+    assert!(refusal["detail"].to_string().contains("another import"));
+    run(&mut node.client(), "PEXPIRE vnode-import:lease 300");
+    run(&mut source.client(), "LTRIM long 0 9");
+    let summary = import(node, &source.url(), &[], 0);
+    assert_eq!(names(&summary["leftovers_removed"]), ["long"]);
+    assert_same(&source, node);
+}
+
+#[test]
+fn a_key_that_cannot_be_finished_is_removed() {
+    let cluster = single(1);
+    let node = cluster.node(1);
+    for (action, exit_code, reason) in [
+        ("DEL long", 0, Some("vanished")),
+        ("LPOP long", 1, Some("changed")),
+        ("CLIENT KILL TYPE normal", 1, None),
+        ("interrupt", 1, None),
+    ] {
+        let Some((source, import)) = begin_long_list(node) else {
+            return;
+        };
+        match action {
+            "interrupt" => tests::signal("INT", &import.id().to_string()),
+            _ => drop(source.client().run(action)),
+        }
+        let summary = resume(import, exit_code);
+        assert_eq!(summary["finished"], reason.is_some(), "{action}");
+        if let Some(reason) = reason {
+            assert_eq!(names(&summary["skipped"][reason]), ["long"]);
+        }
+        assert_eq!(run(&mut node.client(), "KEYS *"), "[]", "{action}");
+    }
+}
+
+#[test]
+fn a_half_copied_key_is_reported_when_the_target_is_gone() {
+    let mut cluster = single(1);
+    let Some((_source, import)) = begin_long_list(cluster.node(1)) else {
+        return;
+    };
+    cluster.kill(1);
+    // Otherwise it would retry for a minute.
+    tests::signal("INT", &import.id().to_string());
+    assert_eq!(names(&resume(import, 1)["incomplete"]), ["long"]);
+}
+
+#[test]
+fn unfit_sources_and_targets_are_refused_and_no_password_is_printed() {
+    let Some(source) = RedisServer::start(&["--requirepass", "se/cret"]) else {
+        return;
+    };
+    let acl = "ACL SETUSER reader on >se/cret ~* +@read +info +select";
+    let setup = format!("AUTH se/cret; {acl}; SELECT 1; HSET h a 1");
+    assert_eq!(run(&mut source.client(), &setup), "1");
+    let bus = tests::Starter::reserve_ports().to_string();
+    let clustered = RedisServer::start(&["--cluster-enabled", "yes", "--cluster-port", &bus]);
+    let cluster = single(2);
+    let (node, at) = (cluster.node(1), source.address);
+    let good = format!("redis://reader:se%2Fcret@{at}/1");
+    let through_source = format!("--node={at}");
+    for (url, flag, exit_code, words) in [
+        (source.url(), "--replace", 1, "NOAUTH"),
+        (
+            format!("redis://:cret@{at}"),
+            "--replace",
+            1,
+            "refuses the user or password",
+        ),
+        (
+            format!("redis://:se/cret@{at}"),
+            "--replace",
+            2,
+            "not a Redis URL",
+        ),
+        (
+            clustered.as_ref().unwrap().url(),
+            "--replace",
+            5,
+            "Redis Cluster",
+        ),
+        (
+            format!("redis://{}", node.resp),
+            "--replace",
+            5,
+            "target cluster",
+        ),
+        (
+            format!("redis://{}", cluster.node(2).resp),
+            "--replace",
+            5,
+            "target cluster",
+        ),
+        (good.clone(), "--service=absent", 1, "no service"),
+        (good.clone(), &through_source, 1, "cannot reach"),
+        (good.clone(), "--replace", 0, "\"copied\": 1"),
+    ] {
+        let output = start(node, &url, &[flag]).wait_with_output().unwrap();
+        let printed = text(&output);
+        assert_eq!(output.status.code(), Some(exit_code), "{printed}");
+        assert!(
+            printed.contains(words) && !printed.contains("cret"),
+            "{printed}"
+        );
+    }
+    assert_eq!(run(&mut node.client(), "KEYS *"), "[h]");
+}
