@@ -197,7 +197,7 @@ def huey(url: str) -> Iterator[Step]:
 
 @contextmanager
 def celery(url: str) -> Iterator[Step]:
-    from celery import Celery, chord
+    from celery import Celery, group
     from celery.contrib.testing.worker import start_worker
 
     app = Celery(broker="memory://", backend=url)
@@ -212,11 +212,12 @@ def celery(url: str) -> Iterator[Step]:
     def step(n: int) -> Check:
         one = total.delay([n, 1])
         assert one.get(timeout=RESULT_SECONDS) == n + 1
-        joined = chord([total.s([n]), total.s([n, 2])])(total.s())
-        assert joined.get(timeout=RESULT_SECONDS) == 2 * n + 2
+        # A chord would need a Lua script.
+        both = group(total.s([n]), total.s([n, 2])).delay()
+        assert both.get(timeout=RESULT_SECONDS) == [n, n + 2]
 
         def check() -> None:
-            for result, value in [(one, n + 1), (joined, 2 * n + 2)]:
+            for result, value in zip([one, *both.results], [n + 1, n, n + 2], strict=True):
                 stored = app.backend.get_task_meta(result.id, cache=False)
                 assert (stored["status"], stored["result"]) == ("SUCCESS", value)
 
