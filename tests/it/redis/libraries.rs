@@ -9,13 +9,14 @@ use tests::{Cluster, Node, eventually, finish, root, text};
 use super::{sharded, single};
 
 /// These touch several keys in a transaction, and so need single placement.
-const ACROSS_KEYS: [&str; 3] = ["django-cache", "pipeline", "celery"];
-const WITHIN_KEYS: [&str; 5] = [
+const ACROSS_KEYS: [&str; 2] = ["django-cache", "pipeline"];
+const WITHIN_KEYS: [&str; 6] = [
     "django-sessions",
     "flask-session",
     "express-session",
     "watch",
     "huey",
+    "celery",
 ];
 
 /// A running scenario. Dropping it kills the process.
