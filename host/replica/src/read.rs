@@ -14,6 +14,9 @@ use crate::{Replica, ReplicaError, cursor};
 
 /// Rows that one search for tombstones examines.
 const TOMBSTONE_ROWS: usize = 4096;
+/// Rows of one page of a leaf, which has all rows of a tag. An executor lists, fetches or merges so
+/// many without serving anything else.
+const LEAF_ROWS: usize = 2048;
 
 /// The digests of rows, by [`cursor`].
 pub type Digests = BTreeMap<Vec<u8>, u64>;
@@ -127,7 +130,7 @@ impl Replica {
         let scan = Scan {
             from: cursor::resume(from, first),
             to_hash,
-            max_rows: usize::MAX,
+            max_rows: LEAF_ROWS,
             max_bytes,
         };
         let (rows, page) = scan_tree_rows(self.store.as_mut(), &scan)?;

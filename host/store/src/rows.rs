@@ -103,36 +103,39 @@ fn interpolate(rows: usize, bounds: (u64, u64), hash: u64) -> usize {
 ///
 /// Interpolation touches one or two cache lines, where halving the chunk again and again would touch a new one each time.
 fn place(rows: &[Row], bounds: (u64, u64), row: RowKey<'_>) -> Result<usize, usize> {
-    let mut at = interpolate(rows.len(), bounds, row.hash);
-    while let Some(probe) = rows.get(at) {
-        match probe.order(row) {
-            cmp::Ordering::Equal => return Ok(at),
-            cmp::Ordering::Greater => match at.checked_sub(1) {
-                Some(before) => at = before,
-                None => return Err(0),
-            },
-            cmp::Ordering::Less => break,
-        }
-    }
-    // Now the row at `at` comes before the wanted one, if there is one at all.
-    at += 1;
-    while let Some(probe) = rows.get(at) {
-        match probe.order(row) {
-            cmp::Ordering::Equal => return Ok(at),
-            cmp::Ordering::Greater => return Err(at),
-            cmp::Ordering::Less => at += 1,
-        }
-    }
-    Err(at)
+    let at = walk_to_hash(rows, interpolate(rows.len(), bounds, row.hash), row.hash);
+    let Some(probe) = rows.get(at).filter(|probe| probe.hash == row.hash) else {
+        return Err(at);
+    };
+    // The rows of a tag share a hash, so interpolation says nothing about their order.
+    let (from, to) = match probe.parts().0.cmp(row.key) {
+        cmp::Ordering::Equal => return Ok(at),
+        cmp::Ordering::Greater => (0, at),
+        cmp::Ordering::Less => (at + 1, rows.len()),
+    };
+    let side = rows.get(from..to).unwrap_or_default();
+    let found = side.binary_search_by(|probe| probe.order(row));
+    found.map(|at| from + at).map_err(|at| from + at)
 }
 
 /// The first row of a hash in one chunk, or where it belongs, searched from a place near by.
-fn place_of_hash(rows: &[Row], mut at: usize, hash: u64) -> usize {
-    let is_before = |at: usize| rows.get(at).is_some_and(|row| row.hash < hash);
-    while at > 0 && !is_before(at - 1) {
+fn place_of_hash(rows: &[Row], near: usize, hash: u64) -> usize {
+    let at = walk_to_hash(rows, near, hash);
+    let before = rows.get(..at).unwrap_or_default();
+    match before.last().is_some_and(|row| row.hash == hash) {
+        true => before.partition_point(|row| row.hash < hash),
+        false => at,
+    }
+}
+
+/// Walks from `at` to the nearest row with this hash, or to where one belongs.
+#[inline]
+fn walk_to_hash(rows: &[Row], mut at: usize, hash: u64) -> usize {
+    at = at.min(rows.len().saturating_sub(1));
+    while at > 0 && rows.get(at).is_some_and(|row| row.hash > hash) {
         at -= 1;
     }
-    while is_before(at) {
+    while rows.get(at).is_some_and(|row| row.hash < hash) {
         at += 1;
     }
     at
@@ -456,6 +459,20 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
+        #[test]
+        fn the_first_row_of_a_hash_is_found_from_any_place(
+            mut all in prop::collection::vec(0_u64..8, 0..CHUNK_ROWS),
+            hash in 0_u64..9,
+        ) {
+            all.sort_unstable();
+            let row = |hash: &u64| Row::new(RowKey { hash: *hash, key: b"" }, None);
+            let rows: Vec<_> = all.iter().map(row).collect();
+            let first = all.partition_point(|other| *other < hash);
+            for near in 0..=CHUNK_ROWS {
+                prop_assert_eq!(place_of_hash(&rows, near, hash), first);
+            }
+        }
+
         /// Few hashes and many keys: chunks that start with the same hash are the hard case. Others are spread over the ring.
         #[test]
         fn rows_behave_as_an_ordered_map(

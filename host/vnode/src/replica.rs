@@ -217,9 +217,9 @@ impl Vnode {
                 continue;
             }
             let rows = Changes::new(request.words.get(0));
-            let again = rows.clone().any(|change| hashes.contains(&change.row.hash));
             let full = hashes.len() >= MERGE_ROWS_MAX || bytes >= MERGE_BYTES_MAX;
-            if again || full {
+            // Only if it is not full: between two large requests this search would be quadratic.
+            if full || rows.clone().any(|change| hashes.contains(&change.row.hash)) {
                 // What is read for the merge has to be what was merged before.
                 mailbox.push_front(request);
                 break;

@@ -36,6 +36,10 @@ const AGAIN_AFTER: Duration = Duration::from_millis(500);
 const AT_ONCE: usize = 8;
 /// Looks at a tree that is being built before an exchange gives up until the next round.
 const LOOKS_MAX: usize = 16_000;
+/// Consecutive failures after which a leaf of several pages is left to the next round.
+const PAGE_FAILURES_MAX: u32 = 3;
+/// After so many pages of a leaf, the trees are asked whether it still differs.
+const RECHECK_PAGES: u32 = 8;
 
 /// Compares the ranges of this node with their other replicas, some at a time, for as long as the node runs.
 pub async fn exchange(runtime: Arc<Runtime>) {
@@ -214,17 +218,40 @@ impl Pair<'_> {
     }
 
     /// Merges what differs in one leaf, in both directions. Returns how many rows the first one got.
-    async fn mend(&self, number: u16) -> Result<u64, Failure> {
-        let (mut learned, mut given) = (0, 0);
-        let mut place = Some(Vec::new());
-        while let Some(from) = place {
-            let (own, other, next) = self.rows(number, &from).await?;
-            let (first, second) = ((self.first, &own), (self.other, &other));
-            learned += self.send(second, first).await?.objects;
-            given += self.send(first, second).await?.objects;
-            place = next;
+    ///
+    /// A leaf has all rows of a tag, and so any number of pages.
+    async fn mend(&self, leaf: u16) -> Result<u64, Failure> {
+        let (mut learned, mut pages, mut failures) = (0, 0, 0);
+        let (mut from, mut turns) = (Vec::new(), Turns::default());
+        loop {
+            let begun = Instant::now();
+            match self.mend_page(leaf, &from).await {
+                Ok((rows, None)) => return Ok(learned + rows),
+                Ok((rows, Some(next))) => (learned, from, failures) = (learned + rows, next, 0),
+                // Starting over after each timeout might never reach the end of a large leaf.
+                Err(_) if pages > 0 && failures < PAGE_FAILURES_MAX => {
+                    failures += 1;
+                    tokio::time::sleep(AGAIN_AFTER).await;
+                    continue;
+                }
+                Err(failure) => return Err(failure),
+            }
+            pages += 1;
+            // The difference may be repaired already, or have been a write on its way.
+            let is_equal = |differing: Vec<u16>| !differing.contains(&leaf);
+            if pages % RECHECK_PAGES == 0 && self.differing().await.is_ok_and(is_equal) {
+                return Ok(learned);
+            }
+            turns.after(begun.elapsed()).await;
         }
-        let rows = learned + given;
+    }
+
+    /// The same for one page. Also returns where the next one begins.
+    async fn mend_page(&self, leaf: u16, from: &[u8]) -> Result<(u64, Option<Vec<u8>>), Failure> {
+        let (own, other, next) = self.rows(leaf, from).await?;
+        let (first, second) = ((self.first, &own), (self.other, &other));
+        let learned = self.send(second, first).await?.objects;
+        let rows = learned + self.send(first, second).await?.objects;
         if rows > 0 {
             tracing::debug!(
                 service = self.service.name(),
@@ -234,7 +261,7 @@ impl Pair<'_> {
             );
             self.runtime.repairs.exchanged(rows);
         }
-        Ok(learned)
+        Ok((learned, next))
     }
 
     /// The next rows of one leaf as the two have them, and where to go on; none after the last.
