@@ -92,6 +92,8 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
     }
     assert_eq!(node.get("/healthz").0, 200);
     assert_eq!(node.get("/readyz").0, 503);
+    let info = client.run("INFO persistence").text();
+    assert!(info.contains("aof_last_write_status:err\r\n"), "{info}");
     assert_eq!(node.metric("vnode_storage_writable"), Some(0.0));
     let status = node.json("/v1/status");
     assert_eq!(status["verdict"], "degraded");

@@ -28,6 +28,7 @@ mod harness;
 mod hostile;
 mod http;
 mod http_commands;
+mod info;
 mod introspection;
 mod json_errors;
 mod kv;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tests::dice::Dice;
-use tests::resp::{Client, Reply};
+use tests::resp::{Client, Reply, line};
 use tests::{Cluster, Node, arg, eventually, guest};
 
 const SMALL: &[&str] = &["--ring-size", "16"];
@@ -125,4 +125,65 @@ fn a_prefix_must_contain_a_tag_that_the_command_may_touch() {
             "{reply:?}"
         );
     }
+}
+
+/// Calls, rows and examined rows.
+fn totals(node: &Node, service: &str, operation: &str) -> [Option<f64>; 3] {
+    let labels = format!("{{service=\"{service}\",operation=\"{operation}\"}}");
+    let total = |name| node.metric(&format!("vnode_range_{name}_total{labels}"));
+    ["calls", "rows", "examined_rows"].map(total)
+}
+
+#[test]
+fn metrics_count_calls_rows_and_the_tombstones_that_a_read_passes() {
+    let node = Node::in_memory();
+    deploy(&node);
+    let mut client = node.client();
+    // A strong service keeps no tombstones.
+    for (mode, examined) in [("causal", 15.0), ("strong", 5.0)] {
+        assert_eq!(totals(&node, mode, "read"), [Some(0.0); 3]);
+        fill(&mut client, mode, 100);
+        assert_eq!(client.run(&format!("{mode}.TRIM s 0 100 10")).int(), 10);
+        assert_eq!(
+            numbers(client.run(&format!("{mode}.LIST s 0 100 5"))).len(),
+            5
+        );
+        assert_eq!(totals(&node, mode, "delete"), [1.0, 10.0, 10.0].map(Some));
+        assert_eq!(totals(&node, mode, "read"), [1.0, 5.0, examined].map(Some));
+    }
+}
+
+#[test]
+fn anti_entropy_repairs_rows_on_any_page_of_a_large_tag() {
+    let node = Node::in_memory();
+    let mut client = node.client();
+    let set = |number| line(&format!("VNODE.WITH W 3 -- MSET {}", pairs(number)));
+    let commands: Vec<_> = (0..40).map(set).collect();
+    assert!(
+        client
+            .pipeline(&commands)
+            .iter()
+            .all(|one| *one == Reply::ok())
+    );
+    // The third replica gets neither these writes nor a hint.
+    let missed = ["{t}00000", "{t}09000", "{t}19999"];
+    for key in missed {
+        assert_eq!(
+            client.run(&format!("VNODE.WITH N 2 -- SET {key} new")),
+            Reply::ok()
+        );
+    }
+    // A coverage read compares the replicas first, which saves the wait for the next round.
+    assert_eq!(client.run("DBSIZE").int(), 20_000);
+    for key in missed {
+        for replica in client.run(&format!("VNODE.REPLICAS {key}")).items() {
+            assert_eq!(replica.items()[3], ["new"].into(), "{key}");
+        }
+    }
+}
+
+/// The nth 500 keys of the tag `t`, each with a value.
+fn pairs(nth: usize) -> String {
+    let pair = |number| format!("{{t}}{number:05} old");
+    Vec::from_iter((nth * 500..(nth + 1) * 500).map(pair)).join(" ")
 }

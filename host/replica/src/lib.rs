@@ -11,6 +11,7 @@
 //! - `tags` has the digests by which a quorum read covers all rows of a tag.
 //! - `expiry` frees the rows whose deadlines have passed.
 //! - [`tasks`] stores timers and messages, and `watch` reports changes that commands wait for.
+//! - `key_counts` counts keys and deadlines for `INFO`, and `range_counters` feeds the metrics.
 //! - `surplus` detects rows of ranges that the partition does not replicate.
 //! - `log`, `overwrite`, `memo` and `internal` serve strong services: positions, copying without
 //!   merging, replies for safe retries, and the rows that hold those.
@@ -23,10 +24,12 @@ mod expiry;
 mod gaps;
 mod id;
 mod internal;
+mod key_counts;
 mod log;
 mod memo;
 mod merge;
 mod overwrite;
+mod range_counters;
 mod read;
 mod replica;
 mod restore;
@@ -45,8 +48,10 @@ pub use self::expiry::ExpirySchedule;
 pub use self::gaps::Gaps;
 pub use self::id::{ReplicaId, position};
 pub use self::internal::{is_internal, is_internal_key};
+pub use self::key_counts::{KeyCount, KeyCounter};
 pub use self::memo::{MEMO_RETENTION, Memo};
 pub use self::merge::SchemasSeen;
+pub use self::range_counters::{RangeCounters, RangeOperation, RangeTotals};
 pub use self::read::{Compared, Digests};
 pub use self::replica::Replica;
 pub use self::stamps::Stamp;

@@ -1,6 +1,7 @@
 //! The [`Replica`] type: stages local writes and commits them.
 
 use std::mem;
+use std::sync::Arc;
 
 use vnode_ring::{Dot, Hlc, ObjectRef, PartitionId, RingSize, encode_successor};
 use vnode_store::{Batch, Commit, Liveness, Mark, Page, RowKey, Scan, Store, StoreError, Visit};
@@ -9,8 +10,10 @@ use crate::ReplicaError;
 use crate::changes::ChangeTracker;
 use crate::expiry::Expiry;
 use crate::internal::counted;
+use crate::key_counts::KeyCounters;
 use crate::log::Log;
 use crate::memo::Sweep;
+use crate::range_counters::RangeCounters;
 use crate::stamps::Stamps;
 use crate::tags::TagDigests;
 use crate::tasks::{Index, Publication};
@@ -39,6 +42,8 @@ pub struct Replica {
     last_commit: Option<Commit>,
     pub(crate) trees: Trees,
     pub(crate) tags: TagDigests,
+    pub(crate) key_counters: KeyCounters,
+    pub(crate) range_counters: Option<Arc<RangeCounters>>,
     pub(crate) changes: ChangeTracker,
     /// Buffer for merged objects.
     pub(crate) scratch: Vec<u8>,
@@ -76,6 +81,8 @@ impl Replica {
             last_commit: None,
             trees: Trees::new(ring_size),
             tags: TagDigests::default(),
+            key_counters: KeyCounters::default(),
+            range_counters: None,
             changes: ChangeTracker::default(),
             scratch: Vec::new(),
             surplus: false,
@@ -284,6 +291,8 @@ impl Replica {
     fn apply(&mut self) -> Result<Commit, StoreError> {
         self.trees.update(&self.staged, self.store.as_mut())?;
         self.tags.update(&self.staged, self.store.as_mut())?;
+        self.key_counters
+            .update(self.ring_size, &self.staged, self.store.as_mut())?;
         self.changes.record_batch(&self.staged);
         self.stamps.note_batch(&self.staged);
         self.expiry.note_batch(self.partition, &self.staged);
@@ -293,10 +302,11 @@ impl Replica {
         Ok(commit)
     }
 
-    /// Drops the hash trees and the digests of tags, which are rebuilt on demand.
+    /// Drops the hash trees, the digests of tags and the key counters, which are rebuilt on demand.
     fn clear_digests(&mut self) {
         self.trees.clear();
         self.tags.clear();
+        self.key_counters.clear();
     }
 
     /// The last commit since the replica was opened. Anything older is already durable.

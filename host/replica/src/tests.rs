@@ -1,6 +1,7 @@
 //! Tests of a whole [`Replica`] on the memory store, without a guest.
 
 mod expiry;
+mod key_counts;
 mod strong;
 mod tags;
 mod tasks;

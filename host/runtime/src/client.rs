@@ -6,6 +6,7 @@
 pub mod connection;
 mod dispatch;
 pub mod info;
+mod info_details;
 mod key_order;
 mod node_commands;
 pub(crate) mod outbox;

@@ -16,6 +16,7 @@ pub mod client;
 pub mod clock;
 mod compat;
 pub mod expiry;
+pub mod keyspace;
 mod limits;
 pub mod peer;
 pub mod pubsub;
@@ -79,6 +80,8 @@ pub struct Runtime {
     pub strong: strong::Controller,
     /// Subscribers and waiting commands.
     pub pubsub: pubsub::PubSub,
+    /// The key counts of `INFO`.
+    pub keyspace: keyspace::Keyspace,
     /// Limits and timeouts.
     pub limits: Limits,
     /// Decides when a commit may be acknowledged.
@@ -115,6 +118,7 @@ impl Runtime {
             peer_health: PeerHealth::new(Arc::clone(&engine)),
             repairs: RepairMetrics::default(),
             pubsub: pubsub::PubSub::default(),
+            keyspace: keyspace::Keyspace::default(),
             strong: strong::Controller::default(),
             replica_state: Arc::new(replica_state),
             limits,

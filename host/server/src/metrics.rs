@@ -4,6 +4,7 @@
 //! asks. Nothing here waits for an executor, so metrics come even while every guest loops.
 
 mod effects;
+mod ranges;
 mod strong;
 
 use std::collections::BTreeSet;
@@ -170,6 +171,7 @@ impl Collector for NodeCollector {
         self.transfers(&mut encoder)?;
         strong::encode(&self.coordinator.runtime.view(), &mut encoder)?;
         effects::encode(&self.coordinator.runtime, &mut encoder)?;
+        ranges::encode(&self.coordinator.runtime, &mut encoder)?;
         self.node(&mut encoder)
     }
 }

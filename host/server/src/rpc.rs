@@ -5,6 +5,7 @@ mod golden;
 
 use serde::Serialize;
 use vnode_handoff::{partition_sizes, repair, restore, survey};
+use vnode_runtime::keyspace;
 use vnode_runtime::peer::rpc::{Rpc, from_bytes, to_bytes};
 use vnode_runtime::replication::{handover, lineage};
 use vnode_runtime::router::coverage;
@@ -54,6 +55,7 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
             }
             understood(())
         }
+        Rpc::KeyCounts(queries) => understood(keyspace::local::answer(runtime, &queries).await),
     }
 }
 

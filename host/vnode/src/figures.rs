@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use vnode_replica::KeyCounter;
+use vnode_ring::PartitionId;
+
 use crate::guest_version::GuestVersion;
 use crate::{Guest, Vnode};
 
@@ -37,6 +40,15 @@ impl Figures {
 }
 
 impl Vnode {
+    /// The counter of a range's keys, after one more step of its scan. `None` if that fails.
+    pub fn count_keys(&mut self, range: PartitionId) -> Option<Arc<KeyCounter>> {
+        let counter = self.replica()?.count_keys(range);
+        let service = self.service.name();
+        counter
+            .inspect_err(|error| tracing::debug!(service, %range, %error, "cannot count keys"))
+            .ok()
+    }
+
     /// How it stands now.
     pub fn figures(&mut self) -> Figures {
         let mut figures = Figures::default();

@@ -167,6 +167,8 @@ impl Vnode {
     ) -> Vnode {
         let schedule = Arc::clone(&service.expiry);
         state.replica_mut().schedule_expiry_in(schedule);
+        let ranges = Arc::clone(&service.ranges);
+        state.replica_mut().count_ranges_in(ranges);
         let agenda = Arc::clone(&service.agenda);
         state.replica_mut().report_tasks_to(agenda);
         Vnode {

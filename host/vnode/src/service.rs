@@ -16,10 +16,12 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use vnode_config::Replication;
 use vnode_protocol::descriptor::{CommandSpec, Quorum};
 use vnode_replica::tasks::Agenda;
-use vnode_replica::{ExpirySchedule, Gaps};
+use vnode_replica::{ExpirySchedule, Gaps, RangeCounters};
 use vnode_ring::HashId;
 use vnode_ring::service::{Entry, Mode, Settings, storage_name};
 use vnode_wasm::{Guest, Placement, Schemas};
+
+pub use vnode_replica::{RangeOperation, RangeTotals};
 
 pub use self::stats::{CommandStats, DURATION_BUCKETS_US, Ended, TaskCounters, TaskOutcome};
 use self::traffic::Traffic;
@@ -44,6 +46,8 @@ pub struct Service {
     pub gaps: Gaps,
     /// When its partitions on this node have expired rows to free.
     pub expiry: Arc<ExpirySchedule>,
+    /// Its range reads and deletes on this node.
+    pub ranges: Arc<RangeCounters>,
     /// When its ranges have timers and messages due.
     pub agenda: Arc<Agenda>,
     /// What became of those that this node has dispatched.
@@ -144,6 +148,7 @@ impl Service {
             schemas: Arc::default(),
             gaps: Gaps::default(),
             expiry: Arc::default(),
+            ranges: Arc::default(),
             agenda: Arc::default(),
             tasks: TaskCounters::default(),
             coordination: Coordination::default(),

@@ -47,7 +47,13 @@ fn a_wait_ends_at_its_timeout_and_a_client_that_left_takes_nothing() {
     );
     assert_eq!((status, body.trim()), (200, r#"{"value":null}"#));
 
+    let shows_blocked = |count: u32| {
+        let info = node.client().run("INFO clients").text();
+        info.contains(&format!("blocked_clients:{count}\r\n"))
+    };
+    assert!(shows_blocked(0));
     let leaving = waiter(node, "TAKE k 0");
+    tests::eventually("a blocked client", || shows_blocked(1).then_some(()));
     await_waiters(&cluster, 1);
     drop(leaving);
     await_waiters(&cluster, 0);

@@ -13,6 +13,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use info::{InfoNeeds, info_needs};
 pub use table::TABLE;
 
 use super::catalog::{GuestCommand, Target};

@@ -132,3 +132,51 @@ pub struct GuestCounters {
     /// Keys that this node keeps, where known.
     pub keys: Option<u64>,
 }
+
+/// Figures of INFO that are gathered before it runs, because some of them take a wait.
+#[derive(Clone, Debug, Default)]
+pub struct Details {
+    /// Commands that wait for their tag to change.
+    pub blocked_clients: u64,
+    /// Whether the node's disk refuses writes.
+    pub has_disk_failed: bool,
+    /// How each service is replicated.
+    pub copies: Vec<ServiceCopies>,
+    /// The keys of the whole cluster. Without them, INFO shows [`GuestCounters::keys`].
+    pub keyspace: Option<KeyspaceDetails>,
+}
+
+/// How one service is replicated.
+#[derive(Clone, Debug)]
+pub struct ServiceCopies {
+    /// Name of the service.
+    pub name: String,
+    /// Whether it is strong or causal.
+    pub is_strong: bool,
+    /// Replicas that each key should have.
+    pub n: u32,
+    /// The fewest nodes that are up and hold a replica of any one range.
+    pub min_nodes: usize,
+}
+
+/// The keys of the whole cluster.
+#[derive(Clone, Debug, Default)]
+pub struct KeyspaceDetails {
+    /// By service.
+    pub services: Vec<ServiceKeys>,
+    /// Keys with a deadline.
+    pub expires: u64,
+    /// The mean time that those have left.
+    pub avg_ttl_ms: u64,
+}
+
+/// The keys of one service.
+#[derive(Clone, Debug)]
+pub struct ServiceKeys {
+    /// Name of the service.
+    pub name: String,
+    /// Its keys, each counted once.
+    pub keys: u64,
+    /// Ranges that are counted only in part, or not at all.
+    pub uncounted_ranges: u64,
+}

@@ -4,6 +4,7 @@
 
 use super::Protocol;
 use super::catalog::Target;
+use super::facts::Details;
 
 /// One connection, as [`super::builtin::dispatch`] needs it.
 #[derive(Clone, Debug)]
@@ -17,6 +18,7 @@ pub struct Session {
     /// What comes until EXEC or DISCARD belongs to a transaction.
     pub follows_multi: bool,
     pub(super) replies: Replies,
+    pub(super) info_details: Option<Box<Details>>,
 }
 
 /// What CLIENT LIST shows of one connection.
@@ -79,12 +81,18 @@ impl Session {
             replicas: 0,
             follows_multi: false,
             replies: Replies::All,
+            info_details: None,
         }
     }
 
     /// What it speaks now.
     pub fn protocol(&self) -> Protocol {
         self.client.protocol
+    }
+
+    /// Supplies what the next `INFO` shows besides the [`Facts`](super::facts::Facts).
+    pub fn set_info_details(&mut self, details: Details) {
+        self.info_details = Some(Box::new(details));
     }
 
     /// Whether the reply to the command just dispatched goes out. Call it once for each command, right after

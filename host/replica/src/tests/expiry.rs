@@ -12,7 +12,7 @@ use crate::{ExpirySchedule, Replica, Update};
 
 const DEADLINE_MS: u64 = NOW_MS + 100;
 
-fn write_until(replica: &mut Replica, nth: u16, deadline_ms: u64) {
+pub(super) fn write_until(replica: &mut Replica, nth: u16, deadline_ms: u64) {
     let content = Content {
         schema: FIRST_SCHEMA,
         value: Some(b"brief"),

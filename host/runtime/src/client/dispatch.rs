@@ -16,6 +16,7 @@ use vnode_protocol::resp::session::ClientInfo;
 use vnode_ring::Role;
 
 use crate::client::connection::Pending;
+use crate::client::info_details::is_info;
 use crate::client::transaction::Taken;
 use crate::client::{Found, Parsed, Place, Task, Time, node_commands, shows_clients};
 use crate::registry::command_table::CommandTable;
@@ -71,6 +72,11 @@ impl Task {
                 self.wait_until(|connection| !connection.is_full(&self.runtime))
                     .await;
                 // Time that the client itself took is not taken from its commands.
+                time = Time::now(&self.runtime);
+            }
+            if is_info(codec::Words::new(ranges, buffer)) {
+                // Boxed, or the task of every connection would have to be as large.
+                Box::pin(self.prepare_info(codec::Words::new(ranges, buffer))).await;
                 time = Time::now(&self.runtime);
             }
             if self.connection.state.borrow().dead {

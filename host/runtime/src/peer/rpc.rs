@@ -11,6 +11,7 @@ use vnode_ring::{NodeName, PartitionId, Release};
 
 use self::messages::{UndoRpc, Verify};
 use crate::Runtime;
+use crate::keyspace::Query;
 use crate::peer::health::PeerReport;
 use crate::peer::rpc::messages::{ComponentRpc, Receive};
 use crate::pubsub::Notice;
@@ -68,6 +69,8 @@ pub enum Rpc {
     Handover(NodeName, handover::Stage),
     /// To pass these on to its subscribers and waiting commands.
     Notices(Vec<Notice>),
+    /// How many keys these replicas have.
+    KeyCounts(Vec<Query>),
 }
 
 /// Asks another node for something that it knows. `None` when it does not answer soon, or does not understand.

@@ -11,7 +11,7 @@ use vnode_rollout::{adopt, driver, schemas, services};
 use vnode_runtime::replication::state::persist;
 use vnode_runtime::replication::{anti_entropy, handover, lineage, tombstone_gc};
 use vnode_runtime::scheduler::{idle, restart};
-use vnode_runtime::{expiry, pubsub, strong, tasks};
+use vnode_runtime::{expiry, keyspace, pubsub, strong, tasks};
 
 use super::Shared;
 use crate::health::gossip;
@@ -38,6 +38,7 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("range handover", runtime, handover::resume);
     supervisor.spawn("tombstone GC", runtime, tombstone_gc::reap);
     supervisor.spawn("row expiry", runtime, expiry::sweep);
+    supervisor.spawn("key counts", runtime, keyspace::local::scan);
     supervisor.spawn("timers and messages", runtime, tasks::dispatch);
     supervisor.spawn("publication relay", runtime, pubsub::relay::run);
     supervisor.spawn("vnode restart", runtime, restart::restart_failed);

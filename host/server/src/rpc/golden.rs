@@ -38,4 +38,5 @@ fn responses() {
     check::<BTreeMap<String, Compared>>("compared");
     check::<Vec<status::TransferStatus>>("transfers");
     check::<Vec<vnodes::VnodeStatus>>("vnodes");
+    check::<vnode_runtime::keyspace::Answer>("key-counts");
 }

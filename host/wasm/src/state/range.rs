@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
-use vnode_replica::cursor;
+use vnode_replica::{RangeOperation, cursor};
 use vnode_ring::Life;
 use vnode_store::{Page, RowKey, Scan};
 
@@ -101,6 +101,21 @@ impl VnodeState {
         limit: usize,
         values: bool,
     ) -> Result<(Rows, Option<KeyRange>), Refusal> {
+        let mut examined = 0;
+        let (rows, rest) = self.range_page(range, limit, values, &mut examined)?;
+        self.replica
+            .count_range(RangeOperation::Read, rows.len(), examined);
+        Ok((rows, rest))
+    }
+
+    /// The same without the metrics. Adds the stored rows that it looks at to `examined`.
+    fn range_page(
+        &mut self,
+        range: &KeyRange,
+        limit: usize,
+        values: bool,
+        examined: &mut usize,
+    ) -> Result<(Rows, Option<KeyRange>), Refusal> {
         if range.start >= range.end {
             return Ok((Vec::new(), None));
         }
@@ -108,7 +123,7 @@ impl VnodeState {
         if limit == 0 {
             return Ok((Vec::new(), Some(range.clone())));
         }
-        let (stored, reached) = self.stored_rows(range, limit)?;
+        let (stored, reached) = self.stored_rows(range, limit, examined)?;
         let (window, mut rest) = match reached.map(|key| range.split_after(&key)) {
             Some((window, rest)) => (window, Some(rest)),
             None => (range.clone(), None),
@@ -152,10 +167,13 @@ impl VnodeState {
         limit: usize,
     ) -> Result<(usize, Option<KeyRange>), Refusal> {
         self.check_sizes(b"", None)?;
-        let (rows, rest) = self.read_range(range, limit, false)?;
+        let mut examined = 0;
+        let (rows, rest) = self.range_page(range, limit, false, &mut examined)?;
         for (key, _) in &rows {
             self.put(key, None, super::Lifetime::Unlimited)?;
         }
+        self.replica
+            .count_range(RangeOperation::Delete, rows.len(), examined);
         Ok((rows.len(), rest))
     }
 
@@ -165,9 +183,10 @@ impl VnodeState {
         &mut self,
         range: &KeyRange,
         limit: usize,
+        examined: &mut usize,
     ) -> Result<(Rows, Option<Vec<u8>>), Refusal> {
         let (mut rows, mut reached) = (Rows::new(), None);
-        let (mut examined, mut live, mut bytes) = (0, 0, 0);
+        let (mut live, mut bytes) = (0, 0);
         let (values, now_ms) = (&self.values, self.scope.now_ms);
         let mut visit = |row: RowKey<'_>, object: &[u8]| {
             if !(&*range.start..&*range.end).contains(&row.key) {
@@ -180,8 +199,8 @@ impl VnodeState {
                 bytes += row.key.len() + object.len();
                 rows.push((row.key.to_vec(), object.to_vec()));
             }
-            examined += 1;
-            if live < limit && examined < PAGE_ROWS_MAX && bytes <= PAGE_BYTES_MAX {
+            *examined += 1;
+            if live < limit && *examined < PAGE_ROWS_MAX && bytes <= PAGE_BYTES_MAX {
                 return ControlFlow::Continue(());
             }
             reached = Some(row.key.to_vec());

@@ -1,39 +1,63 @@
 //! INFO and CLUSTER INFO.
 
 use super::{After, Call};
-use crate::resp::facts::{CommandCounters, Counters, Facts};
+use crate::resp::codec::Words;
+use crate::resp::facts::{CommandCounters, Counters, Details, Facts, KeyspaceDetails, ServiceKeys};
 
 /// Version of Redis whose commands and replies this module follows; clients decide by it what they may send.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
-type Section = fn(&mut String, &Facts<'_>, &Counters);
+type Section = fn(&mut String, &Facts<'_>, &Counters, &Details);
 
 const SECTIONS: &[(&str, Section)] = &[
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
+    ("Persistence", persistence),
     ("Stats", stats),
+    ("Replication", replication),
     ("Commandstats", commandstats),
     ("Cluster", cluster_section),
     ("Guests", guests),
     ("Keyspace", keyspace),
 ];
 
+/// Which of the costlier [`Details`] an INFO request shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InfoNeeds {
+    /// [`Details::keyspace`].
+    pub keyspace: bool,
+    /// [`Details::copies`].
+    pub replication: bool,
+}
+
+/// What has to be gathered for this INFO request.
+pub fn info_needs(words: Words<'_>) -> InfoNeeds {
+    InfoNeeds {
+        keyspace: shows(words, "Keyspace"),
+        replication: shows(words, "Replication"),
+    }
+}
+
+/// Whether an INFO request asks for the section with this name.
+fn shows(words: Words<'_>, name: &str) -> bool {
+    let asked = words.skip(1);
+    // As in Redis, a plain INFO leaves out what grows with the number of commands.
+    let by_default = name != "Commandstats";
+    if asked.is_empty() {
+        return by_default;
+    }
+    asked.iter().any(|word| {
+        let is = |text: &str| word.eq_ignore_ascii_case(text.as_bytes());
+        let guest = name == "Guests" && is("guest");
+        guest || is(name) || is("all") || is("everything") || (by_default && is("default"))
+    })
+}
+
 pub(super) fn info(call: &mut Call<'_>) -> After {
-    let asked = call.words.skip(1);
-    let wanted = |name: &str| {
-        // As in Redis, a plain INFO leaves out what grows with the number of commands.
-        let by_default = name != "Commandstats";
-        if asked.is_empty() {
-            return by_default;
-        }
-        asked.iter().any(|word| {
-            let is = |text: &str| word.eq_ignore_ascii_case(text.as_bytes());
-            let guest = name == "Guests" && is("guest");
-            guest || is(name) || is("all") || is("everything") || (by_default && is("default"))
-        })
-    };
-    let sections: Vec<_> = SECTIONS.iter().filter(|(name, _)| wanted(name)).collect();
+    let details = call.session.info_details.take().unwrap_or_default();
+    let sections = SECTIONS.iter().filter(|(name, _)| shows(call.words, name));
+    let sections: Vec<_> = sections.collect();
     let mut text = String::new();
     if !sections.is_empty() {
         let counters = (call.facts.counters)();
@@ -42,7 +66,7 @@ pub(super) fn info(call: &mut Call<'_>) -> After {
                 text.push_str("\r\n");
             }
             line(&mut text, format_args!("# {name}"));
-            section(&mut text, call.facts, &counters);
+            section(&mut text, call.facts, &counters, &details);
         }
     }
     call.text(&text)
@@ -58,7 +82,7 @@ fn line(text: &mut String, content: std::fmt::Arguments<'_>) {
     text.push_str("\r\n");
 }
 
-fn server(text: &mut String, facts: &Facts<'_>, _: &Counters) {
+fn server(text: &mut String, facts: &Facts<'_>, _: &Counters, _: &Details) {
     line(text, format_args!("redis_version:{REDIS_VERSION}"));
     line(text, format_args!("redis_mode:standalone"));
     line(text, format_args!("vnode_host_version:{}", facts.version));
@@ -79,13 +103,16 @@ fn server(text: &mut String, facts: &Facts<'_>, _: &Counters) {
     );
 }
 
-fn clients(text: &mut String, _: &Facts<'_>, counters: &Counters) {
+fn clients(text: &mut String, _: &Facts<'_>, counters: &Counters, details: &Details) {
     line(text, format_args!("connected_clients:{}", counters.clients));
-    line(text, format_args!("blocked_clients:0"));
+    line(
+        text,
+        format_args!("blocked_clients:{}", details.blocked_clients),
+    );
     line(text, format_args!("maxclients:{}", counters.clients_max));
 }
 
-fn memory(text: &mut String, facts: &Facts<'_>, counters: &Counters) {
+fn memory(text: &mut String, facts: &Facts<'_>, counters: &Counters, _: &Details) {
     let (used, peak) = (counters.memory_bytes, counters.memory_peak_bytes);
     line(text, format_args!("used_memory:{used}"));
     line(text, format_args!("used_memory_human:{}", human(used)));
@@ -113,7 +140,62 @@ fn human(bytes: u64) -> String {
     }
 }
 
-fn stats(text: &mut String, _: &Facts<'_>, counters: &Counters) {
+/// The journal stands for Redis's append-only file. Nothing is ever saved or rewritten on request.
+fn persistence(text: &mut String, facts: &Facts<'_>, _: &Counters, details: &Details) {
+    let settings = (facts.settings)();
+    let setting = |name: &str| {
+        let found = settings.iter().find(|(known, _)| known == name);
+        found.map_or("", |(_, value)| value.as_str())
+    };
+    let is_on_disk = setting("storage") == "disk";
+    let status = if details.has_disk_failed { "err" } else { "ok" };
+    let rows = [
+        // A node that is loading answers LOADING instead.
+        ("loading", "0"),
+        ("async_loading", "0"),
+        ("rdb_bgsave_in_progress", "0"),
+        ("rdb_last_bgsave_status", "ok"),
+        ("aof_enabled", if is_on_disk { "1" } else { "0" }),
+        ("aof_rewrite_in_progress", "0"),
+        ("aof_rewrite_scheduled", "0"),
+        ("aof_last_bgrewrite_status", "ok"),
+        ("aof_last_write_status", status),
+        ("storage", setting("storage")),
+    ];
+    for (name, value) in rows {
+        line(text, format_args!("{name}:{value}"));
+    }
+    if is_on_disk {
+        line(text, format_args!("storage_sync:{}", setting("sync")));
+    }
+}
+
+/// Every node takes writes and none is a replica in Redis's sense, which a client could follow.
+fn replication(text: &mut String, _: &Facts<'_>, _: &Counters, details: &Details) {
+    for fixed in [
+        "role:master",
+        "connected_slaves:0",
+        "master_failover_state:no-failover",
+        "master_repl_offset:0",
+        "repl_backlog_active:0",
+    ] {
+        line(text, format_args!("{fixed}"));
+    }
+    for service in &details.copies {
+        let (name, n, min_nodes) = (&service.name, service.n, service.min_nodes);
+        let mode = if service.is_strong {
+            "strong"
+        } else {
+            "causal"
+        };
+        line(
+            text,
+            format_args!("replication_{name}:consistency={mode},n={n},min_nodes={min_nodes}"),
+        );
+    }
+}
+
+fn stats(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Details) {
     let rows = [
         ("total_connections_received", counters.connections_total),
         ("total_commands_processed", counters.commands_total),
@@ -128,7 +210,7 @@ fn stats(text: &mut String, _: &Facts<'_>, counters: &Counters) {
     }
 }
 
-fn commandstats(text: &mut String, _: &Facts<'_>, counters: &Counters) {
+fn commandstats(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Details) {
     for CommandCounters {
         name,
         calls,
@@ -151,7 +233,7 @@ fn commandstats(text: &mut String, _: &Facts<'_>, counters: &Counters) {
     }
 }
 
-fn cluster_section(text: &mut String, _: &Facts<'_>, counters: &Counters) {
+fn cluster_section(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Details) {
     let cluster = &counters.cluster;
     line(text, format_args!("cluster_enabled:0"));
     line(
@@ -179,7 +261,7 @@ fn cluster_section(text: &mut String, _: &Facts<'_>, counters: &Counters) {
     );
 }
 
-fn guests(text: &mut String, _: &Facts<'_>, counters: &Counters) {
+fn guests(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Details) {
     let sum = |count: fn(&_) -> u64| counters.guests.iter().map(count).sum::<u64>();
     line(text, format_args!("guests:{}", counters.guests.len()));
     line(
@@ -207,18 +289,42 @@ fn guests(text: &mut String, _: &Facts<'_>, counters: &Counters) {
 }
 
 /// The sum as Redis' only database, for tools that look there, and each service by itself.
-fn keyspace(text: &mut String, _: &Facts<'_>, counters: &Counters) {
-    let known = || {
-        counters
-            .guests
-            .iter()
-            .filter_map(|guest| Some((&guest.name, guest.keys?)))
-    };
-    let sum: u64 = known().map(|(_, keys)| keys).sum();
+fn keyspace(text: &mut String, _: &Facts<'_>, counters: &Counters, details: &Details) {
+    let local = local_keyspace(counters);
+    let KeyspaceDetails {
+        services,
+        expires,
+        avg_ttl_ms,
+    } = details.keyspace.as_ref().unwrap_or(&local);
+    let keys = services.iter().map(|service| service.keys);
+    let sum = keys.fold(0, u64::saturating_add);
     if sum > 0 {
-        line(text, format_args!("db0:keys={sum},expires=0,avg_ttl=0"));
+        line(
+            text,
+            format_args!("db0:keys={sum},expires={expires},avg_ttl={avg_ttl_ms}"),
+        );
     }
-    for (name, keys) in known() {
-        line(text, format_args!("service_{name}:keys={keys}"));
+    for service in services {
+        let (name, keys) = (&service.name, service.keys);
+        let uncounted = match service.uncounted_ranges {
+            0 => String::new(),
+            ranges => format!(",uncounted_ranges={ranges}"),
+        };
+        line(text, format_args!("service_{name}:keys={keys}{uncounted}"));
+    }
+}
+
+/// What the counters say of the keys, for a caller that has gathered no details.
+fn local_keyspace(counters: &Counters) -> KeyspaceDetails {
+    let services = counters.guests.iter().filter_map(|guest| {
+        Some(ServiceKeys {
+            keys: guest.keys?,
+            name: guest.name.clone(),
+            uncounted_ranges: 0,
+        })
+    });
+    KeyspaceDetails {
+        services: services.collect(),
+        ..KeyspaceDetails::default()
     }
 }

@@ -1,0 +1,217 @@
+//! Counts the keys of a range and their deadlines, for as long as somebody reads the count.
+//!
+//! A [`KeyCounter`] is filled by an incremental scan, and every commit updates the part that was
+//! scanned. That costs a read for each write, so a counter that nobody reads is dropped.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use vnode_ring::{Life, ObjectRef, PartitionId, RingSize};
+use vnode_store::{Batch, Page, RowKey, Scan, Store, StoreError};
+
+use crate::{Replica, cursor, internal};
+
+/// The limits of one step of the scan.
+const STEP_ROWS: usize = 1024;
+const STEP_BYTES: usize = 1024 * 1024;
+/// A counter is dropped after this many more writes without a read than its range had rows. By
+/// then its updates have cost more than a new scan.
+const UNREAD_WRITES_MAX: u64 = 65_536;
+
+/// The keys of one or more ranges. Field order is wire format.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyCount {
+    /// Keys with a value, including expired ones that have not been freed yet.
+    pub keys: u64,
+    /// Those of them that have a deadline.
+    pub expiring: u64,
+    /// The sum of these deadlines, in milliseconds since 1970.
+    pub deadline_sum_ms: u128,
+    /// Ranges whose keys are included only in part, or not at all.
+    pub uncounted_ranges: u64,
+}
+
+impl KeyCount {
+    /// A range of which nothing is known.
+    pub const UNKNOWN: KeyCount = KeyCount {
+        keys: 0,
+        expiring: 0,
+        deadline_sum_ms: 0,
+        uncounted_ranges: 1,
+    };
+
+    /// Adds the keys of other ranges.
+    pub fn add(&mut self, other: KeyCount) {
+        self.keys = self.keys.saturating_add(other.keys);
+        self.expiring = self.expiring.saturating_add(other.expiring);
+        self.deadline_sum_ms = self.deadline_sum_ms.saturating_add(other.deadline_sum_ms);
+        self.uncounted_ranges = self.uncounted_ranges.saturating_add(other.uncounted_ranges);
+    }
+
+    /// The mean time that the keys with a deadline have left; 0 without any.
+    pub fn mean_ttl_ms(&self, now_ms: u64) -> u64 {
+        let mean = self.deadline_sum_ms.checked_div(self.expiring.into());
+        let mean = mean.and_then(|mean| u64::try_from(mean).ok());
+        mean.unwrap_or(0).saturating_sub(now_ms)
+    }
+
+    fn subtract(&mut self, other: KeyCount) {
+        self.keys = self.keys.saturating_sub(other.keys);
+        self.expiring = self.expiring.saturating_sub(other.expiring);
+        self.deadline_sum_ms = self.deadline_sum_ms.saturating_sub(other.deadline_sum_ms);
+    }
+
+    /// What one row adds. An unreadable object adds nothing.
+    fn of_row(key: &[u8], object: &[u8]) -> KeyCount {
+        let object = ObjectRef::parse(object).ok();
+        let Some(object) = object.filter(|object| internal::counts(key, object)) else {
+            return KeyCount::default();
+        };
+        let deadline_ms = match object.life(0, true) {
+            Life::Until(deadline_ms) => deadline_ms,
+            Life::Absent | Life::Expired => None,
+        };
+        KeyCount {
+            keys: 1,
+            expiring: deadline_ms.is_some().into(),
+            deadline_sum_ms: deadline_ms.unwrap_or(0).into(),
+            uncounted_ranges: 0,
+        }
+    }
+}
+
+/// The running count of one range in one replica, which any thread can read.
+///
+/// Keep only a weak reference: the replica drops a counter that it no longer updates.
+#[derive(Default)]
+pub struct KeyCounter(Mutex<Tally>);
+
+#[derive(Clone, Default)]
+struct Tally {
+    count: KeyCount,
+    /// Rows of any kind that were scanned.
+    rows: u64,
+    /// The cursor of the last row scanned; empty before the first.
+    reached: Vec<u8>,
+    is_complete: bool,
+    /// The number of keys at the last step of the scan, if the replica knew it.
+    known_keys: Option<u64>,
+    /// Writes until the counter is dropped.
+    writes_left: u64,
+}
+
+impl KeyCounter {
+    /// The count as of the last commit. Reading it keeps the counter alive.
+    pub fn read(&self) -> KeyCount {
+        let mut tally = self.0.lock();
+        tally.renew();
+        match tally.is_complete {
+            true => tally.count,
+            false => KeyCount {
+                keys: tally.known_keys.unwrap_or(tally.count.keys),
+                uncounted_ranges: 1,
+                ..tally.count
+            },
+        }
+    }
+}
+
+impl Tally {
+    fn renew(&mut self) {
+        self.writes_left = UNREAD_WRITES_MAX + self.rows;
+    }
+
+    fn has_scanned(&self, row: RowKey<'_>) -> bool {
+        self.is_complete || Some(row) <= cursor::decode(&self.reached)
+    }
+
+    fn insert(&mut self, key: &[u8], object: &[u8]) {
+        self.rows += 1;
+        self.count.add(KeyCount::of_row(key, object));
+    }
+
+    fn remove(&mut self, key: &[u8], object: &[u8]) {
+        self.rows = self.rows.saturating_sub(1);
+        self.count.subtract(KeyCount::of_row(key, object));
+    }
+
+    fn step(&mut self, store: &mut dyn Store, (first, last): (u64, u64)) -> Result<(), StoreError> {
+        let from = self.reached.clone();
+        let scan = Scan {
+            from: cursor::resume(&from, first),
+            to_hash: last,
+            max_rows: STEP_ROWS,
+            max_bytes: STEP_BYTES,
+        };
+        let page = store.scan(&scan, &mut |row, object| {
+            self.insert(row.key, object);
+            self.reached = cursor::encode(row.hash, row.key);
+            ControlFlow::Continue(())
+        })?;
+        self.is_complete = page == Page::Last;
+        Ok(())
+    }
+}
+
+/// A replica's counters, by range.
+#[derive(Default)]
+pub(crate) struct KeyCounters(BTreeMap<PartitionId, Arc<KeyCounter>>);
+
+impl KeyCounters {
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// Updates the counters for a batch that is about to be applied to `store`.
+    pub(crate) fn update(
+        &mut self,
+        ring_size: RingSize,
+        batch: &Batch,
+        store: &mut dyn Store,
+    ) -> Result<(), StoreError> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        for change in batch.changes() {
+            let (row, range) = (change.row, ring_size.range_of(change.row.hash));
+            let Some(counter) = self.0.get(&range) else {
+                continue;
+            };
+            let old = store.get(row)?;
+            let mut tally = counter.0.lock();
+            if tally.has_scanned(row) {
+                if let Some(old) = old {
+                    tally.remove(row.key, old);
+                }
+                if let Some(new) = change.object {
+                    tally.insert(row.key, new);
+                }
+            }
+            tally.writes_left = tally.writes_left.saturating_sub(1);
+            if tally.writes_left == 0 {
+                drop(tally);
+                self.0.remove(&range);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Replica {
+    /// The counter of a range, which is made on first use. Each call takes its scan a step further.
+    pub fn count_keys(&mut self, range: PartitionId) -> Result<Arc<KeyCounter>, StoreError> {
+        let counter = Arc::clone(self.key_counters.0.entry(range).or_default());
+        // The step works on a copy, so that readers do not wait for the disk.
+        let mut tally = counter.0.lock().clone();
+        if !tally.is_complete {
+            tally.known_keys = self.live_rows(range);
+            tally.step(self.store.as_mut(), self.ring_size.hash_range(range))?;
+        }
+        tally.renew();
+        *counter.0.lock() = tally;
+        Ok(counter)
+    }
+}

@@ -1,0 +1,173 @@
+//! Counts the keys of the whole cluster for `INFO`, each once.
+//!
+//! The node that is asked picks one replica of each range from its own view, and asks the next one
+//! where that fails. [`local`] answers from counters that the replicas keep up to date.
+
+pub mod local;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use vnode::service::Service;
+use vnode_replica::KeyCount;
+use vnode_ring::{Holder, PartitionId, View};
+
+use crate::peer::rpc::{self, Rpc};
+use crate::replication::replicas;
+use crate::{Runtime, join_all};
+
+/// The time for another node's answer. It exceeds that node's wait for its scans.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+/// Replicas of a range that are asked, one after the other, before it is reported as uncounted.
+const ATTEMPTS_MAX: usize = 3;
+
+/// The count of each service, by name.
+pub(crate) type Counts = Vec<(String, KeyCount)>;
+
+/// A node's part in counting keys.
+#[derive(Default)]
+pub struct Keyspace {
+    counters: local::Counters,
+    /// The last count and when it began. It is locked while one runs.
+    last: Mutex<Option<(Instant, Counts)>>,
+}
+
+/// Asks for the keys of some replicas of a service. Field order is wire format.
+#[derive(Serialize, Deserialize)]
+pub struct Query {
+    /// The storage name of the service.
+    service: String,
+    /// The partition and the range of each replica.
+    replicas: Vec<(PartitionId, PartitionId)>,
+}
+
+/// A count for each replica of the queries, in order. `None` where the node has no complete one.
+pub type Answer = Vec<Option<KeyCount>>;
+
+/// A range that has not been counted yet.
+struct Pending {
+    /// The position of its service in the [`Counts`].
+    service: usize,
+    range: PartitionId,
+    /// The replicas that are left to ask.
+    candidates: std::vec::IntoIter<Holder>,
+}
+
+/// The keys of all services at some time after this call began. Concurrent callers share a count.
+pub(crate) async fn count(runtime: &Runtime) -> Counts {
+    let asked = Instant::now();
+    let mut last = runtime.keyspace.last.lock().await;
+    if let Some((_, counts)) = last.as_ref().filter(|(begun, _)| *begun > asked) {
+        return counts.clone();
+    }
+    let begun = Instant::now();
+    let counts = count_now(runtime).await;
+    *last = Some((begun, counts.clone()));
+    counts
+}
+
+/// The services that clients can call.
+pub(crate) fn served<'a>(runtime: &'a Runtime, view: &View) -> Vec<&'a Arc<Service>> {
+    let is_served = |service: &&Arc<Service>| !view.map().services().is_removed(service.name());
+    runtime.services().filter(is_served).collect()
+}
+
+/// The replicas of a range that are up, fallbacks left out. The first one runs its commands.
+pub(crate) fn copies(view: &View, service: &Service, range: PartitionId) -> Vec<Holder> {
+    let is_up = |holder: &Holder| {
+        let node = view.nodes().get(usize::from(holder.node));
+        node.is_some_and(|node| view.is_up(node))
+    };
+    let mut holders = replicas::holders(view, service, range);
+    holders.retain(|holder| holder.is_primary() && is_up(holder));
+    holders
+}
+
+async fn count_now(runtime: &Runtime) -> Counts {
+    let view = runtime.view();
+    let services = served(runtime, &view);
+    let mut pending = Vec::new();
+    for (position, service) in services.iter().enumerate() {
+        pending.extend(view.ring().size().partitions().map(|range| {
+            let mut copies = copies(&view, service, range);
+            if !service.is_strong() {
+                // A replica whose disk is full misses writes.
+                let leader = runtime.peer_health.leader(&view, range, service.n());
+                copies.sort_by_key(|copy| Some(*copy) != leader);
+            }
+            Pending {
+                service: position,
+                range,
+                candidates: copies.into_iter(),
+            }
+        }));
+    }
+
+    let empty = |service: &&Arc<Service>| (service.name().to_owned(), KeyCount::default());
+    let mut counts: Counts = services.iter().map(empty).collect();
+    let mut add = |range: &Pending, count| {
+        if let Some((_, sum)) = counts.get_mut(range.service) {
+            sum.add(count);
+        }
+    };
+    let mut failed = BTreeSet::new();
+    for _ in 0..ATTEMPTS_MAX {
+        let mut by_node = BTreeMap::<u16, Vec<_>>::new();
+        for mut range in pending.drain(..) {
+            match range.candidates.find(|copy| !failed.contains(&copy.node)) {
+                Some(copy) => by_node
+                    .entry(copy.node)
+                    .or_default()
+                    .push((copy.partition, range)),
+                None => add(&range, KeyCount::UNKNOWN),
+            }
+        }
+        let requests = by_node.iter();
+        let requests =
+            requests.map(|(node, of)| ask(runtime, &view, *node, queries(&services, of)));
+        let answers = join_all(requests.collect()).await;
+        for ((node, ranges), answer) in by_node.into_iter().zip(answers) {
+            if answer.is_none() {
+                failed.insert(node);
+            }
+            let mut answer = answer.into_iter().flatten();
+            for (_, range) in ranges {
+                match answer.next().flatten() {
+                    Some(count) => add(&range, count),
+                    None => pending.push(range),
+                }
+            }
+        }
+    }
+    for range in &pending {
+        add(range, KeyCount::UNKNOWN);
+    }
+    counts
+}
+
+/// The queries for these ranges in these partitions, in the same order.
+fn queries(services: &[&Arc<Service>], ranges: &[(PartitionId, Pending)]) -> Vec<Query> {
+    let runs = ranges.chunk_by(|(_, one), (_, next)| one.service == next.service);
+    let query = |run: &[(PartitionId, Pending)]| {
+        Some(Query {
+            service: services.get(run.first()?.1.service)?.storage_name().into(),
+            replicas: run.iter().map(|(at, one)| (*at, one.range)).collect(),
+        })
+    };
+    runs.filter_map(query).collect()
+}
+
+/// `None` if the node does not answer in time, or runs a release without this RPC.
+async fn ask(runtime: &Runtime, view: &View, node: u16, queries: Vec<Query>) -> Option<Answer> {
+    let node = view.nodes().get(usize::from(node))?;
+    if node == view.me() {
+        return Some(local::answer(runtime, &queries).await);
+    }
+    let request = Rpc::KeyCounts(queries);
+    let answer = rpc::call_optional_within(runtime, node, &request, ANSWER_WITHIN).await;
+    answer.ok().flatten()
+}

@@ -1,0 +1,160 @@
+//! Reads the key counters of this node's replicas, and runs the scans that fill them.
+//!
+//! Nothing is counted before somebody asks. Scans run off the executors, one step at a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use vnode::service::Service;
+use vnode_replica::{KeyCount, KeyCounter, position};
+use vnode_ring::PartitionId;
+
+use super::{Answer, Query};
+use crate::Runtime;
+use crate::blocking::run_blocking;
+
+/// How long an answer waits for the scans that it has started. They run without pauses meanwhile.
+const SCAN_WAIT: Duration = Duration::from_millis(300);
+/// After that, the pause after a step as a multiple of its duration: a fifth of a core at most.
+const PAUSE_FACTOR: u32 = 4;
+/// The pause after a round in which every vnode was busy.
+const RETRY_AFTER: Duration = Duration::from_millis(1);
+/// After so many such rounds in a row, the scans wait for the next request.
+const IDLE_ROUNDS_MAX: u32 = 1000;
+
+/// The cell of a vnode, and one of its ranges.
+type Place = (usize, PartitionId);
+
+/// The counters that this node's replicas have handed out.
+#[derive(Default)]
+pub(super) struct Counters {
+    known: Mutex<BTreeMap<Place, Weak<KeyCounter>>>,
+    /// Those that were asked for and are not complete.
+    wanted: watch::Sender<BTreeSet<Place>>,
+}
+
+/// Answers the queries of this or another node.
+pub async fn answer(runtime: &Runtime, queries: &[Query]) -> Answer {
+    let (answer, missing) = read_all(runtime, queries);
+    if missing.is_empty() {
+        return answer;
+    }
+    let wanted = &runtime.keyspace.counters.wanted;
+    let starts_scans = wanted.send_if_modified(|wanted| {
+        let before = wanted.len();
+        wanted.extend(missing);
+        wanted.len() > before
+    });
+    if !starts_scans {
+        return answer;
+    }
+    drop(timeout(SCAN_WAIT, wanted.subscribe().wait_for(BTreeSet::is_empty)).await);
+    read_all(runtime, queries).0
+}
+
+/// The counts as they are now, and the places that need a scan.
+fn read_all(runtime: &Runtime, queries: &[Query]) -> (Answer, Vec<Place>) {
+    let (mut answer, mut missing) = (Answer::new(), Vec::new());
+    for query in queries {
+        let mut services = runtime.services();
+        let service = services.find(|service| service.storage_name() == query.service);
+        for (partition, range) in &query.replicas {
+            let read = service.and_then(|service| read(runtime, service, *partition, *range));
+            answer.push(read.map(|(_, count)| count));
+            let incomplete = read.filter(|(_, count)| count.uncounted_ranges > 0);
+            missing.extend(incomplete.map(|(place, _)| place));
+        }
+    }
+    (answer, missing)
+}
+
+/// `None` unless this node has a complete replica of `range` in `partition`.
+fn read(
+    runtime: &Runtime,
+    service: &Service,
+    partition: PartitionId,
+    range: PartitionId,
+) -> Option<(Place, KeyCount)> {
+    let size = runtime.ring_size();
+    let is_replica = size.contains(partition)
+        && size.contains(range)
+        && position(size, partition, range) < service.n();
+    if !is_replica || !service.is_strong() && service.gaps.contains(partition, range) {
+        return None;
+    }
+    let cells = runtime.scheduler.cells();
+    let number = runtime.scheduler.cell(service.index.into(), partition);
+    let is_vacant = cells.is_vacant(number);
+    let cell = cells.lock(number)?;
+    if !cell.is_owned() || cell.is_filling() {
+        return None;
+    }
+    let is_empty = is_vacant || !cell.may_have_rows();
+    drop(cell);
+    let place = (number, range);
+    let known = runtime.keyspace.counters.known.lock();
+    let count = match known.get(&place).and_then(Weak::upgrade) {
+        Some(counter) => counter.read(),
+        None if is_empty => KeyCount::default(),
+        None => KeyCount::UNKNOWN,
+    };
+    Some((place, count))
+}
+
+/// Scans the ranges that are asked for, in turns, for as long as the node runs.
+pub async fn scan(runtime: Arc<Runtime>) {
+    let counters = &runtime.keyspace.counters;
+    let mut wanted = counters.wanted.subscribe();
+    while wanted.wait_for(|wanted| !wanted.is_empty()).await.is_ok() {
+        counters
+            .known
+            .lock()
+            .retain(|_, counter| counter.strong_count() > 0);
+        let (begun, mut idle_rounds) = (Instant::now(), 0);
+        loop {
+            let places = wanted.borrow().clone();
+            if places.is_empty() || idle_rounds == IDLE_ROUNDS_MAX {
+                counters
+                    .wanted
+                    .send_modify(|wanted| wanted.retain(|one| !places.contains(one)));
+                break;
+            }
+            idle_rounds += 1;
+            for place in places {
+                let shared = Arc::clone(&runtime);
+                if let Ok(Some(took)) = run_blocking(move || step(&shared, place)).await {
+                    idle_rounds = 0;
+                    if begun.elapsed() > SCAN_WAIT {
+                        sleep(took * PAUSE_FACTOR).await;
+                    }
+                }
+            }
+            if idle_rounds > 0 {
+                sleep(RETRY_AFTER).await;
+            }
+        }
+    }
+}
+
+/// Takes one step of a scan and returns how long it took; `None` if the vnode is busy. Blocks.
+fn step(runtime: &Runtime, place: Place) -> Option<Duration> {
+    let (begun, (cell, range)) = (Instant::now(), place);
+    let counters = &runtime.keyspace.counters;
+    let cells = runtime.scheduler.cells();
+    let counter = cells.with_unreserved(cell, |vnode| vnode.count_keys(range))?;
+    runtime.scheduler.wake(cell);
+    if let Some(counter) = &counter {
+        counters.known.lock().insert(place, Arc::downgrade(counter));
+    }
+    // A scan that has failed is tried again with the next request.
+    if counter.is_none_or(|counter| counter.read().uncounted_ranges == 0) {
+        counters
+            .wanted
+            .send_if_modified(|wanted| wanted.remove(&place));
+    }
+    Some(begun.elapsed())
+}
