@@ -6,19 +6,21 @@ use super::templates::{BULK, KEYED, UNQUEUED};
 
 pub(super) type Words = Vec<Vec<u8>>;
 
-/// Two keys each for strings, hashes, lists, sets and sorted sets. No key is the tag of another,
-/// because watching it would also watch the other.
+/// Two keys each for strings, hashes, lists, sets and sorted sets.
+///
+/// Only the first of each pair is watched. Watching a key without a tag also covers its private
+/// rows, so the timer that frees old pages would decide whether EXEC runs.
 pub(super) const KEYS: [&[u8]; 10] = [
-    b"string",
+    b"{t}string",
     b"",
-    b"hash",
+    b"{t}hash",
     b"a}b",
-    b"list",
+    b"{t}list",
     b"{}x",
-    b"set",
+    b"{u}set",
     b"\xff\x00{\r\n",
+    b"{u}zset",
     b"zset",
-    b"{tag}z",
 ];
 
 /// The words that garble a command. None is a short time to live.
@@ -55,7 +57,7 @@ impl Generator {
     fn transaction(&mut self) -> Vec<Words> {
         let mut commands = Vec::new();
         if self.dice.percent(50) {
-            commands.push(self.expand("WATCH {$key} {$key}"));
+            commands.push(self.expand("WATCH {$watched} {$watched}"));
             commands.extend((0..self.dice.index(4)).map(|_| self.command(KEYED)));
         }
         if self.dice.percent(10) {
@@ -124,6 +126,7 @@ impl Generator {
         let number = self.dice.number();
         let text = match choices[self.dice.index(choices.len())] {
             "$key" => return KEYS[self.dice.index(KEYS.len())].to_vec(),
+            "$watched" => return KEYS[2 * self.dice.index(KEYS.len() / 2)].to_vec(),
             "$string" => return self.key(0),
             "$hash" => return self.key(1),
             "$list" => return self.key(2),
