@@ -228,16 +228,13 @@ impl Copier {
             steps.push(vec![self.target.once("DEL", key)]);
         }
         let chunks = self.limits.chunks(&page.words, kind.width()).into_iter();
-        let add = |chunk| {
-            self.target
-                .once(kind.write_command(), key)
-                .arg(chunk)
-                .take()
-        };
-        match kind {
+        let name = kind.write_command();
+        if *kind == Kind::List {
             // If a chunk were refused while the next one ran, its retry would be out of order.
-            Kind::List => steps.extend(chunks.map(add).map(|command| vec![command])),
-            _ => steps.push(chunks.map(add).collect()),
+            steps.extend(chunks.map(|chunk| vec![self.target.once(name, key).arg(chunk).take()]));
+        } else {
+            let add = |chunk| self.target.repeatable(name, key).arg(chunk).take();
+            steps.push(chunks.map(add).collect());
         }
         // Set earlier, it could expire the first pages and leave the others without a TTL.
         if let Some(time) = page.expires_at.filter(|_| page.is_last) {

@@ -13,8 +13,8 @@ const ELEMENT_BYTES_GUESS: usize = 16 << 10;
 /// Keeps one write well within a guest's time budget.
 const CHUNK_WORDS_MAX: usize = 500;
 const CHUNK_BYTES: usize = 256 << 10;
-/// `VNODE.WITH TIMEOUT ms ID token -- COMMAND key`
-const HEAD_WORDS: usize = 8;
+/// `VNODE.WITH ID token -- COMMAND key`
+const HEAD_WORDS: usize = 6;
 
 /// The types that can be copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -257,7 +257,9 @@ impl Source {
     }
 
     fn ask(&mut self, commands: &[Cmd]) -> Result<Vec<Value>, Failure> {
-        wire::pipeline(&mut self.connection, commands).map_err(|error| {
+        let sent = wire::send(&mut self.connection, commands);
+        let replies = sent.and_then(|()| wire::receive(&mut self.connection, commands.len()));
+        replies.map_err(|error| {
             Failure::new(format!("the source does not answer: {error}"))
                 .place(&self.name)
                 .next(RUN_AGAIN)

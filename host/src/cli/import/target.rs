@@ -14,6 +14,8 @@ use crate::cli::report::Failure;
 
 /// The commands in flight at once.
 const WINDOW: usize = 512;
+/// A node runs a connection's commands with tokens one at a time, so a window is spread over many.
+const CONNECTIONS: usize = 32;
 /// The import gives up after this many timeouts in which no command was answered.
 const PATIENCE_TIMEOUTS: u32 = 6;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -35,7 +37,7 @@ pub(super) struct Target {
     members: Vec<String>,
     /// The first is the one in use.
     addresses: Vec<SocketAddr>,
-    connection: Option<Connection>,
+    connections: Vec<Connection>,
     source_run_id: Option<String>,
     timeout: Duration,
     tokens: u64,
@@ -75,7 +77,7 @@ impl Target {
             service: args.service.clone(),
             members: members.iter().map(|member| member.name.clone()).collect(),
             addresses,
-            connection: None,
+            connections: Vec::new(),
             source_run_id: source.get("run_id").map(str::to_owned),
             timeout,
             tokens: 0,
@@ -94,7 +96,7 @@ impl Target {
             Failure::new(format!("cannot reach the RESP port of any node: {why}"))
                 .next("name it with --node HOST:PORT")
         })?;
-        target.connection = Some(connection);
+        target.connections.push(connection);
         Ok(target)
     }
 
@@ -118,8 +120,6 @@ impl Target {
         let url = (address.ip().to_string(), address.port()).into_connection_info()?;
         let mut connection = wire::connect(url, self.timeout)?;
         let info: Vec<u8> = cmd("INFO").arg("server").query(&mut connection)?;
-        // The node's own TIMEOUT should arrive first.
-        connection.set_read_timeout(Some(self.timeout.saturating_add(self.timeout / 2)))?;
         Ok((connection, Info::parse(&info)))
     }
 
@@ -162,25 +162,18 @@ impl Target {
 
     /// Starts a command that may run more than once.
     pub(super) fn repeatable(&self, name: &str, key: &[u8]) -> Cmd {
-        self.command(name, key, None)
+        cmd(&format!("{}.{name}", self.service)).arg(key).take()
     }
 
     /// Starts a command that takes effect once, however often it is sent. An attempt that timed out
     /// cannot then undo or repeat anything after its retry has succeeded.
     pub(super) fn once(&mut self, name: &str, key: &[u8]) -> Cmd {
         self.tokens += 1;
-        self.command(name, key, Some(format!("{}-{}", self.run_id, self.tokens)))
-    }
-
-    fn command(&self, name: &str, key: &[u8], token: Option<String>) -> Cmd {
-        let mut command = cmd("VNODE.WITH");
-        let timeout_ms = self.timeout.as_millis().max(1).to_string();
-        command.arg("TIMEOUT").arg(timeout_ms);
-        if let Some(token) = token {
-            command.arg("ID").arg(token);
-        }
+        let token = format!("{}-{}", self.run_id, self.tokens);
         let name = format!("{}.{name}", self.service);
-        command.arg("--").arg(name).arg(key).take()
+        let mut command = cmd("VNODE.WITH");
+        command.arg("ID").arg(token).arg("--");
+        command.arg(name).arg(key).take()
     }
 
     /// Runs one command, and takes an error reply as a failure.
@@ -244,7 +237,8 @@ impl Target {
                 return Err(Failure::new(what).next(format!("see `host status`, then {RUN_AGAIN}")));
             }
             // This node may be draining, or cut off from the others.
-            if self.connection.take().is_some() {
+            if !self.connections.is_empty() {
+                self.connections.clear();
                 self.addresses.rotate_left(1);
             }
             std::thread::sleep(RETRY_PAUSE);
@@ -252,12 +246,20 @@ impl Target {
     }
 
     fn attempt(&mut self, commands: Vec<&Cmd>) -> Result<Vec<Value>, String> {
-        let connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => self.reconnect()?,
-        };
-        wire::pipeline(self.connection.insert(connection), commands)
-            .map_err(|error| error.to_string())
+        let shares = commands.chunks(commands.len().div_ceil(CONNECTIONS).max(1));
+        while self.connections.len() < shares.len() {
+            let connection = self.reconnect()?;
+            self.connections.push(connection);
+        }
+        for (connection, share) in self.connections.iter_mut().zip(shares.clone()) {
+            wire::send(connection, share.iter().copied()).map_err(|error| error.to_string())?;
+        }
+        let mut replies = Vec::with_capacity(commands.len());
+        for (connection, share) in self.connections.iter_mut().zip(shares) {
+            let received = wire::receive(connection, share.len());
+            replies.extend(received.map_err(|error| error.to_string())?);
+        }
+        Ok(replies)
     }
 
     fn refusal(&self, reply: &Value) -> Failure {

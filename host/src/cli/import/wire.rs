@@ -14,19 +14,22 @@ pub(super) fn connect(to: ConnectionInfo, timeout: Duration) -> RedisResult<Conn
     Ok(connection)
 }
 
-/// Sends all commands and then reads their replies. Error replies are values.
-///
-/// The crate's own pipeline reads on after a timeout, which waits once for every command.
-pub(super) fn pipeline<'a>(
+/// Sends commands without waiting for their replies.
+pub(super) fn send<'a>(
     connection: &mut Connection,
     commands: impl IntoIterator<Item = &'a Cmd>,
-) -> RedisResult<Vec<Value>> {
-    let (mut bytes, mut count) = (Vec::new(), 0);
+) -> RedisResult<()> {
+    let mut bytes = Vec::new();
     for command in commands {
         command.write_packed_command(&mut bytes);
-        count += 1;
     }
-    connection.send_packed_command(&bytes)?;
+    connection.send_packed_command(&bytes)
+}
+
+/// Reads so many replies. Error replies are values.
+///
+/// The crate's own pipeline reads on after a timeout, which waits once for every command.
+pub(super) fn receive(connection: &mut Connection, count: usize) -> RedisResult<Vec<Value>> {
     (0..count).map(|_| connection.recv_response()).collect()
 }
 
