@@ -155,9 +155,10 @@ impl RolloutManager {
             let mut ranges = BTreeMap::<_, Vec<_>>::new();
             let (mut due, hash_of) = (entries(), |key: &[u8]| service.placement.hash_of(key));
             if service.is_strong() {
-                // The keys of a tag are restored together, even if the page ends among them.
-                let tags: BTreeSet<u64> = due.iter().map(|(key, _)| hash_of(key)).collect();
-                due = guard.undo().select(|key| tags.contains(&hash_of(key)));
+                // A group is restored as a whole, even if the page ends among its keys.
+                let group_of = |key: &[u8]| service.placement.atomic_group(hash_of(key));
+                let groups: BTreeSet<u64> = due.iter().map(|(key, _)| group_of(key)).collect();
+                due = guard.undo().select(|key| groups.contains(&group_of(key)));
             }
             for (key, undo) in due.into_iter().filter(|(_, undo)| !undo.restored) {
                 let range = self.runtime.ring_size().range_of(hash_of(&key));

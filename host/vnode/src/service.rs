@@ -276,7 +276,7 @@ impl Service {
 
     /// Whether rows with these hashes can change atomically, whatever the size of the ring.
     pub fn keeps_together(&self, hash: u64, other: u64) -> bool {
-        hash == other || self.placement.hash == HashId::Single
+        self.placement.atomic_group(hash) == self.placement.atomic_group(other)
     }
 
     /// Has a service that its flags make strong wait for the cluster map, in which it may turn out

@@ -56,6 +56,12 @@ impl Placement {
         private_hash(key).unwrap_or_else(|| self.hash.hash(self.service.as_bytes(), key).prefix())
     }
 
+    /// Equal for the hashes of rows that can change atomically, whatever the size of the ring.
+    #[inline]
+    pub fn atomic_group(&self, hash: u64) -> u64 {
+        if self.hash == HashId::Single { 0 } else { hash }
+    }
+
     /// Whether all keys that start with `prefix` have its hash.
     pub fn has_tag(&self, prefix: &[u8]) -> bool {
         is_private(prefix) || self.hash.keeps_together(prefix)

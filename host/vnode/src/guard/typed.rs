@@ -37,13 +37,14 @@ impl Vnode {
     ) -> Result<Done<CoveragePage>, Stopped> {
         let roles = job.numbers().map(|number| guard.role(number));
         let role = roles.fold(Role::Compared, Role::max);
+        let is_strong = self.service.is_strong();
         if self.candidate.is_none() {
             // The guard is lifted, but a rollback is still possible.
             let instance = self.instance()?;
             let prepared = job.prepare(instance, budget)?;
             return Ok(match role {
                 Role::Compared => instance.commit(prepared),
-                _ => undo::commit(guard, instance, prepared),
+                _ => undo::commit((guard, is_strong), instance, prepared),
             });
         }
         // Where the old version does not start, there is nothing to compare with.
@@ -56,7 +57,7 @@ impl Vnode {
         }
         let served = self.try_candidate(budget, VnodeState::trade_replicas, |instance| {
             let prepared = job.prepare(instance, budget)?;
-            Ok(undo::commit(guard, instance, prepared))
+            Ok(undo::commit((guard, is_strong), instance, prepared))
         });
         match served {
             Ok(done) => Ok(done),

@@ -1,5 +1,8 @@
 //! Records the writes of a new version that the old one has not confirmed, so that a rollback can
 //! list them and put the earlier values back. The record is bounded and lives in memory.
+//!
+//! Rows are restored in *groups*, wholly or not at all: in a strong service those that can change
+//! atomically, and in a causal one each by itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -7,7 +10,8 @@ use std::ops::Bound;
 use vnode_ring::ObjectRef;
 use vnode_ring::strong::Admission;
 use vnode_store::RowKey;
-use vnode_wasm::{Done, Instance, Prepared, Refusal};
+use vnode_wasm::{Done, Instance, Placement, Prepared, Refusal};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Guard;
 use crate::Vnode;
@@ -22,6 +26,8 @@ const BYTES_MAX: usize = 32 << 20;
 #[derive(Default)]
 pub struct UndoLog {
     keys: BTreeMap<Vec<u8>, Undo>,
+    /// The keys of each group that are not final.
+    restorable: BTreeMap<u64, Vec<Vec<u8>>>,
     bytes: usize,
     unrecorded: u64,
 }
@@ -33,8 +39,20 @@ pub struct Undo {
     before: Option<Vec<u8>>,
     /// The digest of the object after the last.
     after: u64,
+    /// They must stay, because something that cannot be undone depends on them.
+    is_final: bool,
     /// Whether it has been undone.
     pub restored: bool,
+}
+
+/// One row of a commit.
+struct Write {
+    group: u64,
+    key: Vec<u8>,
+    /// The object that it has replaced, and the digests of that and of its own.
+    before: Option<Vec<u8>>,
+    replaced: u64,
+    after: u64,
 }
 
 impl UndoLog {
@@ -66,37 +84,80 @@ impl UndoLog {
         }
     }
 
-    /// Records a write that replaced `before`, whose digest is `replaced`.
-    fn record(&mut self, key: Vec<u8>, (before, replaced): (Option<Vec<u8>>, u64), after: u64) {
-        let size = |before: &Option<Vec<u8>>| key.len() + before.as_ref().map_or(0, Vec::len);
+    /// Records the rows of a commit, which `is_final` if it cannot be undone.
+    fn record(&mut self, writes: Vec<Write>, mut is_final: bool) {
+        for write in &writes {
+            // Somebody else has written in between, and may have built on the whole group.
+            let undo = self.keys.get(&write.key);
+            if undo.is_some_and(|undo| !undo.is_final && undo.after != write.replaced) {
+                self.finalize(write.group);
+            }
+        }
+        let groups: BTreeSet<u64> = writes.iter().map(|write| write.group).collect();
+        for write in writes {
+            if !self.record_row(write) {
+                self.unrecorded += 1;
+                is_final = true;
+            }
+        }
+        for group in groups.into_iter().filter(|_| is_final) {
+            self.finalize(group);
+        }
+    }
+
+    /// Returns false if there is no room.
+    fn record_row(&mut self, write: Write) -> bool {
+        let size = |before: &Option<Vec<u8>>| write.key.len() + before.as_ref().map_or(0, Vec::len);
         let known = self.keys.len();
-        let freed = match self.keys.get_mut(&key) {
-            Some(undo) if undo.after == replaced => return undo.after = after,
-            // Somebody else has written in between, and that write must stay.
+        let freed = match self.keys.get_mut(&write.key) {
+            Some(undo) if !undo.is_final => {
+                undo.after = write.after;
+                return true;
+            }
             Some(undo) => size(&undo.before),
-            None if known >= KEYS_MAX => return self.unrecorded += 1,
+            None if known >= KEYS_MAX => return false,
             None => 0,
         };
-        let bytes = self.bytes - freed + size(&before);
+        let bytes = self.bytes - freed + size(&write.before);
         if bytes > BYTES_MAX {
-            self.unrecorded += 1;
-            return;
+            return false;
         }
         self.bytes = bytes;
-        let restored = false;
-        self.keys.insert(
-            key,
-            Undo {
-                before,
-                after,
-                restored,
-            },
-        );
+        self.restorable
+            .entry(write.group)
+            .or_default()
+            .push(write.key.clone());
+        let undo = Undo {
+            before: write.before,
+            after: write.after,
+            is_final: false,
+            restored: false,
+        };
+        self.keys.insert(write.key, undo);
+        true
+    }
+
+    /// Keeps all writes to a group so far.
+    fn finalize(&mut self, group: u64) {
+        for key in self.restorable.remove(&group).unwrap_or_default() {
+            self.keys.entry(key).and_modify(|undo| undo.is_final = true);
+        }
+    }
+}
+
+fn group_of(placement: &Placement, is_strong: bool, row: RowKey<'_>) -> u64 {
+    match is_strong {
+        true => placement.atomic_group(row.hash),
+        false => xxh3_64(row.key),
     }
 }
 
 /// Commits a prepared command and records its writes.
-pub(super) fn commit<T>(guard: &Guard, instance: &mut Instance, prepared: Prepared<T>) -> Done<T> {
+pub(super) fn commit<T>(
+    (guard, is_strong): (&Guard, bool),
+    instance: &mut Instance,
+    prepared: Prepared<T>,
+) -> Done<T> {
     let state = instance.state();
     let keys = prepared.iter().flat_map(|_| state.pending_keys());
     let mut rows = Vec::new();
@@ -109,25 +170,30 @@ pub(super) fn commit<T>(guard: &Guard, instance: &mut Instance, prepared: Prepar
     }
     let done = instance.commit(prepared);
     if matches!(done, Done::Ok(_, Some(_))) {
-        let replica = instance.state().replica_mut();
-        // A message or timer cannot be taken back, so the rows that go with it must stay too. With
-        // a wrong digest they count as written by somebody else.
-        let is_final = replica.has_committed_tasks();
-        for (hash, before, key) in rows {
+        let state = instance.state();
+        let write = |(hash, before, key): (u64, Option<Vec<u8>>, Vec<u8>)| {
+            let row = RowKey { hash, key: &key };
             let object = before.as_deref().and_then(|one| ObjectRef::parse(one).ok());
-            let replaced = object.map_or(0, |object| object.digest());
-            let after = replica.digest(RowKey { hash, key: &key }).unwrap_or(0);
-            let after = if is_final { !after } else { after };
-            guard.undo().record(key, (before, replaced), after);
-        }
+            Write {
+                group: group_of(state.placement(), is_strong, row),
+                replaced: object.map_or(0, |object| object.digest()),
+                after: state.replica_mut().digest(row).unwrap_or(0),
+                before,
+                key,
+            }
+        };
+        let writes = rows.into_iter().map(write).collect();
+        // A message or timer cannot be taken back, so the rows that go with it must stay too.
+        guard
+            .undo()
+            .record(writes, state.replica().has_committed_tasks());
     }
     done
 }
 
 impl Vnode {
-    /// Puts back those of these keys that nobody has written since; in a strong service, all keys
-    /// of a tag or none. Returns the rows that it wrote, packed as in a
-    /// [`Batch`](vnode_store::Batch).
+    /// Puts back the groups among these keys that nobody has written since. Returns the rows that it
+    /// wrote, packed as in a [`Batch`](vnode_store::Batch).
     pub fn restore(&mut self, keys: &[(Vec<u8>, Undo)], now_ms: u64) -> Result<Vec<u8>, Failure> {
         if self.service.is_strong() && !matches!(self.admission(), Admission::Run(_)) {
             return Err(Failure::Moving {
@@ -136,17 +202,18 @@ impl Vnode {
         }
         let placement = self.service.placement.clone();
         let is_strong = self.service.is_strong();
+        let keys = || keys.iter().filter(|(_, undo)| !undo.is_final);
         let commit = self.commit_staged(|replica| {
-            let mut changed_tags = BTreeSet::new();
-            for (key, undo) in keys.iter().filter(|_| is_strong) {
+            let mut changed = BTreeSet::new();
+            for (key, undo) in keys().filter(|_| is_strong) {
                 let hash = placement.hash_of(key);
                 if replica.digest(RowKey { hash, key })? != undo.after {
-                    changed_tags.insert(hash);
+                    changed.insert(placement.atomic_group(hash));
                 }
             }
-            keys.iter().try_for_each(|(key, undo)| {
+            keys().try_for_each(|(key, undo)| {
                 let hash = placement.hash_of(key);
-                if changed_tags.contains(&hash) {
+                if changed.contains(&placement.atomic_group(hash)) {
                     return Ok(());
                 }
                 let before = undo.before.as_deref();
@@ -167,9 +234,48 @@ impl Vnode {
 mod tests {
     use super::*;
 
+    /// A row of group 0.
+    fn row(key: &str, before: &str, (replaced, after): (u64, u64)) -> Write {
+        let (key, before) = (key.into(), Some(before.into()));
+        Write {
+            group: 0,
+            key,
+            before,
+            replaced,
+            after,
+        }
+    }
+
     fn write(log: &mut UndoLog, key: &str, before: &str, digests: (u64, u64)) {
-        let before = (Some(before.as_bytes().to_vec()), digests.0);
-        log.record(key.as_bytes().to_vec(), before, digests.1);
+        log.record(vec![row(key, before, digests)], false);
+    }
+
+    fn restorable(log: &UndoLog) -> Vec<Vec<u8>> {
+        let entries = log.select(|_| true).into_iter();
+        entries
+            .filter(|(_, undo)| !undo.is_final)
+            .map(|(key, _)| key)
+            .collect()
+    }
+
+    #[test]
+    fn a_group_is_never_restored_to_a_mix_of_two_moments() {
+        let mut log = UndoLog::default();
+        log.record(
+            vec![row("head", "0", (1, 2)), row("page1", "0", (1, 2))],
+            false,
+        );
+        // A confirmed command has changed the head from 2 to 3.
+        log.record(
+            vec![row("page2", "0", (1, 2)), row("head", "2", (3, 4))],
+            false,
+        );
+        assert_eq!(restorable(&log), [&b"head"[..], b"page2"]);
+        assert_eq!(entry(&log), (Some(b"2".to_vec()), 4));
+
+        let large = row("page3", &"x".repeat(BYTES_MAX), (1, 2));
+        log.record(vec![row("head", "3", (4, 5)), large], false);
+        assert_eq!(restorable(&log), [[0; 0]; 0]);
     }
 
     fn entry(log: &UndoLog) -> (Option<Vec<u8>>, u64) {
