@@ -4,6 +4,7 @@ mod differential;
 mod import;
 mod libraries;
 mod placement;
+mod rollouts;
 mod transactions;
 
 use tests::Cluster;

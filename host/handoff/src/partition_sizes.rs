@@ -51,20 +51,16 @@ pub fn has_strong_rows(runtime: &Runtime) -> bool {
     let (view, cells) = (runtime.view(), runtime.scheduler.cells());
     let strong = |index| runtime.service_at(index).filter(|one| one.is_strong());
     let copies = || cells.views(runtime.ring_size());
-    let holds_tasks = |cell: CellView| {
+    let holds_uncounted = |cell: CellView| {
         let service = strong(cell.service)?;
-        view.map()
-            .services()
-            .get(service.name())
-            .filter(|entry| entry.has_tasks)?;
         let number = runtime.scheduler.cell(cell.service, cell.partition);
-        let held = cells.with(number, vnode::Vnode::holds_tasks);
+        let held = cells.with(number, vnode::Vnode::holds_uncounted);
         runtime.scheduler.wake(number);
         // A busy vnode has been asked by the dispatcher.
         held.or_else(|| Some(service.agenda.backlog(cell.partition) != Default::default()))
     };
     copies().any(|cell| cell.figures.store.live > 0 && strong(cell.service).is_some())
-        || copies().filter_map(holds_tasks).any(|held| held)
+        || copies().filter_map(holds_uncounted).any(|held| held)
 }
 
 /// What the causal vnodes of a partition hold here.

@@ -1,7 +1,7 @@
 //! Rows that the host keeps among those of a service. Guests neither see nor count them.
 
 use vnode_ring::{Dot, Hlc, ObjectRef, VersionRef, encode_successor, is_private};
-use vnode_store::{Liveness, RowKey, StoreError};
+use vnode_store::{Batch, Change, Liveness, RowKey, StoreError};
 
 use crate::{Replica, ReplicaError, Update};
 
@@ -62,6 +62,14 @@ pub(crate) fn counted(key: &[u8], live: Liveness) -> Liveness {
 pub(crate) fn is_uncounted_value(key: &[u8], object: &[u8]) -> bool {
     is_internal(key, object)
         || is_private(key) && ObjectRef::parse(object).is_ok_and(|object| object.is_live())
+}
+
+#[inline]
+pub(crate) fn deletes_private(batch: &Batch) -> bool {
+    let mut private = batch.changes().filter(|change| is_private(change.row.key));
+    private.any(|Change { row, object, .. }| {
+        object.is_none_or(|one| !is_uncounted_value(row.key, one))
+    })
 }
 
 const UNCOUNTED: Liveness = Liveness {

@@ -4,7 +4,7 @@ use vnode_protocol::descriptor::MergePolicy;
 use vnode_ring::{Life, Merged, ObjectRef, merge_encoded};
 use vnode_store::{Liveness, RowKey};
 
-use crate::internal::{counts, is_internal};
+use crate::internal::{counted, counts, is_internal};
 use crate::{Replica, ReplicaError};
 
 /// The schemas of the values in a received object. They are decoded only on request.
@@ -53,7 +53,7 @@ impl Replica {
             let mut latest = old.map(|ours| ours.to_object()).unwrap_or_default();
             latest.merge_latest(theirs.to_object());
             let after = !latest.is_deleted();
-            let live = Liveness { before, after };
+            let live = counted(row.key, Liveness { before, after });
             self.staged
                 .put_with(row, live, |bytes| latest.encode(bytes))?;
         } else {

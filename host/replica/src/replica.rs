@@ -9,7 +9,7 @@ use vnode_store::{Batch, Commit, Liveness, Mark, Page, RowKey, Scan, Store, Stor
 use crate::ReplicaError;
 use crate::changes::ChangeTracker;
 use crate::expiry::Expiry;
-use crate::internal::counted;
+use crate::internal::{counted, deletes_private};
 use crate::key_counts::KeyCounters;
 use crate::log::Log;
 use crate::memo::Sweep;
@@ -56,6 +56,7 @@ pub struct Replica {
     pub(crate) tasks: Index,
     pub(crate) watched: Watched,
     pub(crate) stamps: Stamps,
+    private_deletions: u64,
     /// What the last command has published.
     pub(crate) published: Vec<Publication>,
 }
@@ -92,6 +93,7 @@ impl Replica {
             tasks: Index::default(),
             watched: Watched::default(),
             stamps: Stamps::default(),
+            private_deletions: 0,
             published: Vec::new(),
         };
         replica.check_surplus();
@@ -295,6 +297,7 @@ impl Replica {
             .update(self.ring_size, &self.staged, self.store.as_mut())?;
         self.changes.record_batch(&self.staged);
         self.stamps.note_batch(&self.staged);
+        self.private_deletions += u64::from(deletes_private(&self.staged));
         self.expiry.note_batch(self.partition, &self.staged);
         let commit = self.store.apply(&self.staged)?;
         self.tasks.note_batch(self.ring_size, &self.staged);
@@ -313,6 +316,11 @@ impl Replica {
     #[inline]
     pub fn last_commit(&self) -> Option<Commit> {
         self.last_commit
+    }
+
+    /// How many commits have deleted private rows since the replica was opened.
+    pub fn private_deletions(&self) -> u64 {
+        self.private_deletions
     }
 
     /// The changes of the last commit.

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
-use vnode_store::{Batch, RowKey};
+use vnode_store::{Batch, Change, RowKey};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::Replica;
+use crate::{Replica, is_internal_key};
 
 /// With more stamps, a replica forgets all.
 const STAMPS_MAX: usize = 16 * 1024;
@@ -30,16 +30,17 @@ pub(crate) struct Stamps {
 }
 
 impl Stamps {
-    /// Drops the stamps that a batch outdates. The host's own rows do not count.
+    /// Drops the stamps that a batch outdates. The host's own rows are no change of their tag.
     #[inline]
     pub(crate) fn note_batch(&mut self, batch: &Batch) {
         if self.numbers.is_empty() {
             return;
         }
-        let rows = batch.changes().map(|change| change.row);
-        for row in rows.filter(|row| !crate::is_internal_key(row.key)) {
-            self.numbers.remove(&(row.hash, None));
+        for Change { row, .. } in batch.changes() {
             self.numbers.remove(&(row.hash, Some(xxh3_64(row.key))));
+            if !is_internal_key(row.key) {
+                self.numbers.remove(&(row.hash, None));
+            }
         }
     }
 
@@ -52,6 +53,7 @@ impl Replica {
     /// The stamp of a row, or of all rows with its hash.
     pub fn stamp(&mut self, row: RowKey<'_>, whole_tag: bool) -> Stamp {
         let (dot, Stamps { numbers, issued }) = (self.first_dot(), &mut self.stamps);
+        let whole_tag = whole_tag && !is_internal_key(row.key);
         let subject = (row.hash, (!whole_tag).then(|| xxh3_64(row.key)));
         if numbers.len() >= STAMPS_MAX && !numbers.contains_key(&subject) {
             numbers.clear();

@@ -171,8 +171,8 @@ impl Replica {
         rows.any(|row| TaskId::of_row(row).is_some() || inbox::is_receipt(row.key))
     }
 
-    /// Whether there is any task. This reads the rows up to the first.
-    pub fn holds_tasks(&mut self) -> Result<bool, ReplicaError> {
+    /// Whether there is any task or private row. This reads the rows up to the first.
+    pub fn holds_uncounted(&mut self) -> Result<bool, ReplicaError> {
         let scan = Scan {
             from: Bound::Unbounded,
             to_hash: u64::MAX,
@@ -181,7 +181,7 @@ impl Replica {
         };
         let mut found = false;
         self.store.scan(&scan, &mut |row, _| {
-            found = TaskId::of_row(row).is_some();
+            found = TaskId::of_row(row).is_some() || vnode_ring::is_private(row.key);
             if found {
                 ControlFlow::Break(())
             } else {

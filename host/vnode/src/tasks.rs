@@ -30,10 +30,10 @@ pub enum TaskRequest {
 }
 
 impl Vnode {
-    /// Whether its rows include a task, or cannot be read.
-    pub fn holds_tasks(&mut self) -> bool {
+    /// Whether its rows include a task or a private row, or cannot be read.
+    pub fn holds_uncounted(&mut self) -> bool {
         self.replica()
-            .is_some_and(|replica| replica.holds_tasks().unwrap_or(true))
+            .is_some_and(|replica| replica.holds_uncounted().unwrap_or(true))
     }
 
     pub(crate) fn serve_tasks(&mut self, request: Request, replies: &mut Replies) {

@@ -63,6 +63,13 @@ fn watch_aborts_on_every_change_of_its_key_and_on_no_other() {
         "[3]"
     );
 
+    let failed = format!("WATCH k {}; MULTI; SET k 4; EXEC", "k".repeat(5000));
+    assert_eq!(run(client, &failed), "nil");
+    let odd = &b"\xffhost:k"[..];
+    client.call(&[b"WATCH", odd]);
+    other.call(&[b"SET", odd, b"1"]);
+    assert_eq!(run(client, "MULTI; EXEC"), "nil");
+
     if run(client, "SET k 1 PX 200; WATCH k; EXISTS k") == "1" {
         eventually("k to expire", || {
             (run(other, "EXISTS k") == "0").then_some(())

@@ -48,6 +48,8 @@ pub(super) struct Queue {
     has_failed: bool,
     watches: Vec<Watch>,
     watched_keys: usize,
+    /// A `WATCH` has failed, and its client may not have noticed.
+    has_missed_watch: bool,
 }
 
 /// What became of a request that belongs to a transaction.
@@ -87,7 +89,8 @@ impl Task {
     /// Whether the client has sent `MULTI` or watches keys.
     #[inline]
     pub(super) fn has_transaction(&self) -> bool {
-        self.follows_multi() || self.transaction.borrow().watched_keys > 0
+        let queue = self.transaction.borrow();
+        self.follows_multi() || queue.watched_keys > 0 || queue.has_missed_watch
     }
 
     fn follows_multi(&self) -> bool {
@@ -167,8 +170,15 @@ impl Task {
         queued.map_err(|failure| reply::encode(&failure))
     }
 
-    /// `WATCH key...`. A key that is watched already keeps its earlier stamp.
+    /// Answers `WATCH key...`.
     pub(super) async fn watch(&self, words: &CommandArgs) -> Reply {
+        let added = self.add_watches(words).await;
+        self.transaction.borrow_mut().has_missed_watch |= added.is_err();
+        added.map_or_else(Reply::from, |()| Reply::Whole(encoded(write::ok)))
+    }
+
+    /// A key that is watched already keeps its earlier stamp.
+    async fn add_watches(&self, words: &CommandArgs) -> Result<(), Failure> {
         let (mut keys, watched) = {
             let queue = self.transaction.borrow();
             let is_new = |key: &&[u8]| queue.watches.iter().all(|watch| watch.key != *key);
@@ -181,20 +191,14 @@ impl Task {
         keys.dedup();
         if watched + keys.len() > WATCHED_MAX {
             let why = format!("a connection watches {WATCHED_MAX} keys at most; UNWATCH first");
-            return Failure::TooBig(why).into();
+            return Err(Failure::TooBig(why));
         }
-        match self
-            .meanwhile(Box::pin(transaction::watch(&self.runtime, &keys)))
-            .await
-        {
-            Ok(watches) => {
-                let mut queue = self.transaction.borrow_mut();
-                queue.watches.extend(watches);
-                queue.watched_keys += keys.len();
-                Reply::Whole(encoded(write::ok))
-            }
-            Err(failure) => failure.into(),
-        }
+        let stamped = Box::pin(transaction::watch(&self.runtime, &keys));
+        let watches = self.meanwhile(stamped).await?;
+        let mut queue = self.transaction.borrow_mut();
+        queue.watches.extend(watches);
+        queue.watched_keys += keys.len();
+        Ok(())
     }
 
     /// Runs the queued commands and answers `EXEC`.
@@ -246,6 +250,9 @@ impl Task {
                 code: "EXECABORT".into(),
                 message: "Transaction discarded because of previous errors.".into(),
             });
+        }
+        if queue.has_missed_watch {
+            return Ok(None);
         }
         let of_guest = |(target, words): &(Target, CommandArgs)| match target {
             Target::Guest(target) => Some((*target, words.clone())),

@@ -35,8 +35,8 @@ impl Vnode {
         job: &Job<'_>,
         budget: Duration,
     ) -> Result<Done<CoveragePage>, Stopped> {
-        let roles = job.numbers().map(|number| guard.role(number));
-        let role = roles.fold(Role::Compared, Role::max);
+        let roles = || job.numbers().map(|number| guard.role(number));
+        let role = roles().fold(Role::Compared, Role::max);
         let is_strong = self.service.is_strong();
         if self.candidate.is_none() {
             // The guard is lifted, but a rollback is still possible.
@@ -49,7 +49,9 @@ impl Vnode {
         }
         // Where the old version does not start, there is nothing to compare with.
         let alone = self.instance().is_err() || role == Role::New;
-        if !alone && guard.has_overrun() {
+        // Such a transaction may differ, but the results of its other commands must not count.
+        let is_mixed = role == Role::Declared && roles().any(|role| role == Role::Compared);
+        if !alone && (guard.has_overrun() || is_mixed) {
             return self.execute_serving(job, budget);
         }
         if !alone && role == Role::Compared {

@@ -39,6 +39,8 @@ pub struct Undo {
     before: Option<Vec<u8>>,
     /// The digest of the object after the last.
     after: u64,
+    /// The replica's count before the first. The earlier value may refer to rows deleted since.
+    private_deletions: u64,
     /// They must stay, because something that cannot be undone depends on them.
     is_final: bool,
     /// Whether it has been undone.
@@ -53,6 +55,7 @@ struct Write {
     before: Option<Vec<u8>>,
     replaced: u64,
     after: u64,
+    private_deletions: u64,
 }
 
 impl UndoLog {
@@ -130,6 +133,7 @@ impl UndoLog {
         let undo = Undo {
             before: write.before,
             after: write.after,
+            private_deletions: write.private_deletions,
             is_final: false,
             restored: false,
         };
@@ -168,6 +172,7 @@ pub(super) fn commit<T>(
             Err(error) => return Done::Store(error),
         }
     }
+    let private_deletions = state.replica().private_deletions();
     let done = instance.commit(prepared);
     if matches!(done, Done::Ok(_, Some(_))) {
         let state = instance.state();
@@ -180,6 +185,7 @@ pub(super) fn commit<T>(
                 after: state.replica_mut().digest(row).unwrap_or(0),
                 before,
                 key,
+                private_deletions,
             }
         };
         let writes = rows.into_iter().map(write).collect();
@@ -205,19 +211,27 @@ impl Vnode {
         let keys = || keys.iter().filter(|(_, undo)| !undo.is_final);
         let commit = self.commit_staged(|replica| {
             let mut changed = BTreeSet::new();
-            for (key, undo) in keys().filter(|_| is_strong) {
-                let hash = placement.hash_of(key);
-                if replica.digest(RowKey { hash, key })? != undo.after {
-                    changed.insert(placement.atomic_group(hash));
+            for (key, undo) in keys() {
+                let row = RowKey {
+                    hash: placement.hash_of(key),
+                    key,
+                };
+                if replica.digest(row)? != undo.after
+                    || replica.private_deletions() != undo.private_deletions
+                {
+                    changed.insert(group_of(&placement, is_strong, row));
                 }
             }
             keys().try_for_each(|(key, undo)| {
-                let hash = placement.hash_of(key);
-                if changed.contains(&placement.atomic_group(hash)) {
+                let row = RowKey {
+                    hash: placement.hash_of(key),
+                    key,
+                };
+                if changed.contains(&group_of(&placement, is_strong, row)) {
                     return Ok(());
                 }
                 let before = undo.before.as_deref();
-                replica.restore(RowKey { hash, key }, undo.after, before, now_ms)?;
+                replica.restore(row, undo.after, before, now_ms)?;
                 Ok::<(), Refusal>(())
             })
         })?;
@@ -243,6 +257,7 @@ mod tests {
             before,
             replaced,
             after,
+            private_deletions: 0,
         }
     }
 

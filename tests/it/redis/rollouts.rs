@@ -1,0 +1,80 @@
+//! Guarded rollouts and `rollback --restore` with transactions and paged collections.
+
+use tests::{Cluster, eventually};
+
+use super::{run, single};
+
+/// Rolls out the same code as another version, in which these commands may differ.
+fn upgrade(cluster: &Cluster, declared: &str) {
+    let (node, next) = (cluster.node(1), cluster.folder().join("next.wasm"));
+    let custom_section = b"\0\x02\x01v".to_vec();
+    let component = [
+        std::fs::read(tests::guest("redis")).unwrap(),
+        custom_section,
+    ]
+    .concat();
+    std::fs::write(&next, component).unwrap();
+    tests::bring_guest(&node.data, &next);
+    let declared = format!("--expect-divergence={declared}");
+    node.must(&[
+        "guest",
+        "upgrade",
+        tests::arg(&next),
+        &declared,
+        "--soak",
+        "0s",
+        "--wait",
+    ]);
+}
+
+fn restore(cluster: &Cluster) {
+    cluster.node(1).must(&["guest", "rollback", "--restore"]);
+}
+
+#[test]
+fn a_restore_does_not_undo_half_of_a_move() {
+    let cluster = single(1);
+    let client = &mut cluster.node(1).client();
+    run(client, "RPUSH todo job1 job2");
+    upgrade(&cluster, "LMOVE");
+    run(client, "LMOVE todo doing LEFT RIGHT; RPUSH todo job3");
+    restore(&cluster);
+    assert_eq!(
+        run(client, "MULTI; LRANGE todo 0 -1; LRANGE doing 0 -1; EXEC"),
+        "[[job2 job3] [job1]]"
+    );
+}
+
+#[test]
+fn a_restore_brings_back_no_collection_whose_pages_are_gone() {
+    let cluster = single(1);
+    let client = &mut cluster.node(1).client();
+    let members: Vec<_> = (0..500).map(|nth| format!("member-number-{nth}")).collect();
+    run(client, &format!("SADD big {}", members.join(" ")));
+    let timers = || {
+        cluster
+            .node(1)
+            .metric(r#"vnode_tasks_pending{service="redis",kind="timer"}"#)
+    };
+    eventually("its timer", || (timers() == Some(1.0)).then_some(()));
+    upgrade(&cluster, "SET");
+    run(client, "SET big replaced");
+    eventually("the pages to be freed", || {
+        (timers() == Some(0.0)).then_some(())
+    });
+    restore(&cluster);
+    assert_eq!(run(client, "GET big"), "replaced");
+}
+
+#[test]
+fn a_transaction_with_an_undeclared_command_stays_with_the_old_version() {
+    let cluster = single(1);
+    let client = &mut cluster.node(1).client();
+    upgrade(&cluster, "SET");
+    run(
+        client,
+        "MULTI; SET old 1; INCR n; EXEC; MULTI; SET new 1; SET newer 1; EXEC",
+    );
+    restore(&cluster);
+    assert_eq!(run(client, "MGET old n new newer"), "[1 1 nil nil]");
+}
