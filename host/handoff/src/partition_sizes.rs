@@ -46,9 +46,9 @@ pub fn has_rows(runtime: &Runtime) -> bool {
     partitions.any(|partition| local_size(runtime, partition).bytes > 0) || has_strong_rows(runtime)
 }
 
-/// Whether a copy of a strong range here has keys, timers or messages.
+/// Whether a copy of a strong range here has keys, private rows, timers or messages.
 pub fn has_strong_rows(runtime: &Runtime) -> bool {
-    let (view, cells) = (runtime.view(), runtime.scheduler.cells());
+    let cells = runtime.scheduler.cells();
     let strong = |index| runtime.service_at(index).filter(|one| one.is_strong());
     let copies = || cells.views(runtime.ring_size());
     let holds_uncounted = |cell: CellView| {

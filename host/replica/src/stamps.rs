@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
+use vnode_ring::is_private;
 use vnode_store::{Batch, Change, RowKey};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -30,7 +31,7 @@ pub(crate) struct Stamps {
 }
 
 impl Stamps {
-    /// Drops the stamps that a batch outdates. The host's own rows are no change of their tag.
+    /// Drops the stamps that a batch outdates. Only rows that clients can name count for a tag.
     #[inline]
     pub(crate) fn note_batch(&mut self, batch: &Batch) {
         if self.numbers.is_empty() {
@@ -38,7 +39,7 @@ impl Stamps {
         }
         for Change { row, .. } in batch.changes() {
             self.numbers.remove(&(row.hash, Some(xxh3_64(row.key))));
-            if !is_internal_key(row.key) {
+            if !is_internal_key(row.key) && !is_private(row.key) {
                 self.numbers.remove(&(row.hash, None));
             }
         }

@@ -14,6 +14,7 @@ fn keys_of_different_tags_fan_out_or_are_refused() {
     let client = &mut cluster.node(1).client();
     assert_eq!(run(client, "MSET a 1 b 2; MGET a b c"), "[1 2 nil]");
     assert_eq!(run(client, "DEL a b c"), "2");
+    assert_eq!(run(client, "RANDOMKEY"), "nil");
     // Some of these share a range by chance, which a resize would end.
     for nth in 0..64 {
         assert_eq!(run(client, &format!("MSETNX a 1 k{nth} 1")), "CROSSSLOT");

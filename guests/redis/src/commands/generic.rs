@@ -188,6 +188,10 @@ fn randomkey(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
     let chosen = Random::new(command).below(scan.rows.len());
     let key = scan.rows.into_iter().nth(chosen).map(|row| row.key);
     let next = scan.next.filter(|_| key.is_none());
+    // Partition 0 has the highest hashes, so its nil counts only if no range has a key.
+    if key.is_none() && next.is_none() && command.context().partition == 0 {
+        return Ok(Page::last([Reply::Nil]));
+    }
     Ok(Page::new(key, next))
 }
 

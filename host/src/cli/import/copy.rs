@@ -35,6 +35,8 @@ struct Job {
     exists: bool,
     /// Whether the ledger lists it, which precedes any write to a collection.
     is_recorded: bool,
+    /// Whether a client has put a value of another type there meanwhile, which must stay.
+    is_taken: bool,
     elements: usize,
     outcome: Option<Result<(), Skip>>,
 }
@@ -45,7 +47,7 @@ impl Job {
     }
 
     fn is_half_copied(&self) -> bool {
-        self.is_recorded && self.outcome != Some(Ok(()))
+        self.is_recorded && !self.is_taken && self.outcome != Some(Ok(()))
     }
 }
 
@@ -113,6 +115,7 @@ impl Copier {
                     exists: existing.binary_search(&entry.key).is_ok(),
                     reader: Reader::new(entry),
                     is_recorded: false,
+                    is_taken: false,
                     elements: 0,
                     outcome: None,
                 };
@@ -263,6 +266,7 @@ impl Copier {
             writes.retain_mut(|(job, steps, is_last)| {
                 let own = replies.by_ref().take(counts.next().unwrap_or(0));
                 if let Some(error) = own.filter(|reply| wire::error_code(reply).is_some()).last() {
+                    job.is_taken = wire::error_code(&error) == Some("WRONGTYPE");
                     job.outcome = Some(Err(refusal(&error)));
                 } else if steps.len() == 0 && *is_last {
                     job.outcome = Some(Ok(()));

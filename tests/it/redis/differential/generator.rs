@@ -7,9 +7,6 @@ use super::templates::{BULK, KEYED, UNQUEUED};
 pub(super) type Words = Vec<Vec<u8>>;
 
 /// Two keys each for strings, hashes, lists, sets and sorted sets.
-///
-/// Only the first of each pair is watched. Watching a key without a tag also covers its private
-/// rows, so the timer that frees old pages would decide whether EXEC runs.
 pub(super) const KEYS: [&[u8]; 10] = [
     b"{t}string",
     b"",
@@ -48,7 +45,7 @@ impl Generator {
             1..16 => self.bulk(),
             16..70 => self.transaction(),
             // On an empty keyspace the reply differs; see the guest's README.
-            70..73 => vec![self.expand("SETNX $string 1"), self.expand("RANDOMKEY")],
+            70..73 => vec![self.expand("RANDOMKEY")],
             73..150 => vec![self.command(UNQUEUED)],
             _ => vec![self.command(KEYED)],
         }
@@ -57,7 +54,7 @@ impl Generator {
     fn transaction(&mut self) -> Vec<Words> {
         let mut commands = Vec::new();
         if self.dice.percent(50) {
-            commands.push(self.expand("WATCH {$watched} {$watched}"));
+            commands.push(self.expand("WATCH {$key} {$key}"));
             commands.extend((0..self.dice.index(4)).map(|_| self.command(KEYED)));
         }
         if self.dice.percent(10) {
@@ -126,7 +123,6 @@ impl Generator {
         let number = self.dice.number();
         let text = match choices[self.dice.index(choices.len())] {
             "$key" => return KEYS[self.dice.index(KEYS.len())].to_vec(),
-            "$watched" => return KEYS[2 * self.dice.index(KEYS.len() / 2)].to_vec(),
             "$string" => return self.key(0),
             "$hash" => return self.key(1),
             "$list" => return self.key(2),
