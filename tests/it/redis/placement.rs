@@ -37,6 +37,7 @@ fn collections_survive_a_join_a_resize_a_restart_and_a_kill() {
         cluster.node(1).must(&["cluster", "resize", "32"]);
         cluster.commit();
         await_in_sync(&cluster);
+        assert_eq!(cluster.node(1).json("/v1/ring")["size"], 32);
         cluster.kill(2);
         cluster.restart(2);
         await_in_sync(&cluster);
