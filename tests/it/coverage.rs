@@ -37,6 +37,8 @@ fn scan(client: &mut Client, options: &str) -> (Vec<String>, usize) {
         };
         keys.extend(found.clone().items().iter().map(Reply::text));
         cursor = next.text();
+        // Clients such as node-redis keep the cursor in a float.
+        assert!(cursor.parse::<u64>().unwrap() < 1 << 48, "{cursor}");
         if cursor == "0" {
             return (keys, page);
         }

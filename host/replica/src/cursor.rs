@@ -7,6 +7,10 @@ use std::ops::Bound;
 
 use vnode_store::RowKey;
 
+/// A page of a guest's scan ends at a multiple of this hash where it can, so that 48 bits name the
+/// start of the next page.
+pub const PAGE_ALIGNMENT: u64 = 1 << 16;
+
 /// The cursor of a row.
 #[inline]
 pub fn encode(hash: u64, key: &[u8]) -> Vec<u8> {

@@ -16,6 +16,7 @@ mod renumber;
 pub mod reply;
 pub mod retry;
 pub mod route;
+mod scan_cursor;
 pub(crate) mod submit;
 pub mod trace;
 pub(crate) mod transaction;

@@ -40,11 +40,11 @@ where
     R: FnMut(&[u8], &[u8], &mut Vec<u8>) -> Result<Life, Refusal>,
     V: FnMut(&[u8], &[u8]),
 {
-    /// Visits up to `limit` rows with hashes up to `last`, and up to [`TAG_ROWS_MAX`] more that share the hash of the last one.
-    /// Returns the position of the next page.
+    /// Visits up to `limit` rows with hashes up to `last`. Returns the position of the next page.
     ///
-    /// Keys with one tag share a hash. A page ends between two hashes where it can, since that is the only place that
-    /// the cursor of a Redis client can name.
+    /// The cursor of a Redis client can only name a multiple of [`cursor::PAGE_ALIGNMENT`], so up
+    /// to [`TAG_ROWS_MAX`] more rows are visited to reach one. In practice they are the keys that
+    /// share the tag of the last row.
     pub(super) fn page(
         &mut self,
         replica: &mut Replica,
@@ -56,7 +56,7 @@ where
         let next = match self.read(replica, seen, last, limit)? {
             Page::Last => None,
             Page::More => {
-                let hash = cursor::row(&self.reached).hash;
+                let hash = last.min(cursor::row(&self.reached).hash | (cursor::PAGE_ALIGNMENT - 1));
                 let more = self.read(replica, true, hash, TAG_ROWS_MAX)?;
                 match (more, hash.checked_add(1)) {
                     (Page::More, _) => Some(self.reached.clone()),
@@ -184,7 +184,13 @@ mod tests {
     proptest! {
         #[test]
         fn every_row_comes_once_and_in_order_the_empty_key_too(
-            rows in prop::collection::btree_set((0..4_u64, prop::collection::vec(0..2_u8, 0..3)), 0..20),
+            rows in prop::collection::btree_set(
+                (
+                    prop::sample::select(&[0, 1, 0xffff, 0x1_0000, 0x2_0001, u64::MAX]),
+                    prop::collection::vec(0..2_u8, 0..3),
+                ),
+                0..20,
+            ),
             limit in 1..6_usize,
         ) {
             let expected: Vec<_> = rows.iter().map(|(_, key)| key.clone()).collect();

@@ -13,6 +13,7 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::seed;
 use vnode::service::Ended;
+use vnode_cluster::FeatureLevel;
 use vnode_protocol::descriptor::{Aggregate, CommandSpec};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::value::Value;
@@ -27,7 +28,7 @@ use crate::router::aggregation::Aggregation;
 use crate::router::call::{self, Call};
 use crate::router::remote_coverage::{self, PageRpc, RemoteCoverage};
 use crate::router::reply::Reply;
-use crate::router::{route, trace};
+use crate::router::{route, scan_cursor, trace};
 use crate::scheduler::blocking_pool::PageRequest;
 use crate::scheduler::inbox::{Inbox, Message};
 use crate::{Runtime, join_all};
@@ -476,10 +477,12 @@ async fn scan_page(
 ) -> Result<Vec<u8>, Failure> {
     let cursor = std::str::from_utf8(words.get(1))
         .ok()
-        .and_then(|text| text.parse::<u64>().ok())
+        .and_then(|text| text.parse().ok())
+        .map(scan_cursor::decode)
         .ok_or_else(|| Failure::Usage("invalid cursor".into()))?;
     let size = runtime.ring_size();
     let mut joined = Aggregation::new(Aggregate::Concat, &runtime.limits);
+    let short = runtime.cluster.feature_level() >= FeatureLevel::V2;
     let mut next = cursor;
     let mut ahead = plan(runtime, target, call.options.partial)?
         .into_iter()
@@ -505,15 +508,15 @@ async fn scan_page(
         loop {
             let page = reader.page(position.take().as_deref()).await?;
             joined.append(&page.items, page.count)?;
-            match page.next {
-                None => break,
-                // The page ended between two hashes: a place that a client's cursor can name.
-                Some(place) if place.len() == 8 => {
-                    next = place.try_into().map_or(0, u64::from_be_bytes);
+            let Some(place) = page.next else { break };
+            let hash = place.as_slice().try_into().map(u64::from_be_bytes);
+            match hash {
+                Ok(hash) if scan_cursor::encode(hash, short).is_some() => {
+                    next = hash;
                     break;
                 }
-                // It ended among very many keys with one tag; they all belong to this call.
-                Some(place) => position = Some(place),
+                // No cursor can name this place, for example among many keys with one tag.
+                _ => position = Some(place),
             }
         }
         let range_done = next == last.wrapping_add(1);
@@ -521,6 +524,8 @@ async fn scan_page(
             break;
         }
     }
+    // The first hash of a range has a cursor in either form.
+    let next = scan_cursor::encode(next, short).unwrap_or(next);
     let mut out = Vec::new();
     write::array(&mut out, 2);
     write::bulk(&mut out, next.to_string().as_bytes());
