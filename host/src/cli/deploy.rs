@@ -128,7 +128,7 @@ fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<
         Removed { name, purged: true } => format!("{name} is removed and its rows are deleted\n"),
         Removed { name, .. } => format!(
             "{name} is removed; a deploy under this name serves its rows again\n\
-             its short command names are free for the next deploy or upgrade\n"
+             its short command names are free for a service that is deployed or upgraded later\n"
         ),
     };
     print(session, &body, &text)

@@ -100,7 +100,8 @@ pub(super) fn run(session: &mut Session<'_>, args: &Import) -> anyhow::Result<Ex
 
 fn check_service(client: &Client, name: &str) -> anyhow::Result<()> {
     let Services { services, .. } = client.fetch("/v1/services")?;
-    let deploy = "deploy one with `host service deploy redis`, or name one with --service";
+    let deploy = "deploy one with `host service deploy redis --placement single`, \
+                  or name one with --service";
     let Some(service) = services.iter().find(|service| service.name == name) else {
         let failure = Failure::new(format!("there is no service {name:?} to import into"));
         return Err(failure.place(client.endpoint()).next(deploy).into());

@@ -32,7 +32,10 @@ pub enum Failure {
         why: String,
     },
     /// The guest used up its time.
-    #[error("guest used {} on '{command}' (command_budget)", humantime::format_duration(*.budget))]
+    #[error(
+        "guest used {} on '{command}' (command_budget); its changes were dropped",
+        humantime::format_duration(*.budget)
+    )]
     Deadline {
         /// The command.
         command: String,

@@ -90,7 +90,7 @@ pub enum ProtocolError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TooBig {
     /// Beyond `arg_bytes_max`.
-    #[error("argument of {bytes} bytes, the limit is {max}")]
+    #[error("argument of {bytes} bytes, the limit is {max} (value_bytes_max)")]
     Argument {
         /// Its length.
         bytes: usize,
@@ -98,7 +98,7 @@ pub enum TooBig {
         max: usize,
     },
     /// Beyond `args_max`.
-    #[error("request of {count} arguments, the limit is {max}")]
+    #[error("request of {count} arguments, the limit is {max} (args_max)")]
     Arguments {
         /// How many it has; for an inline request, how many were read before giving up.
         count: usize,

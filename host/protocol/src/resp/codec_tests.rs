@@ -176,7 +176,10 @@ fn limits_hold_before_the_bytes_are_there() {
         max: 100,
     })
     .reply(&mut out);
-    assert_eq!(out, b"-TOOBIG argument of 101 bytes, the limit is 100\r\n");
+    assert_eq!(
+        out,
+        b"-TOOBIG argument of 101 bytes, the limit is 100 (value_bytes_max)\r\n"
+    );
 }
 
 #[test]

@@ -6,6 +6,7 @@ use vnode::service::Service;
 use vnode_config::{StorageKind, SyncMode};
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::catalog::{Catalog, GuestCommand};
+use vnode_ring::service::Placement;
 
 use super::Node;
 
@@ -48,6 +49,13 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
             },
             names.join(" "),
         )?;
+        if service.is_strong() {
+            let atomic = match service.settings().placement {
+                Placement::Sharded => "sharded: keys of one {tag}",
+                Placement::Single => "single placement: any keys",
+            };
+            writeln!(out, "          strong, {atomic} change atomically")?;
+        }
         if service.settings().last_write_wins {
             writeln!(
                 out,
@@ -139,7 +147,7 @@ fn storage(shared: &super::Shared) -> String {
             "disk, sync always: acknowledged is on disk".into()
         }
         (StorageKind::Disk, SyncMode::Interval) => format!(
-            "disk, sync interval: a crash loses at most the last {}",
+            "disk, sync interval: a crash loses at most the last {} of causal services",
             humantime::format_duration(shared.config.sync_interval)
         ),
         (StorageKind::Disk, SyncMode::Never) => {

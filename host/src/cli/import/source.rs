@@ -260,9 +260,12 @@ impl Source {
         let sent = wire::send(&mut self.connection, commands);
         let replies = sent.and_then(|()| wire::receive(&mut self.connection, commands.len()));
         replies.map_err(|error| {
-            Failure::new(format!("the source does not answer: {error}"))
-                .place(&self.name)
-                .next(RUN_AGAIN)
+            let failure = match error.kind() {
+                ErrorKind::Parse => Failure::new("the source does not speak RESP")
+                    .next("give the port that Redis clients use, without TLS"),
+                _ => Failure::new(format!("the source does not answer: {error}")).next(RUN_AGAIN),
+            };
+            failure.place(&self.name)
         })
     }
 
