@@ -32,7 +32,7 @@ impl Declared {
         if service.is_none() && commands.is_none() {
             return Ok(declared);
         }
-        let mut scratch = Scratch::store(engine, engine.limits().command_budget);
+        let mut scratch = Scratch::store(engine, engine.load_budget());
         let mut call = |store: &mut wasmtime::Store<Scratch>| -> wasmtime::Result<()> {
             let instance = pre.instantiate(&mut *store)?;
             if let Some(indices) = &service {

@@ -17,6 +17,10 @@ const INSTANCES_WITH_WHOLE: usize = if cfg!(target_arch = "x86_64") {
     0
 };
 
+/// The least time for a call that is made while a guest loads. Starting an interpreter on a busy
+/// machine can take longer than a command may.
+const LOAD_BUDGET_MIN: Duration = Duration::from_secs(5);
+
 /// What one instance may use. Each is a setting; past it the call ends with an error, and nothing else suffers.
 #[derive(Clone, Debug)]
 pub struct Limits {
@@ -82,6 +86,11 @@ impl Engine {
     /// What its instances may use.
     pub fn limits(&self) -> &Arc<Limits> {
         &self.limits
+    }
+
+    /// The time for a call that is made while a guest loads, such as `describe`.
+    pub(crate) fn load_budget(&self) -> Duration {
+        self.limits.command_budget.max(LOAD_BUDGET_MIN)
     }
 
     pub(super) fn wasmtime(&self) -> &wasmtime::Engine {

@@ -515,7 +515,7 @@ fn describe(
     engine: &Engine,
     pre: &bindings::GuestEffectsPre<Scratch>,
 ) -> Result<Descriptor, LoadError> {
-    let mut scratch = Scratch::store(engine, engine.limits().command_budget);
+    let mut scratch = Scratch::store(engine, engine.load_budget());
     let call = |scratch: &mut Store<Scratch>| {
         let guest = pre.instantiate(&mut *scratch)?;
         guest.vnode_host_vnode().call_describe(&mut *scratch)

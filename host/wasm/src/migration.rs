@@ -36,7 +36,7 @@ impl Migration {
         let indices =
             MigrationExportIndices::new(pre.instance_pre()).map_err(super::guest::types)?;
         let (oldest, own) = (descriptor.schema_reads_from, descriptor.schema_writes);
-        let budget = engine.limits().command_budget;
+        let budget = engine.load_budget();
         let failed = |schema: u32| {
             move |error| LoadError::Migrate {
                 from: schema,
