@@ -102,6 +102,10 @@ pub(super) fn schedule(command: &Command, prefix: &[u8], due_ms: u64) -> Result<
 /// `RECLAIM key prefix`, the timer's command. Replies with the number of pages that it deleted.
 pub(crate) fn run(command: &Command) -> Result<Reply> {
     let (prefix, now_ms) = (command.bytes(2)?, command.context().now_ms);
+    // A client can pass any word, and an ordinary key would usually lie in another range.
+    if prefix.len() != store::private_prefix(command.bytes(1)?)?.len() + size_of::<u64>() {
+        return Ok(Reply::int(0));
+    }
     let mut owner = match Owner::get(prefix)? {
         Some(owner) if owner.is_genuine(prefix)? => owner,
         _ => return Ok(Reply::int(0)),
