@@ -1,9 +1,12 @@
 //! RESP connections and replies, for both the source and the target.
 
 use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use redis::{Cmd, Connection, ConnectionInfo, RedisResult, Value};
+use redis::{Cmd, Connection, ConnectionInfo, RedisError, RedisResult, Value};
 
 pub(super) fn connect(to: ConnectionInfo, timeout: Duration) -> RedisResult<Connection> {
     let tcp = to.tcp_settings().clone().set_nodelay(true);
@@ -30,7 +33,24 @@ pub(super) fn send<'a>(
 ///
 /// The crate's own pipeline reads on after a timeout, which waits once for every command.
 pub(super) fn receive(connection: &mut Connection, count: usize) -> RedisResult<Vec<Value>> {
-    (0..count).map(|_| connection.recv_response()).collect()
+    let mut replies = Vec::with_capacity(count);
+    while replies.len() < count {
+        match connection.recv_response() {
+            Err(error) if is_interrupted(&error) => {}
+            reply => replies.push(reply?),
+        }
+    }
+    Ok(replies)
+}
+
+/// A read with a timeout fails with `EINTR` when a stopped process continues, as after Ctrl-Z. The
+/// parser keeps what it has read, so the read can be repeated.
+fn is_interrupted(error: &RedisError) -> bool {
+    let source = error.source();
+    source
+        .and_then(|source| source.downcast_ref::<Arc<dyn Error + Send + Sync>>())
+        .and_then(|source| source.downcast_ref::<io::Error>())
+        .is_some_and(|source| source.kind() == io::ErrorKind::Interrupted)
 }
 
 /// The first word of an error reply.
