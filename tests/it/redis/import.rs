@@ -267,7 +267,7 @@ fn a_key_that_cannot_be_finished_is_removed() {
     for (action, exit_code, reason) in [
         ("DEL long", 0, Some("vanished")),
         ("LPOP long", 1, Some("changed")),
-        ("CLIENT KILL TYPE normal", 1, None),
+        ("CONFIG SET requirepass x; CLIENT KILL TYPE normal", 1, None),
         ("interrupt", 1, None),
     ] {
         let Some((source, import)) = begin_long_list(node) else {
@@ -275,7 +275,7 @@ fn a_key_that_cannot_be_finished_is_removed() {
         };
         match action {
             "interrupt" => tests::signal("INT", &import.id().to_string()),
-            _ => drop(source.client().run(action)),
+            _ => drop(run(&mut source.client(), action)),
         }
         let summary = resume(import, exit_code);
         assert_eq!(summary["finished"], reason.is_some(), "{action}");

@@ -134,6 +134,8 @@ impl Reader {
 /// The connection to the source.
 pub(super) struct Source {
     connection: Connection,
+    url: ConnectionInfo,
+    timeout: Duration,
     /// Its URL without user and password.
     pub(super) name: String,
     pub(super) database: i64,
@@ -146,8 +148,11 @@ impl Source {
     pub(super) fn open(url: ConnectionInfo, timeout: Duration) -> Result<Self, Failure> {
         let database = url.redis_settings().db();
         let name = format!("redis://{}/{database}", url.addr());
-        let connection = wire::connect(url, timeout).map_err(|error| unreachable(&name, &error))?;
+        let connection =
+            wire::connect(url.clone(), timeout).map_err(|error| unreachable(&name, &error))?;
         let mut source = Self {
+            url,
+            timeout,
             connection,
             name,
             database,
@@ -257,9 +262,7 @@ impl Source {
     }
 
     fn ask(&mut self, commands: &[Cmd]) -> Result<Vec<Value>, Failure> {
-        let sent = wire::send(&mut self.connection, commands);
-        let replies = sent.and_then(|()| wire::receive(&mut self.connection, commands.len()));
-        replies.map_err(|error| {
+        self.exchange(commands).map_err(|error| {
             let failure = match error.kind() {
                 ErrorKind::Parse => Failure::new("the source does not speak RESP")
                     .next("give the port that Redis clients use, without TLS"),
@@ -267,6 +270,19 @@ impl Source {
             };
             failure.place(&self.name)
         })
+    }
+
+    /// All commands only read, so they can be repeated on a new connection.
+    fn exchange(&mut self, commands: &[Cmd]) -> Result<Vec<Value>, RedisError> {
+        loop {
+            wire::send(&mut self.connection, commands)?;
+            match wire::receive(&mut self.connection, commands.len()) {
+                Err(error) if wire::is_interrupted(&error) => {
+                    self.connection = wire::connect(self.url.clone(), self.timeout)?;
+                }
+                replies => return replies,
+            }
+        }
     }
 
     /// Separates errors that concern one key from those that end the import.

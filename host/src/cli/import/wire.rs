@@ -33,19 +33,12 @@ pub(super) fn send<'a>(
 ///
 /// The crate's own pipeline reads on after a timeout, which waits once for every command.
 pub(super) fn receive(connection: &mut Connection, count: usize) -> RedisResult<Vec<Value>> {
-    let mut replies = Vec::with_capacity(count);
-    while replies.len() < count {
-        match connection.recv_response() {
-            Err(error) if is_interrupted(&error) => {}
-            reply => replies.push(reply?),
-        }
-    }
-    Ok(replies)
+    (0..count).map(|_| connection.recv_response()).collect()
 }
 
 /// A read with a timeout fails with `EINTR` when a stopped process continues, as after Ctrl-Z. The
-/// parser keeps what it has read, so the read can be repeated.
-fn is_interrupted(error: &RedisError) -> bool {
+/// connection is then unusable, because the crate discards the next reply.
+pub(super) fn is_interrupted(error: &RedisError) -> bool {
     let source = error.source();
     source
         .and_then(|source| source.downcast_ref::<Arc<dyn Error + Send + Sync>>())
