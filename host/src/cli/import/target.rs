@@ -139,6 +139,7 @@ impl Target {
                     return Ok(connection);
                 }
                 Ok(_) => format!("{address} is not a node of this cluster"),
+                Err(error) if wire::is_interrupted(&error) => return self.reconnect(),
                 Err(error) => format!("{address}: {error}"),
             };
             self.addresses.rotate_left(1);
@@ -256,8 +257,14 @@ impl Target {
         }
         let mut replies = Vec::with_capacity(commands.len());
         for (connection, share) in self.connections.iter_mut().zip(shares) {
-            let received = wire::receive(connection, share.len());
-            replies.extend(received.map_err(|error| error.to_string())?);
+            match wire::receive(connection, share.len()) {
+                // The node is not at fault, and an import that is being cancelled must clean up.
+                Err(error) if wire::is_interrupted(&error) => {
+                    self.connections.clear();
+                    return self.attempt(commands);
+                }
+                received => replies.extend(received.map_err(|error| error.to_string())?),
+            }
         }
         Ok(replies)
     }
