@@ -110,8 +110,11 @@ fn reclaim_is_harmless_with_any_arguments() {
     let mut redis = Vnode::new().single();
     fill(&mut redis, "HSET", b"k", 500);
     // A string whose type byte and content spell an owner row, and a key that looks like its page.
-    redis.call([&b"SET"[..], b"{k}forged", b"\x01k\x04gone\x00"]).unwrap();
-    run(&mut redis, "SET {k}forged-page v");
+    // Its key has the length of a real prefix, which is the shortest of the private rows.
+    let length = redis.rows().keys().map(Vec::len).filter(|length| *length > 1).min().unwrap();
+    let forged = format!("{:-<length$}", "{k}forged");
+    redis.call([b"SET", forged.as_bytes(), b"\x01k\x04gone\x00"]).unwrap();
+    run(&mut redis, &format!("SET {forged}-page v"));
     let rows = redis.rows();
     for row in rows.keys() {
         for end in 0..=row.len() {
