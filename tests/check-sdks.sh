@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Lints the SDKs, templates and examples in Python and TypeScript, and runs their native tests.
-# It also lints tests/libraries. It uses the tools that tests/conformance/build-guests.sh has installed.
+# It also lints tests/libraries. tests/conformance/build-guests.sh installs the tools.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 cd "$root"
@@ -34,7 +34,8 @@ typescript() {
   for project in guest-sdk/typescript guests/chat; do
     (cd "$project" && npm run --silent lint && npm test --silent)
   done
-  node --check tests/libraries/express-session.cjs
+  local modules=$root/guest-sdk/typescript/node_modules
+  (cd tests/libraries && NODE_PATH=$modules "$modules/.bin/eslint" .)
 }
 
 # check LANGUAGE TOOL: an installation that failed has been reported, and fails only in CI.
