@@ -5,12 +5,12 @@ use tests::{Cluster, Node, Starter, arg, eventually, guest};
 
 const SMALL: &[&str] = &["--ring-size", "16"];
 /// The built-in kv, and the same guest as a strong service.
-const SERVICES: [&str; 2] = ["kv", "firm"];
+pub(crate) const SERVICES: [&str; 2] = ["kv", "firm"];
 const KEYS: u64 = 40;
 /// Seconds that no test outlasts.
 const LONG: i64 = 100_000;
 
-fn deploy_firm(node: &Node) {
+pub(crate) fn deploy_firm(node: &Node) {
     node.must(&[
         "service",
         "deploy",

@@ -6,23 +6,11 @@ use std::process::Stdio;
 use tests::resp::{Reply, line};
 use tests::{Cluster, Node, Starter, eventually, signal, tool};
 
+use crate::expiry::{SERVICES, deploy_firm};
+
 const SMALL: &[&str] = &["--ring-size", "16"];
-/// The built-in kv, and the same guest as a strong service.
-const SERVICES: [&str; 2] = ["kv", "firm"];
 /// Seconds that no test outlasts.
 const LONG: u64 = 100_000;
-
-fn deploy_firm(node: &Node) {
-    node.must(&[
-        "service",
-        "deploy",
-        "kv",
-        "--as",
-        "firm",
-        "--consistency",
-        "strong",
-    ]);
-}
 
 /// Stores 100 keys in a service, 30 of them with a deadline.
 fn fill(node: &Node, service: &str) {

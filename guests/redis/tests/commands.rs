@@ -1,5 +1,5 @@
-//! What the differential test in `tests/it/redis` cannot compare with Redis: time, order, chance
-//! and this guest's own limits.
+//! What the differential test in `tests/it/redis` cannot compare with Redis: time, order,
+//! randomness and this guest's own limits.
 
 #![allow(
     clippy::unwrap_used,

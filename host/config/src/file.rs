@@ -207,7 +207,7 @@ impl Contents {
         self.consistency.clone()
     }
 
-    /// The placements of single services.
+    /// The placement of each service that has one.
     pub(super) fn placement(&self) -> BTreeMap<String, Placement> {
         self.placement.clone()
     }

@@ -70,12 +70,6 @@ pub(crate) async fn count(runtime: &Runtime) -> Counts {
     counts
 }
 
-/// The services that clients can call.
-pub(crate) fn served<'a>(runtime: &'a Runtime, view: &View) -> Vec<&'a Arc<Service>> {
-    let is_served = |service: &&Arc<Service>| !view.map().services().is_removed(service.name());
-    runtime.services().filter(is_served).collect()
-}
-
 /// The replicas of a range that are up, fallbacks left out. The first one runs its commands.
 pub(crate) fn copies(view: &View, service: &Service, range: PartitionId) -> Vec<Holder> {
     let is_up = |holder: &Holder| {
@@ -89,7 +83,7 @@ pub(crate) fn copies(view: &View, service: &Service, range: PartitionId) -> Vec<
 
 async fn count_now(runtime: &Runtime) -> Counts {
     let view = runtime.view();
-    let services = served(runtime, &view);
+    let services = runtime.served(&view);
     let mut pending = Vec::new();
     for (position, service) in services.iter().enumerate() {
         pending.extend(view.ring().size().partitions().map(|range| {
@@ -127,8 +121,8 @@ async fn count_now(runtime: &Runtime) -> Counts {
             }
         }
         let requests = by_node.iter();
-        let requests =
-            requests.map(|(node, of)| ask(runtime, &view, *node, queries(&services, of)));
+        let requests = requests
+            .map(|(node, of)| request_counts(runtime, &view, *node, queries(&services, of)));
         let answers = join_all(requests.collect()).await;
         for ((node, ranges), answer) in by_node.into_iter().zip(answers) {
             if answer.is_none() {
@@ -162,7 +156,12 @@ fn queries(services: &[&Arc<Service>], ranges: &[(PartitionId, Pending)]) -> Vec
 }
 
 /// `None` if the node does not answer in time, or runs a release without this RPC.
-async fn ask(runtime: &Runtime, view: &View, node: u16, queries: Vec<Query>) -> Option<Answer> {
+async fn request_counts(
+    runtime: &Runtime,
+    view: &View,
+    node: u16,
+    queries: Vec<Query>,
+) -> Option<Answer> {
     let node = view.nodes().get(usize::from(node))?;
     if node == view.me() {
         return Some(local::answer(runtime, &queries).await);

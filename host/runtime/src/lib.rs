@@ -145,6 +145,12 @@ impl Runtime {
         self.registry.services()
     }
 
+    /// The services that clients can call: all but those that an operator has removed.
+    pub fn served(&self, view: &View) -> Vec<&Arc<Service>> {
+        let is_served = |one: &&Arc<Service>| !view.map().services().is_removed(one.name());
+        self.services().filter(is_served).collect()
+    }
+
     /// The services whose rows follow the partitions: all but the strong ones.
     pub fn causal_services(&self) -> impl Iterator<Item = &Arc<Service>> + Clone {
         self.services().filter(|service| !service.is_strong())

@@ -112,9 +112,8 @@ impl ServiceRegistry {
     }
 }
 
-/// Gives the services their settings in `map`, and retires those that it has purged or
-/// places otherwise. To be called
-/// before anything is routed by that map.
+/// Gives the services their settings in `map`, and retires those that it has purged or gives
+/// another placement. To be called before anything is routed by that map.
 pub fn follow(runtime: &Runtime, map: &ClusterMap) {
     for service in runtime.services() {
         match map.services().get(service.name()) {

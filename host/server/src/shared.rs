@@ -56,8 +56,7 @@ impl Shared {
     pub(crate) fn serving(&self) -> Vec<&Arc<Service>> {
         let view = self.runtime().view();
         let known = view.map().services();
-        let all = self.runtime().services();
-        let mut serving: Vec<_> = all.filter(|one| !known.is_removed(one.name())).collect();
+        let mut serving = self.runtime().served(&view);
         serving.sort_by_key(|one| known.get(one.name()).map_or(u64::MAX, |entry| entry.id));
         serving
     }

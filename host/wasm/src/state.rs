@@ -392,18 +392,21 @@ impl VnodeState {
         if !self.scope.writes {
             return Err(Refusal::ReadOnly);
         }
-        if key.len() > limits.key_bytes_max {
-            return Err(Refusal::KeyTooBig {
-                bytes: key.len(),
-                max: limits.key_bytes_max,
-            });
-        }
+        self.check_key_size(key.len())?;
         let bytes = value.map_or(0, <[u8]>::len);
         if bytes > limits.value_bytes_max {
             return Err(Refusal::ValueTooBig {
                 bytes,
                 max: limits.value_bytes_max,
             });
+        }
+        Ok(())
+    }
+
+    fn check_key_size(&self, bytes: usize) -> Result<(), Refusal> {
+        let max = self.limits().key_bytes_max;
+        if bytes > max {
+            return Err(Refusal::KeyTooBig { bytes, max });
         }
         Ok(())
     }

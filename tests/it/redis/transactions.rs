@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use tests::eventually;
 use tests::resp::{Reply, line};
 
-use super::{run, sharded, shown, single};
+use super::{primary, run, sharded, shown, single};
 use crate::strong::retry;
 
 #[test]
@@ -96,11 +96,7 @@ fn a_command_that_is_too_big_fails_its_transaction() {
 #[test]
 fn transfers_under_watch_keep_their_total_through_a_kill() {
     let mut cluster = single(3);
-    let list = cluster.node(1).client().run("VNODE.PREFLIST a");
-    let primary = list.items().remove(0).items().remove(1).text();
-    let primary = (1..=3)
-        .find(|nth| cluster.node(*nth).name == primary)
-        .unwrap();
+    let primary = primary(&cluster, "a");
     let others = [primary % 3 + 1, (primary + 1) % 3 + 1];
     retry(cluster.node(primary), "MSET a 0 b 0");
     let clients = [others, others].concat().into_iter();

@@ -25,7 +25,7 @@ pub(super) const COMMANDS: &[Definition] = &[
     write("RPOP", -2, |c| pop(c, Right))
         .null_array_from(3)
         .doc("key [count]", "Remove and get the last elements"),
-    write("LMPOP", -4, lmpop).counted_keys(1).null_array().doc(
+    write("LMPOP", -4, |c| MULTI_POP.run(c)).counted_keys(1).null_array().doc(
         "numkeys key [key ...] LEFT | RIGHT [COUNT count]",
         "Pop from the first list that exists",
     ),
@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[Definition] = &[
         .keys(1, -2, 1)
         .null_array()
         .doc(BLOCKING_POP, "Pop the last element, or wait for one"),
-    write("BLMPOP", -5, blmpop).counted_keys(2).null_array().doc(
+    write("BLMPOP", -5, |c| MULTI_POP.run_blocking(c)).counted_keys(2).null_array().doc(
         "timeout numkeys key [key ...] LEFT | RIGHT [COUNT count]",
         "LMPOP that waits for an element",
     ),
@@ -73,6 +73,16 @@ pub(super) const COMMANDS: &[Definition] = &[
 ];
 
 const ENDS: &[(&str, Direction)] = &[("LEFT", Left), ("RIGHT", Right)];
+
+const MULTI_POP: MultiPop = MultiPop {
+    kind: Type::List,
+    ends: ENDS,
+    take: |mut list, end, count| {
+        let values = take(&mut list, end, count)?;
+        list.save()?;
+        Ok(Reply::array(values))
+    },
+};
 
 fn open<'a>(command: &'a Command) -> Result<Collection<'a>> {
     Collection::open(command, command.bytes(1)?, Type::List)
@@ -175,28 +185,6 @@ fn blocking_pop(command: &Command, end: Direction) -> Result<Reply> {
             Ok([value.into()])
         },
     )?)
-}
-
-fn lmpop(command: &Command) -> Result<Reply> {
-    multi_pop(command, &MultiPop::parse(command, 1, ENDS)?)
-}
-
-fn blmpop(command: &Command) -> Result<Reply> {
-    let request = MultiPop::parse(command, 2, ENDS)?;
-    Timeout::parse(command.bytes(1)?)?.wait_if_nil(multi_pop(command, &request)?)
-}
-
-fn multi_pop(command: &Command, request: &MultiPop) -> Result<Reply> {
-    pop::from_first(
-        command,
-        request.keys.iter().copied(),
-        Type::List,
-        |mut list| {
-            let values = take(&mut list, request.end, request.count)?;
-            list.save()?;
-            Ok([Reply::array(values)])
-        },
-    )
 }
 
 /// The ends from which and to which LMOVE moves.

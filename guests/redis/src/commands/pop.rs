@@ -52,19 +52,33 @@ pub(super) fn from_first<'a, R: IntoIterator<Item = Reply>>(
     Ok(Reply::Nil)
 }
 
-/// The arguments `numkeys key [key ...] end [COUNT count]` of LMPOP and ZMPOP.
-pub(super) struct MultiPop<'a> {
-    pub(super) keys: &'a [&'a [u8]],
-    pub(super) end: Direction,
-    pub(super) count: usize,
+/// What LMPOP and ZMPOP, and their blocking forms, need to know about their type.
+pub(super) struct MultiPop {
+    pub(super) kind: Type,
+    pub(super) ends: &'static [(&'static str, Direction)],
+    /// Removes up to so many items from one end, saves the collection, and replies with them.
+    pub(super) take: fn(Collection, Direction, usize) -> Result<Reply>,
 }
 
-impl<'a> MultiPop<'a> {
-    pub(super) fn parse(
-        command: &Command<'a>,
-        position: usize,
-        ends: &[(&str, Direction)],
-    ) -> Result<Self> {
+/// The arguments `numkeys key [key ...] end [COUNT count]`.
+struct Request<'a> {
+    keys: &'a [&'a [u8]],
+    end: Direction,
+    count: usize,
+}
+
+impl MultiPop {
+    pub(super) fn run(&self, command: &Command) -> Result<Reply> {
+        self.pop(command, &self.parse(command, 1)?)
+    }
+
+    /// The form whose first argument is a timeout.
+    pub(super) fn run_blocking(&self, command: &Command) -> Result<Reply> {
+        let request = self.parse(command, 2)?;
+        Timeout::parse(command.bytes(1)?)?.wait_if_nil(self.pop(command, &request)?)
+    }
+
+    fn parse<'a>(&self, command: &Command<'a>, position: usize) -> Result<Request<'a>> {
         let keys = number::count(
             command.bytes(position)?,
             1,
@@ -72,13 +86,20 @@ impl<'a> MultiPop<'a> {
         )?;
         let keys = command.rest(position + 1).get(..keys).ok_or_else(Error::syntax)?;
         let mut options = Options::new(command, position + 1 + keys.len());
-        let end = options.choice(ends).ok_or_else(Error::syntax)?;
+        let end = options.choice(self.ends).ok_or_else(Error::syntax)?;
         let count = match options.value("COUNT") {
             Some(count) => number::count(count, 1, "count should be greater than 0")?,
             None => 1,
         };
         options.finish()?;
-        Ok(Self { keys, end, count })
+        Ok(Request { keys, end, count })
+    }
+
+    fn pop(&self, command: &Command, request: &Request) -> Result<Reply> {
+        let take = |collection: Collection| (self.take)(collection, request.end, request.count);
+        from_first(command, request.keys.iter().copied(), self.kind, |first| {
+            Ok([take(first)?])
+        })
     }
 }
 

@@ -40,7 +40,7 @@ impl Task {
 
 fn local_details(runtime: &Runtime, needs: InfoNeeds) -> Details {
     let view = runtime.view();
-    let services = keyspace::served(runtime, &view).into_iter();
+    let services = runtime.served(&view).into_iter();
     let services = services.filter(|_| needs.replication);
     Details {
         blocked_clients: runtime.pubsub.figures().waiting,

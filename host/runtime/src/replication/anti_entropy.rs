@@ -181,7 +181,7 @@ impl Pair<'_> {
         }
         let mut learned = 0;
         for leaf in differing {
-            learned += self.mend(leaf).await?;
+            learned += self.repair_leaf(leaf).await?;
         }
         Ok(learned)
     }
@@ -220,12 +220,12 @@ impl Pair<'_> {
     /// Merges what differs in one leaf, in both directions. Returns how many rows the first one got.
     ///
     /// A leaf has all rows of a tag, and so any number of pages.
-    async fn mend(&self, leaf: u16) -> Result<u64, Failure> {
+    async fn repair_leaf(&self, leaf: u16) -> Result<u64, Failure> {
         let (mut learned, mut pages, mut failures) = (0, 0, 0);
         let (mut from, mut turns) = (Vec::new(), Turns::default());
         loop {
             let begun = Instant::now();
-            match self.mend_page(leaf, &from).await {
+            match self.repair_page(leaf, &from).await {
                 Ok((rows, None)) => return Ok(learned + rows),
                 Ok((rows, Some(next))) => (learned, from, failures) = (learned + rows, next, 0),
                 // Starting over after each timeout might never reach the end of a large leaf.
@@ -247,7 +247,7 @@ impl Pair<'_> {
     }
 
     /// The same for one page. Also returns where the next one begins.
-    async fn mend_page(&self, leaf: u16, from: &[u8]) -> Result<(u64, Option<Vec<u8>>), Failure> {
+    async fn repair_page(&self, leaf: u16, from: &[u8]) -> Result<(u64, Option<Vec<u8>>), Failure> {
         let (own, other, next) = self.rows(leaf, from).await?;
         let (first, second) = ((self.first, &own), (self.other, &other));
         let learned = self.send(second, first).await?.objects;

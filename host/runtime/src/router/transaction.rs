@@ -224,11 +224,8 @@ pub(super) fn join(runtime: &Runtime, spec: &CommandSpec, calls: &[u8]) -> Vec<u
 pub(crate) async fn watch(runtime: &Arc<Runtime>, keys: &[&[u8]]) -> Result<Vec<Watch>, Failure> {
     let _under_way = runtime.router.begin_call();
     check_serving(runtime)?;
-    let (view, mut watches) = (runtime.view(), Vec::new());
-    let serves = |service: &&Arc<Service>| {
-        service.mode() != Mode::Causal && !view.map().services().is_removed(service.name())
-    };
-    let services: Vec<_> = runtime.services().filter(serves).collect();
+    let (mut services, mut watches) = (runtime.served(&runtime.view()), Vec::new());
+    services.retain(|service| service.mode() != Mode::Causal);
     let Some(any) = services.first() else {
         let why = "WATCH needs a strong service, and there is none; see `host service list`";
         return Err(Failure::Usage(why.into()));

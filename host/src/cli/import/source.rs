@@ -159,7 +159,7 @@ impl Source {
             info: Info::default(),
             has_expire_time: false,
         };
-        match source.ask(&[cmd("INFO")])?.pop().unwrap_or_default() {
+        match source.query(&[cmd("INFO")])?.pop().unwrap_or_default() {
             Value::BulkString(text) => source.info = Info::parse(&text),
             other => return Err(source.refusal("INFO", &other)),
         }
@@ -170,7 +170,7 @@ impl Source {
             .place(&source.name)
             .next("merge it into a standalone Redis, and import that"));
         }
-        let probe = source.ask(&[cmd("PEXPIRETIME").arg("").take()])?;
+        let probe = source.query(&[cmd("PEXPIRETIME").arg("").take()])?;
         source.has_expire_time = matches!(probe.as_slice(), [Value::Int(_)]);
         Ok(source)
     }
@@ -182,7 +182,7 @@ impl Source {
     /// The next cursor, and distinct keys.
     pub(super) fn scan(&mut self, cursor: u64) -> Result<(u64, Vec<Vec<u8>>), Failure> {
         let scan = cmd("SCAN").arg(cursor).arg("COUNT").arg(SCAN_COUNT).take();
-        let reply = self.ask(&[scan])?.pop().unwrap_or_default();
+        let reply = self.query(&[scan])?.pop().unwrap_or_default();
         let refusal = self.refusal("SCAN", &reply);
         let (cursor, mut keys) = wire::scan_page(reply).ok_or(refusal)?;
         keys.sort_unstable();
@@ -194,7 +194,7 @@ impl Source {
     pub(super) fn survey(&mut self, keys: &[Vec<u8>]) -> Result<Vec<Result<Entry, Skip>>, Failure> {
         let types: Vec<Cmd> = keys.iter().map(|key| cmd("TYPE").arg(key).take()).collect();
         let (mut kinds, mut sizes) = (Vec::new(), Vec::new());
-        for (key, reply) in keys.iter().zip(self.ask(&types)?) {
+        for (key, reply) in keys.iter().zip(self.query(&types)?) {
             let kind = self.about_key(reply)?.and_then(kind_of);
             if let Ok(kind) = kind {
                 sizes.push(cmd(kind.length_command()).arg(key).take());
@@ -204,7 +204,7 @@ impl Source {
             }
             kinds.push(kind);
         }
-        let mut sizes = self.ask(&sizes)?.into_iter();
+        let mut sizes = self.query(&sizes)?.into_iter();
         let number = |reply| match reply {
             Value::Int(number) => usize::try_from(number).ok(),
             _ => None,
@@ -240,7 +240,7 @@ impl Source {
             let expiry = cmd(expiry).arg(&reader.entry.key).take();
             [reader.command(), expiry]
         });
-        let mut replies = self.ask(&commands.collect::<Vec<_>>())?.into_iter();
+        let mut replies = self.query(&commands.collect::<Vec<_>>())?.into_iter();
         let page = |reader: &mut Reader, value: Result<Value, Skip>, expiry| {
             let expires_at = match expiry? {
                 Value::Int(-1) => None,
@@ -261,7 +261,7 @@ impl Source {
             .collect()
     }
 
-    fn ask(&mut self, commands: &[Cmd]) -> Result<Vec<Value>, Failure> {
+    fn query(&mut self, commands: &[Cmd]) -> Result<Vec<Value>, Failure> {
         self.exchange(commands).map_err(|error| {
             let failure = match error.kind() {
                 ErrorKind::Parse => Failure::new("the source does not speak RESP")

@@ -64,14 +64,10 @@ impl VnodeState {
         (start, end): (Option<&[u8]>, Option<&[u8]>),
         reverse: bool,
     ) -> Result<KeyRange, Refusal> {
-        let max = self.limits().key_bytes_max;
         // The bound just above a key is one byte longer.
         let bounds = start.into_iter().chain(end);
         let lengths = bounds.map(|key| key.len().saturating_sub(1));
-        let bytes = lengths.fold(prefix.len(), usize::max);
-        if bytes > max {
-            return Err(Refusal::KeyTooBig { bytes, max });
-        }
+        self.check_key_size(lengths.fold(prefix.len(), usize::max))?;
         if !self.placement.has_tag(prefix) {
             let prefix = String::from_utf8_lossy(prefix).into_owned();
             return Err(Refusal::NoTag { prefix });
@@ -87,10 +83,7 @@ impl VnodeState {
 
     /// The prefix of the private rows of a key's tag.
     pub(crate) fn private_prefix(&self, key: &[u8]) -> Result<Vec<u8>, Refusal> {
-        let (bytes, max) = (key.len(), self.limits().key_bytes_max);
-        if bytes > max {
-            return Err(Refusal::KeyTooBig { bytes, max });
-        }
+        self.check_key_size(key.len())?;
         Ok(vnode_ring::private_prefix(self.row(key)?.hash))
     }
 

@@ -44,7 +44,6 @@ impl Generator {
             0 => vec![self.command(&["FLUSHALL|FLUSHDB [SYNC]"])],
             1..16 => self.bulk(),
             16..70 => self.transaction(),
-            // On an empty keyspace the reply differs; see the guest's README.
             70..73 => vec![self.expand("RANDOMKEY")],
             73..150 => vec![self.command(UNQUEUED)],
             _ => vec![self.command(KEYED)],

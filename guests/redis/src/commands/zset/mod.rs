@@ -105,7 +105,7 @@ pub(super) const COMMANDS: &[Definition] = &[
     write("ZPOPMAX", -2, |c| zpop(c, Backward))
         .flat_pairs()
         .doc("key [count]", "Remove and get the highest members"),
-    write("ZMPOP", -4, zmpop).counted_keys(1).null_array().doc(
+    write("ZMPOP", -4, |c| MULTI_POP.run(c)).counted_keys(1).null_array().doc(
         "numkeys key [key ...] MIN | MAX [COUNT count]",
         "Pop from the first sorted set that exists",
     ),
@@ -117,7 +117,7 @@ pub(super) const COMMANDS: &[Definition] = &[
         .keys(1, -2, 1)
         .null_array()
         .doc(BLOCKING_POP, "Pop the highest member, or wait for one"),
-    write("BZMPOP", -5, bzmpop).counted_keys(2).null_array().doc(
+    write("BZMPOP", -5, |c| MULTI_POP.run_blocking(c)).counted_keys(2).null_array().doc(
         "timeout numkeys key [key ...] MIN | MAX [COUNT count]",
         "ZMPOP that waits for a member",
     ),
@@ -150,7 +150,11 @@ pub(super) const COMMANDS: &[Definition] = &[
     ),
 ];
 
-const ENDS: &[(&str, Direction)] = &[("MIN", Forward), ("MAX", Backward)];
+const MULTI_POP: MultiPop = MultiPop {
+    kind: Type::SortedSet,
+    ends: &[("MIN", Forward), ("MAX", Backward)],
+    take: |set, end, count| Ok(reply(take(SortedSet(set), end, count)?, true)),
+};
 
 fn open<'a>(command: &'a Command) -> Result<SortedSet<'a>> {
     SortedSet::open(command, command.bytes(1)?)
@@ -325,27 +329,4 @@ fn blocking_pop(command: &Command, end: Direction) -> Result<Reply> {
         Type::SortedSet,
         |set| Ok(take(SortedSet(set), end, 1)?.into_iter().flat_map(Scored::pair)),
     )?)
-}
-
-fn zmpop(command: &Command) -> Result<Reply> {
-    multi_pop(command, &MultiPop::parse(command, 1, ENDS)?)
-}
-
-fn bzmpop(command: &Command) -> Result<Reply> {
-    let request = MultiPop::parse(command, 2, ENDS)?;
-    Timeout::parse(command.bytes(1)?)?.wait_if_nil(multi_pop(command, &request)?)
-}
-
-fn multi_pop(command: &Command, request: &MultiPop) -> Result<Reply> {
-    pop::from_first(
-        command,
-        request.keys.iter().copied(),
-        Type::SortedSet,
-        |set| {
-            Ok([reply(
-                take(SortedSet(set), request.end, request.count)?,
-                true,
-            )])
-        },
-    )
 }
