@@ -186,5 +186,30 @@ fn nodes_of_both_versions_join_a_mixed_cluster_under_load() {
         replies.iter().all(|reply| reply.is_error("ERR")),
         "{replies:?}"
     );
-    assert!(format!("{replies:?}").contains("expiry needs host 0.1.1"));
+    let refusal = "expiry and effects are available once the cluster has adopted the service, which \
+                   needs host 0.1.1 on every member";
+    assert!(format!("{replies:?}").contains(refusal), "{replies:?}");
+
+    assert_scan_crosses_versions([cluster.node(1), cluster.node(3)]);
+}
+
+/// Scans with each page from the other node, which must understand the cursor of the one before.
+fn assert_scan_crosses_versions(nodes: [&Node; 2]) {
+    let mut clients = nodes.map(Node::client);
+    let keys = Vec::from_iter((0..500).map(|n| format!("scanned:{n:03}")));
+    for key in &keys {
+        assert_eq!(clients[0].run(&format!("SET {key} v")), Reply::ok());
+    }
+    let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
+    for page in 0..10_000 {
+        let reply = clients[page % 2].run(&format!("SCAN {cursor} MATCH scanned:*"));
+        let reply = reply.items();
+        found.extend(reply[1].clone().items().iter().map(Reply::text));
+        cursor = reply[0].text();
+        if cursor == "0" {
+            break;
+        }
+    }
+    found.sort();
+    assert_eq!(found, keys);
 }
