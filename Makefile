@@ -15,7 +15,7 @@ TESTED := --locked --release --workspace --config .cargo/tested.toml
 # Process tests mostly wait, so they run on 1.5 threads per core.
 WAITING := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) * 3 / 2)))
 # The nodes of process tests and simulations get some optimisation: several share each core.
-CRATES := host host-faults vnode $(addprefix vnode-,api bench cluster config handoff protocol replica rollout runtime server store wasm)
+CRATES := host host-faults vnode $(addprefix vnode-,access api backup bench cluster config handoff protocol replica rollout runtime server store wasm)
 NODES  := $(TESTED) $(foreach crate,$(CRATES),--config profile.release.package.$(crate).opt-level=1)
 PROCESS_TESTS := RUST_TEST_THREADS=$(WAITING) $(CARGO) test $(TESTED) --features nodes --test it --test conformance
 RUN    ?= --vnode kv --vnode ping --vnode counter

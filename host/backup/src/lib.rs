@@ -1,0 +1,1 @@
+//! Online backup and restore, to a directory or S3.
