@@ -8,11 +8,13 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulShutdown;
 use hyper_util::service::TowerToHyperService;
@@ -68,8 +70,8 @@ async fn accept(
     let places = Arc::new(Semaphore::new(http_connections_max(limits)));
     let mut overflow = Overflow::default();
     loop {
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
+        let (stream, client) = match listener.accept().await {
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "an HTTP connection cannot be accepted");
                 tokio::time::sleep(ACCEPT_RETRY).await;
@@ -79,7 +81,11 @@ async fn accept(
         let place = Arc::clone(&places).try_acquire_owned().ok();
         let within_limit = place.is_some();
         let routes = if within_limit { &router } else { &read_only };
-        let service = TowerToHyperService::new(routes.clone());
+        let routes = TowerToHyperService::new(routes.clone());
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            request.extensions_mut().insert(ConnectInfo(client));
+            routes.call(request)
+        });
         let connection = http1::Builder::new()
             .keep_alive(within_limit)
             .timer(TokioTimer::new())
