@@ -46,5 +46,6 @@ mod replication;
 mod start;
 mod strong;
 mod swap;
+mod tls;
 mod tools;
 mod tutorials;

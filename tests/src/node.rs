@@ -324,6 +324,7 @@ impl Node {
             let word = line.and_then(|line| line.split_whitespace().next());
             let word = word.unwrap_or_else(|| panic!("no {label} in the banner\n{banner}"));
             word.trim_start_matches("http://")
+                .trim_start_matches("https://")
                 .parse()
                 .expect("an address")
         });

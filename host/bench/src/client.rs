@@ -2,11 +2,15 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use rustls::ClientConfig;
+
 use super::BenchError;
 use super::reply::{self, Reply};
+use super::stream::Stream;
 use super::worker::Shared;
 
 /// Longest wait for a connection.
@@ -31,16 +35,35 @@ pub(crate) struct NodeFacts {
     pub(crate) process_id: Option<u32>,
 }
 
-/// A connection, ready for small requests.
-///
-/// # Errors
-/// Nobody takes it in time.
-pub(super) fn connect(node: SocketAddr) -> Result<TcpStream, BenchError> {
-    let stream = TcpStream::connect_timeout(&node, CONNECT).and_then(|stream| {
-        stream.set_nodelay(true)?;
+/// How connections to nodes are made.
+#[derive(Clone, Debug, Default)]
+pub struct Dialer {
+    /// `None` is no TLS.
+    pub tls: Option<Arc<ClientConfig>>,
+}
+
+impl Dialer {
+    /// A connection, ready for small requests, whose reads and writes wait for `timeout`.
+    ///
+    /// # Errors
+    /// Nobody takes it in time, or the handshake fails.
+    pub(super) fn connect(
+        &self,
+        node: SocketAddr,
+        timeout: Duration,
+    ) -> Result<Stream<TcpStream>, BenchError> {
+        let stream = TcpStream::connect_timeout(&node, CONNECT).and_then(|socket| {
+            socket.set_nodelay(true)?;
+            socket.set_read_timeout(Some(timeout))?;
+            socket.set_write_timeout(Some(timeout))?;
+            Stream::new(socket, node, self.tls.as_ref())
+        });
+        let mut stream = stream.map_err(|source| not_connected(node, source))?;
+        stream
+            .handshake()
+            .map_err(|source| BenchError::Tls { node, source })?;
         Ok(stream)
-    });
-    stream.map_err(|source| not_connected(node, source))
+    }
 }
 
 fn not_connected(node: SocketAddr, source: std::io::Error) -> BenchError {
@@ -54,8 +77,12 @@ fn not_connected(node: SocketAddr, source: std::io::Error) -> BenchError {
 ///
 /// # Errors
 /// It does not answer, or with an error.
-pub(super) fn facts(node: SocketAddr, timeout: Duration) -> Result<NodeFacts, BenchError> {
-    let mut line = Line::new(node, timeout)?;
+pub(super) fn facts(
+    dialer: &Dialer,
+    node: SocketAddr,
+    timeout: Duration,
+) -> Result<NodeFacts, BenchError> {
+    let mut line = Line::new(dialer, node, timeout)?;
     let text = line.ask(
         b"*2\r\n$4\r\nINFO\r\n$6\r\nserver\r\n",
         |reply| match reply {
@@ -91,13 +118,14 @@ fn read_facts(node: SocketAddr, info: &str) -> NodeFacts {
 /// # Errors
 /// The node does not take them all, or `stop` is set.
 pub(super) fn fill(
+    dialer: &Dialer,
     node: SocketAddr,
     shared: &Shared,
     mut keys: impl Iterator<Item = u64>,
     timeout: Duration,
     stop: &AtomicBool,
 ) -> Result<Vec<u64>, BenchError> {
-    let mut line = Line::new(node, timeout)?;
+    let mut line = Line::new(dialer, node, timeout)?;
     let batch = batch(shared.values.size());
     let mut refilled = Vec::new();
     loop {
@@ -131,19 +159,15 @@ fn batch(value_bytes: usize) -> usize {
 /// A connection that waits for each answer.
 struct Line {
     node: SocketAddr,
-    stream: TcpStream,
+    stream: Stream<TcpStream>,
     heard: Vec<u8>,
     /// Bytes of `heard` that have been taken.
     taken: usize,
 }
 
 impl Line {
-    fn new(node: SocketAddr, timeout: Duration) -> Result<Self, BenchError> {
-        let stream = connect(node)?;
-        let waits = stream
-            .set_read_timeout(Some(timeout))
-            .and_then(|()| stream.set_write_timeout(Some(timeout)));
-        waits.map_err(|source| BenchError::Connect { node, source })?;
+    fn new(dialer: &Dialer, node: SocketAddr, timeout: Duration) -> Result<Self, BenchError> {
+        let stream = dialer.connect(node, timeout)?;
         Ok(Self {
             node,
             stream,
@@ -271,7 +295,14 @@ mod tests {
             ..shared(Workload::named("read").unwrap())
         };
         let (keys, limit) = (shared.keys.all(), Duration::from_secs(60));
-        fill(node, &shared, keys, limit, &AtomicBool::new(stop))
+        fill(
+            &Dialer::default(),
+            node,
+            &shared,
+            keys,
+            limit,
+            &AtomicBool::new(stop),
+        )
     }
 
     #[test]

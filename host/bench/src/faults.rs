@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::client::{self, NodeFacts};
+use super::client::{self, Dialer, NodeFacts};
 
 /// Longest wait for a node to say which process it is: it may be stopped.
 const ANSWER: Duration = Duration::from_millis(200);
@@ -114,10 +114,10 @@ impl Fault {
     }
 
     /// Does it, `at` that time of the run.
-    pub(super) fn act(&self, at: Duration, nodes: &mut [NodeFacts]) -> Mark {
+    pub(super) fn act(&self, at: Duration, nodes: &mut [NodeFacts], dialer: &Dialer) -> Mark {
         let done = match &self.action {
             Action::Signal(signal, node) => {
-                find(nodes, node).and_then(|node| send(signal, node).map(|()| None))
+                find(nodes, node).and_then(|node| send(signal, node, dialer).map(|()| None))
             }
             Action::Run(line) => start(line).map(Some),
         };
@@ -202,10 +202,10 @@ fn listens(process: u32, port: u16) -> bool {
     links.any(|link| sockets.contains(&link))
 }
 
-fn send(signal: &str, node: &mut NodeFacts) -> Result<(), String> {
+fn send(signal: &str, node: &mut NodeFacts, dialer: &Dialer) -> Result<(), String> {
     // Since the start it may have become another process. One that is stopped does not answer, and is still the same.
     if signal != "CONT"
-        && let Ok(now) = client::facts(node.address, ANSWER)
+        && let Ok(now) = client::facts(dialer, node.address, ANSWER)
     {
         node.process_id = now.process_id;
     }
@@ -333,7 +333,10 @@ mod tests {
         let mut nodes = [node("a", address, Some(other.id()))];
         for line in ["0s:kill a", "0s:stop a", "0s:cont a"] {
             let fault: Fault = line.parse().unwrap();
-            let error = fault.act(Duration::ZERO, &mut nodes).error.unwrap();
+            let error = fault
+                .act(Duration::ZERO, &mut nodes, &Dialer::default())
+                .error
+                .unwrap();
             assert!(error.contains("does not listen at 127.0.0.1:"), "{error}");
         }
         assert!(other.wait().unwrap().success());
@@ -346,7 +349,7 @@ mod tests {
             ("0s:run true", None),
         ] {
             let fault: Fault = line.parse().unwrap();
-            let mut mark = fault.act(Duration::ZERO, &mut []);
+            let mut mark = fault.act(Duration::ZERO, &mut [], &Dialer::default());
             assert_eq!(mark.error, None);
             mark.command.as_mut().unwrap().wait().unwrap();
             assert_eq!(mark.has_failed(), error.is_some());

@@ -13,7 +13,9 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
+use super::client::Dialer;
 use super::pace::Pace;
+use super::stream::Stream;
 use super::ticker::Ticker;
 use super::windows::{Failures, Window};
 use super::worker::{Shared, Tally, Worker};
@@ -43,6 +45,7 @@ pub(super) struct Orders<'a> {
     pub(super) timeout: Duration,
     /// All nodes: who loses its connection goes to the next one.
     pub(super) nodes: &'a [SocketAddr],
+    pub(super) dialer: &'a Dialer,
     /// Set from outside to end early.
     pub(super) stop: &'a AtomicBool,
 }
@@ -79,9 +82,9 @@ struct Seat {
 }
 
 enum Link {
-    Open(TcpStream),
+    Open(Stream<TcpStream>),
     /// Since then.
-    Opening(TcpStream, Duration),
+    Opening(Stream<TcpStream>, Duration),
     /// None; to be made then.
     Gone(Duration),
 }
@@ -93,7 +96,7 @@ impl Seat {
             std::mem::replace(&mut self.link, Link::Gone(Duration::ZERO))
         {
             // Small requests are to leave at once; it only costs time where that is refused.
-            let _ = stream.set_nodelay(true);
+            let _ = stream.socket.set_nodelay(true);
             self.link = Link::Open(stream);
         }
         self.failed = 0;
@@ -125,15 +128,15 @@ impl<'a> Generator<'a> {
     pub(super) fn new(
         orders: Orders<'a>,
         tally: Tally,
-        workers: Vec<(Worker, std::net::TcpStream, usize)>,
+        workers: Vec<(Worker, Stream<std::net::TcpStream>, usize)>,
     ) -> std::io::Result<Self> {
         let poll = Poll::new()?;
         let mut seats = Vec::with_capacity(workers.len());
         for (worker, stream, node) in workers {
-            stream.set_nonblocking(true)?;
-            let mut stream = TcpStream::from_std(stream);
+            stream.socket.set_nonblocking(true)?;
+            let mut stream = stream.map(TcpStream::from_std);
             poll.registry().register(
-                &mut stream,
+                &mut stream.socket,
                 Token(seats.len()),
                 Interest::READABLE | Interest::WRITABLE,
             )?;
@@ -292,7 +295,7 @@ impl<'a> Generator<'a> {
             self.wakes = Duration::MAX;
             return;
         };
-        if let Link::Opening(stream, _) = &seat.link {
+        if let Link::Opening(Stream { socket: stream, .. }, _) = &seat.link {
             let outcome = stream
                 .take_error()
                 .and_then(|error| error.map_or_else(|| stream.peer_addr(), Err));
@@ -327,7 +330,7 @@ impl<'a> Generator<'a> {
                 seat.input.resize(seat.input.len() * 2, 0);
             }
             let room = seat.input.get_mut(seat.filled..).unwrap_or_default();
-            let space = room.len();
+            let (space, reads_all) = (room.len(), stream.reads_all());
             let read = match stream.read(room) {
                 Ok(0) => return self.lose(number, "lost", "the node closed the connection"),
                 Ok(read) => read,
@@ -349,7 +352,7 @@ impl<'a> Generator<'a> {
                 Err(error) => return self.lose(number, "malformed", &error.to_string()),
             }
             // Less than there was room for is all that there was.
-            if read < space && !closed {
+            if read < space && reads_all && !closed {
                 return;
             }
         }
@@ -415,6 +418,9 @@ impl<'a> Generator<'a> {
                 Err(error) => return self.lose(number, "lost", &error.to_string()),
             }
         }
+        if let Err(error) = stream.flush() {
+            self.lose(number, "lost", &error.to_string());
+        }
     }
 
     /// A connection is of no more use: what had no answer failed, and the worker goes to the next node.
@@ -454,7 +460,7 @@ impl<'a> Generator<'a> {
             self.poll
                 .registry()
                 .register(&mut stream, Token(number), interest)?;
-            Ok(stream)
+            Stream::new(stream, *node, self.orders.dialer.tls.as_ref())
         });
         match made {
             Ok(stream) => seat.link = Link::Opening(stream, now),
@@ -484,9 +490,10 @@ mod tests {
             duration: Duration::ZERO,
             timeout: Duration::from_secs(60),
             nodes: &[node],
+            dialer: &Dialer::default(),
             stop: &AtomicBool::new(false),
         };
-        let stream = std::net::TcpStream::connect(node).unwrap();
+        let stream = orders.dialer.connect(node, orders.timeout).unwrap();
         let generator = Generator::new(orders, tally(&shared), vec![(worker, stream, 0)]).unwrap();
         let (sender, heard) = std::sync::mpsc::channel();
         std::thread::scope(|scope| {

@@ -31,6 +31,7 @@ mod plot;
 mod reply;
 pub mod report;
 pub mod run;
+mod stream;
 mod ticker;
 mod values;
 mod windows;
@@ -39,6 +40,7 @@ mod workload;
 
 use std::net::SocketAddr;
 
+pub use client::Dialer;
 pub use faults::Fault;
 pub use markdown::markdown;
 pub use run::{Progress, Settings, run};
@@ -56,6 +58,16 @@ pub enum BenchError {
         /// Where it was tried.
         node: SocketAddr,
         /// What the system says.
+        source: std::io::Error,
+    },
+    /// The node takes the connection, and the handshake fails.
+    #[error(
+        "no TLS connection\n  in: {node}\n  next: an https:// endpoint makes all connections use TLS; check --ca-cert and the node's --client-tls-dir"
+    )]
+    Tls {
+        /// Where it was tried.
+        node: SocketAddr,
+        /// What rustls says.
         source: std::io::Error,
     },
     /// There are more connections than the system gives to a process.

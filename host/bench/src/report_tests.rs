@@ -11,6 +11,7 @@ pub(crate) fn settings(workers: u16) -> Settings {
     Settings {
         workload: Workload::named("rkv").unwrap(),
         nodes: Vec::new(),
+        dialer: crate::Dialer::default(),
         workers,
         threads: 1,
         pipeline: 1,

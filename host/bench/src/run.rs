@@ -7,12 +7,13 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use super::BenchError;
-use super::client::{self, NodeFacts};
+use super::client::{self, Dialer, NodeFacts};
 use super::draw::Keys;
 use super::faults::{Fault, Mark};
 use super::generator::{End, Generator, Orders, Told};
 use super::pace::Pace;
 use super::report::Row;
+use super::stream::Stream;
 use super::values::Values;
 use super::windows::{Cell, Failures, Window, Windows};
 use super::worker::{Shared, Tally, Worker};
@@ -28,6 +29,8 @@ pub struct Settings {
     pub workload: Workload,
     /// Where clients connect; workers are spread over them in turn.
     pub nodes: Vec<SocketAddr>,
+    /// How they connect.
+    pub dialer: Dialer,
     /// Connections, each with operations of its own.
     pub workers: u16,
     /// Threads that they share.
@@ -182,7 +185,7 @@ pub fn run(
 fn look(settings: &Settings) -> Result<Vec<NodeFacts>, BenchError> {
     let nodes = settings.nodes.iter();
     let mut nodes: Vec<NodeFacts> = nodes
-        .map(|node| client::facts(*node, settings.timeout))
+        .map(|node| client::facts(&settings.dialer, *node, settings.timeout))
         .collect::<Result<_, _>>()?;
     for fault in &settings.faults {
         fault.check(&mut nodes).map_err(|why| BenchError::Fault {
@@ -212,7 +215,7 @@ fn fill(
         let fill = |(lane, node): (usize, &SocketAddr)| {
             let (node, timeout) = (*node, settings.timeout);
             let keys = shared.keys.all().skip(lane).step_by(nodes.len());
-            scope.spawn(move || client::fill(node, shared, keys, timeout, stop))
+            scope.spawn(move || client::fill(&settings.dialer, node, shared, keys, timeout, stop))
         };
         let threads: Vec<_> = nodes.iter().enumerate().map(fill).collect();
         let mut refilled = HashSet::new();
@@ -241,6 +244,7 @@ fn generators<'a>(
             duration: settings.duration,
             timeout: settings.timeout,
             nodes: &settings.nodes,
+            dialer: &settings.dialer,
             stop,
         };
         let tally = Tally {
@@ -253,7 +257,7 @@ fn generators<'a>(
 }
 
 /// The workers of one thread: each with its connection, and the position of its node.
-type Team = Vec<(Worker, TcpStream, usize)>;
+type Team = Vec<(Worker, Stream<TcpStream>, usize)>;
 
 /// The workers with their connections, spread over threads.
 fn teams(settings: &Settings, shared: &Shared) -> Result<Vec<Team>, BenchError> {
@@ -266,7 +270,7 @@ fn teams(settings: &Settings, shared: &Shared) -> Result<Vec<Team>, BenchError> 
         };
         let member = (
             Worker::new(number, shared),
-            client::connect(*node)?,
+            settings.dialer.connect(*node, settings.timeout)?,
             position,
         );
         if let Some(team) = teams.get_mut(usize::from(number % threads)) {
@@ -307,7 +311,7 @@ fn collect(
             false => fault.at <= elapsed,
         };
         for fault in faults.extract_if(.., due) {
-            let mark = fault.act(elapsed, nodes);
+            let mark = fault.act(elapsed, nodes, &settings.dialer);
             tell(Progress::Mark(&mark));
             marks.push(mark);
         }

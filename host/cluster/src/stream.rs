@@ -1,4 +1,4 @@
-//! A connection with another node, plain or with TLS.
+//! A connection with another node or a RESP client, plain or with TLS.
 //!
 //! [`PeerStream`] is such a connection, or one direction of it, or one on its way to another thread: whatever holds the socket is
 //! its type. TLS goes along as a [`Session`], which knows no socket, so a connection is split and moved as a plain one is. Without
@@ -98,6 +98,15 @@ impl<S> PeerStream<S> {
             Some(session) => session
                 .lock()
                 .write(bytes, |sealed| write(&self.socket, sealed)),
+        }
+    }
+
+    /// Tells the other side that TLS ends here, if the socket takes that at once.
+    pub fn close_notify(&self, write: impl Fn(&S, &[u8]) -> io::Result<usize>) {
+        if let Some(session) = &self.session {
+            let mut state = session.lock();
+            state.tls.send_close_notify();
+            drop(state.write(&[], |sealed| write(&self.socket, sealed)));
         }
     }
 
@@ -284,6 +293,16 @@ pub(crate) enum ShakeError {
 impl From<io::Error> for ShakeError {
     fn from(error: io::Error) -> ShakeError {
         ShakeError::Broken(error.kind())
+    }
+}
+
+impl From<ShakeError> for io::Error {
+    fn from(error: ShakeError) -> io::Error {
+        match error {
+            ShakeError::Plain(_) => io::Error::new(ErrorKind::InvalidData, "it is not TLS"),
+            ShakeError::Broken(kind) => kind.into(),
+            ShakeError::Tls(error) => io::Error::new(ErrorKind::InvalidData, error),
+        }
     }
 }
 

@@ -4,6 +4,13 @@
 //! connection show a certificate that one of the CAs has signed. It is no host that it names but nodes, as `vnode:NAME` among its
 //! URIs or, for a name that is one, as a DNS name; whoever says hello has to be one of them ([`hello`](crate::hello)). An
 //! address is believed by nobody, with TLS or without. `vnode:*` is every node of the cluster.
+//!
+//! [`ClientTls`] is the separate certificate for RESP and HTTP clients. Both can be [reloaded](Reload).
+
+mod clients;
+mod expiry;
+mod files;
+mod reload;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -12,8 +19,7 @@ use std::sync::Arc;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature};
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::TLS13;
@@ -23,8 +29,14 @@ use rustls::{
 };
 use vnode_ring::NodeName;
 
+use self::files::{CA_NEXT, CERTIFICATE_NEXT, Files};
+use self::reload::Current;
 use crate::net::TcpStream;
 use crate::stream::{self, Session, ShakeError};
+
+pub use self::clients::{ClientTls, HANDSHAKE_BYTE};
+pub use self::expiry::Expiry;
+pub use self::reload::Reload;
 
 /// The CAs of the cluster. During a change of the CA there are two.
 pub const CA_FILE: &str = "ca.pem";
@@ -34,6 +46,12 @@ pub const CERTIFICATE_FILE: &str = "node.pem";
 
 /// The key of the node's certificate.
 pub const KEY_FILE: &str = "node-key.pem";
+
+/// The certificate for clients. It also serves for peers in a directory without [`CERTIFICATE_FILE`].
+pub const CLIENT_CERTIFICATE_FILE: &str = "tls.crt";
+
+/// The key of [`CLIENT_CERTIFICATE_FILE`].
+pub const CLIENT_KEY_FILE: &str = "tls.key";
 
 /// What stands before a node's name in a URI of a certificate.
 pub const URI_SCHEME: &str = "vnode:";
@@ -50,9 +68,28 @@ pub struct TlsError {
     next: String,
 }
 
+impl TlsError {
+    /// The file and what is wrong with it, in one line.
+    pub fn summary(&self) -> String {
+        format!("cannot use {}: {}", self.file.display(), self.why)
+    }
+
+    /// What to do about it.
+    pub fn remedy(&self) -> &str {
+        &self.next
+    }
+}
+
 /// What a node needs to speak TLS with others.
 pub struct Tls {
     directory: PathBuf,
+    node: NodeName,
+    current: Current<Loaded>,
+}
+
+struct Loaded {
+    files: Files,
+    expiries: Vec<Expiry>,
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
 }
@@ -71,19 +108,88 @@ impl Tls {
     /// # Errors
     /// Names the file, what is wrong with it and what to do.
     pub fn load(directory: &Path, node: &NodeName) -> Result<Tls, TlsError> {
-        let files = Files { directory };
+        let files = Files::for_peers(directory);
+        Ok(Tls {
+            directory: directory.to_owned(),
+            node: node.clone(),
+            current: Current::load(files, |files| Loaded::read(files, node))?,
+        })
+    }
+
+    /// Shakes hands as the side that dialled.
+    pub(crate) async fn connect(&self, socket: &mut TcpStream) -> Result<Session, ShakeError> {
+        // Nobody looks at it: see `Trust`.
+        let nobody = ServerName::try_from("node").map_err(|_| Error::UnsupportedNameType)?;
+        let tls = ClientConnection::new(Arc::clone(&self.current.get().client), nobody)?;
+        stream::shake(socket, Connection::Client(tls)).await
+    }
+
+    /// Shakes hands as the side that was dialled.
+    pub(crate) async fn accept(&self, socket: &mut TcpStream) -> Result<Session, ShakeError> {
+        let tls = ServerConnection::new(Arc::clone(&self.current.get().server))?;
+        stream::shake(socket, Connection::Server(tls)).await
+    }
+
+    /// What people are told of a connection that TLS has ended.
+    pub(crate) fn explain(&self, error: &Error) -> String {
+        let files = &self.current.get().files;
+        let file = |name| files.path(name).display().to_string();
+        match error {
+            Error::InvalidCertificate(error) if is_foreign(error) => format!(
+                "its certificate is signed by no CA of {}; give all nodes of the cluster certificates of one CA",
+                file(files.ca)
+            ),
+            Error::InvalidCertificate(error) => format!("its certificate is refused: {error}"),
+            Error::NoCertificatesPresented => {
+                "it shows no certificate; start it with --tls-dir".to_owned()
+            }
+            Error::AlertReceived(AlertDescription::CertificateExpired) => format!(
+                "it says that {} has expired; make a new one",
+                file(files.certificate)
+            ),
+            // What is said of a certificate of another CA depends on the names of the two CAs.
+            Error::AlertReceived(
+                AlertDescription::UnknownCA
+                | AlertDescription::DecryptError
+                | AlertDescription::BadCertificate
+                | AlertDescription::CertificateUnknown,
+            ) => format!(
+                "it does not trust {}; give all nodes of the cluster certificates of one CA",
+                file(files.certificate)
+            ),
+            other => other.to_string(),
+        }
+    }
+}
+
+impl Reload for Tls {
+    fn reload(&self, force: bool) -> Result<bool, TlsError> {
+        let files = Files::for_peers(&self.directory);
+        self.current
+            .reload(files, force, |files| Loaded::read(files, &self.node))
+    }
+
+    fn expiries(&self) -> Vec<Expiry> {
+        self.current.get().expiries.clone()
+    }
+}
+
+impl Loaded {
+    fn read(files: Files, node: &NodeName) -> Result<Loaded, TlsError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let algorithms = provider.signature_verification_algorithms;
-        let roots = Arc::new(files.roots()?);
-        let chain = files.certificates(CERTIFICATE_FILE)?;
-        let key = files.key()?;
+        let authorities = files.authorities()?;
+        let roots = Arc::new(files.roots(&authorities)?);
+        let chain = files.chain()?;
+        let key = files.private_key()?;
         let members =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
                 .build()
-                .map_err(|error| files.unusable(CA_FILE, error.to_string(), CA_NEXT))?;
+                .map_err(|error| files.unusable(files.ca, error.to_string(), CA_NEXT))?;
         let trust = Trust { roots, algorithms };
         files.judge(&chain, node, &trust, &*members)?;
-        let unusable = |error: Error| files.unusable(KEY_FILE, of_key(&error), KEY_NEXT);
+        let unusable = |error: Error| files.refused_key(&error);
+        let expiries = expiry::of(&files, ["peer", "peer_ca"], &chain, &authorities);
         let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])
             .map_err(unusable)?
@@ -102,55 +208,12 @@ impl Tls {
             .map_err(unusable)?;
         server.send_tls13_tickets = 0;
         server.session_storage = Arc::new(NoServerSessionStorage {});
-        Ok(Tls {
-            directory: directory.to_owned(),
+        Ok(Loaded {
+            files,
+            expiries,
             client: Arc::new(client),
             server: Arc::new(server),
         })
-    }
-
-    /// Shakes hands as the side that dialled.
-    pub(crate) async fn connect(&self, socket: &mut TcpStream) -> Result<Session, ShakeError> {
-        // Nobody looks at it: see `Trust`.
-        let nobody = ServerName::try_from("node").map_err(|_| Error::UnsupportedNameType)?;
-        let tls = ClientConnection::new(Arc::clone(&self.client), nobody)?;
-        stream::shake(socket, Connection::Client(tls)).await
-    }
-
-    /// Shakes hands as the side that was dialled.
-    pub(crate) async fn accept(&self, socket: &mut TcpStream) -> Result<Session, ShakeError> {
-        let tls = ServerConnection::new(Arc::clone(&self.server))?;
-        stream::shake(socket, Connection::Server(tls)).await
-    }
-
-    /// What people are told of a connection that TLS has ended.
-    pub(crate) fn explain(&self, error: &Error) -> String {
-        let file = |name| self.directory.join(name).display().to_string();
-        match error {
-            Error::InvalidCertificate(error) if is_foreign(error) => format!(
-                "its certificate is signed by no CA of {}; give all nodes of the cluster certificates of one CA",
-                file(CA_FILE)
-            ),
-            Error::InvalidCertificate(error) => format!("its certificate is refused: {error}"),
-            Error::NoCertificatesPresented => {
-                "it shows no certificate; start it with --tls-dir".to_owned()
-            }
-            Error::AlertReceived(AlertDescription::CertificateExpired) => format!(
-                "it says that {} has expired; make a new one",
-                file(CERTIFICATE_FILE)
-            ),
-            // What is said of a certificate of another CA depends on the names of the two CAs.
-            Error::AlertReceived(
-                AlertDescription::UnknownCA
-                | AlertDescription::DecryptError
-                | AlertDescription::BadCertificate
-                | AlertDescription::CertificateUnknown,
-            ) => format!(
-                "it does not trust {}; give all nodes of the cluster certificates of one CA",
-                file(CERTIFICATE_FILE)
-            ),
-            other => other.to_string(),
-        }
     }
 }
 
@@ -187,67 +250,7 @@ pub(crate) fn is_for(certificate: &CertificateDer<'_>, node: &NodeName) -> Resul
     }
 }
 
-const CA_NEXT: &str =
-    "put the certificate of the cluster's CA there as PEM; `host tls dev DIR` makes one to try it";
-const CERTIFICATE_NEXT: &str = "put a certificate for this node there that the CA has signed, as PEM; `host tls dev DIR` makes one to try it";
-const KEY_NEXT: &str = "put the key of node.pem there, as unencrypted PEM (PKCS #8)";
-
-/// The directory as it is read.
-struct Files<'a> {
-    directory: &'a Path,
-}
-
-impl Files<'_> {
-    fn unusable(&self, name: &str, why: impl Into<String>, next: impl Into<String>) -> TlsError {
-        TlsError {
-            file: self.directory.join(name),
-            why: why.into(),
-            next: next.into(),
-        }
-    }
-
-    fn roots(&self) -> Result<RootCertStore, TlsError> {
-        let mut roots = RootCertStore::empty();
-        for certificate in self.certificates(CA_FILE)? {
-            roots.add(certificate).map_err(|error| {
-                self.unusable(
-                    CA_FILE,
-                    format!("it is no certificate of a CA: {error}"),
-                    CA_NEXT,
-                )
-            })?;
-        }
-        Ok(roots)
-    }
-
-    /// All certificates of a file, at least one.
-    fn certificates(&self, name: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-        let next = if name == CA_FILE {
-            CA_NEXT
-        } else {
-            CERTIFICATE_NEXT
-        };
-        let read = read_pem(&self.directory.join(name))
-            .and_then(|pem| CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>())
-            .map_err(|error| self.unusable(name, of_pem(&error), next))?;
-        match read.is_empty() {
-            true => Err(self.unusable(name, "there is no certificate in it", next)),
-            false => Ok(read),
-        }
-    }
-
-    fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
-        let path = self.directory.join(KEY_FILE);
-        let key = read_pem(&path).and_then(|pem| PrivateKeyDer::from_pem_slice(&pem));
-        key.map_err(|error| {
-            let why = match error {
-                pem::Error::NoItemsFound => "there is no key in it".to_owned(),
-                error => of_pem(&error),
-            };
-            self.unusable(KEY_FILE, why, KEY_NEXT)
-        })
-    }
-
+impl Files {
     /// What other nodes will make of this node's certificate, dialled by it or dialling it.
     fn judge(
         &self,
@@ -265,43 +268,20 @@ impl Files<'_> {
         if let Err(error) = dialled.and_then(|()| dials().map(drop)) {
             let why = match error {
                 Error::InvalidCertificate(error) if is_foreign(&error) => {
-                    format!("it is signed by no CA of {CA_FILE} beside it")
+                    format!("it is signed by no CA of {} beside it", self.ca)
                 }
                 Error::InvalidCertificate(error) => error.to_string(),
                 error => error.to_string(),
             };
-            return Err(self.unusable(CERTIFICATE_FILE, why, CERTIFICATE_NEXT));
+            return Err(self.unusable(self.certificate, why, CERTIFICATE_NEXT));
         }
         is_for(own, node).map_err(|names| {
             let why = format!("it is for {names}, and this node is {node}");
             let next = format!(
                 "make a certificate with the URI {URI_SCHEME}{node} as a subject alternative name, or name the node otherwise with --name"
             );
-            self.unusable(CERTIFICATE_FILE, why, next)
+            self.unusable(self.certificate, why, next)
         })
-    }
-}
-
-/// Reads a PEM file without byte order marks. The parser would silently skip the section after
-/// one, and a bundle of concatenated files may have several.
-fn read_pem(path: &Path) -> Result<Vec<u8>, pem::Error> {
-    let bytes = std::fs::read(path).map_err(pem::Error::Io)?;
-    Ok(String::from_utf8_lossy(&bytes)
-        .replace('\u{feff}', "")
-        .into())
-}
-
-fn of_pem(error: &pem::Error) -> String {
-    match error {
-        pem::Error::Io(error) => error.to_string(),
-        error => format!("it is no PEM: {error}"),
-    }
-}
-
-fn of_key(error: &Error) -> String {
-    match error {
-        Error::InconsistentKeys(_) => format!("it is not the key of {CERTIFICATE_FILE} beside it"),
-        error => error.to_string(),
     }
 }
 

@@ -304,7 +304,10 @@ impl Codec for Contact {
     fn parse(text: &str) -> Result<Option<String>, String> {
         let mut endpoints = Vec::new();
         for item in text.trim_end_matches(',').split(',').map(str::trim) {
-            let item = item.trim_start_matches("http://").trim_end_matches('/');
+            let item = item
+                .trim_start_matches("http://")
+                .trim_start_matches("https://");
+            let item = item.trim_end_matches('/');
             endpoints.extend(Endpoint::parse(item)?);
         }
         Ok(Some(endpoints.join(",")))

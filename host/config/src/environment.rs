@@ -3,7 +3,12 @@
 use super::settings::{SETTINGS, nearest};
 
 /// Variables that other parts of the program read.
-const OTHERS: [&str; 3] = ["VNODE_CONFIG", "VNODE_ENDPOINT", "VNODE_FAILPOINTS"];
+const OTHERS: [&str; 4] = [
+    "VNODE_CA_CERT",
+    "VNODE_CONFIG",
+    "VNODE_ENDPOINT",
+    "VNODE_FAILPOINTS",
+];
 
 /// Whether Kubernetes set this variable for a service named `vnode` or `vnode-…`.
 pub(super) fn is_service_link(name: &str, value: &str) -> bool {

@@ -4,6 +4,7 @@
 //! every limit of the host. It reads the file that `--config` names and resolves host names to listen on; it
 //! writes nothing. The table of names is in `config/settings.rs`, how a text becomes a value in `config/codec.rs`.
 
+mod allow_list;
 mod check;
 mod codec;
 mod deployment;
@@ -29,6 +30,7 @@ use serde::{Serialize, Serializer};
 use vnode_protocol::descriptor::Quorum;
 
 pub use self::deployment::{Consistency, Placement};
+pub use allow_list::AllowList;
 pub use codec::Kind;
 pub use file::Contents as FileContents;
 pub use log_targets::expand_log_targets;
@@ -58,6 +60,14 @@ pub struct Config {
     pub auto_commit: bool,
     /// Certificates for TLS with other nodes, as `vnode_cluster::tls` says; `None` is no TLS.
     pub tls_dir: Option<PathBuf>,
+    /// Certificate for TLS with RESP and HTTP clients; `None` is no TLS.
+    pub client_tls_dir: Option<PathBuf>,
+    /// Whether clients without TLS are served despite `client_tls_dir`. Default false.
+    pub client_tls_optional: bool,
+    /// How long before its expiry a certificate is reported as a problem. Default 21 days.
+    pub tls_expiry_warning: Duration,
+    /// Further host names and origins that the HTTP listener accepts. Default none.
+    pub http_allow: AllowList,
     /// Data directory; `None` is `./data/<name>`. See [`Config::data_dir`].
     pub data: Option<PathBuf>,
     /// Partitions of a new cluster, a power of two from 8 to 4096. Default 64.
@@ -600,6 +610,10 @@ impl Default for Config {
             join: None,
             auto_commit: false,
             tls_dir: None,
+            client_tls_dir: None,
+            client_tls_optional: false,
+            tls_expiry_warning: Duration::from_secs(21 * 24 * 60 * 60),
+            http_allow: AllowList::default(),
             data: None,
             ring_size: 64,
             hash: HashId::V1,

@@ -8,13 +8,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 use vnode_store::KEY_BYTES_MAX;
 
-use super::Config;
 use super::codec::{
     Bytes, Codec, Contact, Count, Directory, Endpoint, Kind, Label, MemoryLimit, NodeName, Port,
     Replicas, RingSize, Switch, Time, Word, guests,
 };
 use super::listen::Address;
 use super::log_filter::LogFilter;
+use super::{AllowList, Config};
 
 /// One setting.
 pub struct Setting {
@@ -89,6 +89,21 @@ const VNODE: Setting = Setting {
     },
 };
 
+const HTTP_ALLOW: Setting = Setting {
+    key: "http_allow",
+    flag: "http-allow",
+    env: "VNODE_HTTP_ALLOW",
+    kind: Kind::List,
+    value_name: "HOST|ORIGIN,...",
+    help: "Further host names (db.example, *.example) and origins (https://db.example) that HTTP \
+           requests may use",
+    set: |config, values| {
+        config.http_allow = AllowList::parse(values)?;
+        Ok(())
+    },
+    show: |config| config.http_allow.to_string(),
+};
+
 const PORT: Setting = Setting {
     key: "port",
     flag: "port",
@@ -138,8 +153,15 @@ pub const SETTINGS: &[Setting] = &[
     setting!("auto_commit", "auto-commit", "VNODE_AUTO_COMMIT", Switch, "BOOL", auto_commit,
         "With --join: also plan and commit the join, so that the node receives partitions at once"),
     setting!("tls_dir", "tls-dir", "VNODE_TLS_DIR", Directory, "DIR", tls_dir,
-        "Directory with ca.pem, node.pem and node-key.pem for mutual TLS between nodes; `host tls \
-         dev DIR` creates test certificates [default: no TLS]"),
+        "Directory with ca.pem, node.pem and node-key.pem (or ca.crt, tls.crt and tls.key) for mutual \
+         TLS between nodes; `host tls dev DIR` creates test certificates [default: no TLS]"),
+    setting!("client_tls_dir", "client-tls-dir", "VNODE_CLIENT_TLS_DIR", Directory, "DIR", client_tls_dir,
+        "Directory with tls.crt and tls.key; RESP and HTTP clients must then use TLS [default: no TLS]"),
+    setting!("client_tls_optional", "client-tls-optional", "VNODE_CLIENT_TLS_OPTIONAL", Switch, "BOOL", client_tls_optional,
+        "With --client-tls-dir: also serve clients without TLS on the same ports, while they migrate"),
+    setting!("tls_expiry_warning", "tls-expiry-warning", "VNODE_TLS_EXPIRY_WARNING", Time<0, YEAR>, "TIME", tls_expiry_warning,
+        "How long before its expiry `host status` reports a certificate"),
+    HTTP_ALLOW,
     setting!("ring_size", "ring-size", "VNODE_RING_SIZE", RingSize, "N", ring_size,
         "Partitions of a new cluster, a power of two: 64 suits up to 8 nodes, 256 up to 32, 1024 up to 128"),
     setting!("hash", "hash", "VNODE_HASH", Word<super::HashId>, "ID", hash,

@@ -28,6 +28,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::Instant;
 use vnode::request::Consistency;
+use vnode_cluster::stream::PeerStream;
 use vnode_protocol::resp::codec::{self, Args, Progress, ProtocolError};
 use vnode_protocol::resp::session::Session;
 use vnode_ring::PartitionId;
@@ -35,7 +36,7 @@ use vnode_ring::PartitionId;
 use crate::Runtime;
 use crate::client::connection::Connection;
 use crate::client::info::NodeInfo;
-use crate::peer::net::{self, Detached, OwnedReadHalf};
+use crate::peer::net::{self, Detached, OwnedReadHalf, OwnedWriteHalf};
 use crate::pubsub::Subscription;
 use crate::replication::wait::WriteSet;
 use crate::scheduler::executor::Executor;
@@ -48,9 +49,11 @@ const KEPT_WORDS_MAX: usize = 1024;
 /// How long a client is heard out whose connection is over.
 const LINGER: Duration = Duration::from_secs(1);
 
+type Reader = PeerStream<OwnedReadHalf>;
+
 /// A client on its way from one executor to another.
 pub struct Moving {
-    stream: Detached,
+    stream: PeerStream<Detached>,
     session: Session,
     writes: WriteSet,
     /// What was read of its next request.
@@ -58,8 +61,13 @@ pub struct Moving {
 }
 
 /// Takes a new client in and starts its task.
-pub(crate) fn accept(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, stream: Detached) {
-    let addresses = stream.peer_addr().ok().zip(stream.local_addr().ok());
+pub(crate) fn accept(
+    executor: &Rc<RefCell<Executor>>,
+    inbox: &Arc<Inbox>,
+    stream: PeerStream<Detached>,
+) {
+    let socket = stream.socket();
+    let addresses = socket.peer_addr().ok().zip(socket.local_addr().ok());
     let text = |address: std::net::SocketAddr| address.to_string();
     let (peer, own) =
         addresses.map_or_else(Default::default, |(peer, own)| (text(peer), text(own)));
@@ -77,7 +85,7 @@ pub(crate) fn accept(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, strea
 
 /// Starts the task of a client that comes from elsewhere.
 pub(crate) fn start(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, moving: Moving) {
-    let stream = match net::attach(moving.stream) {
+    let stream = match moving.stream.map(net::attach) {
         Ok(stream) => stream,
         Err(error) => {
             inbox.gone();
@@ -85,7 +93,7 @@ pub(crate) fn start(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, moving
             return;
         }
     };
-    let (reader, writer) = net::split(stream);
+    let (reader, writer) = stream.split(net::split);
     let mut now = executor.borrow_mut();
     let task = Task {
         executor: Rc::clone(executor),
@@ -187,7 +195,7 @@ enum Parsed {
 /// Appends what has come. It is read into memory that all clients share, so that one that says nothing needs none.
 async fn read(
     executor: &RefCell<Executor>,
-    reader: &mut OwnedReadHalf,
+    reader: &mut Reader,
     buffer: &mut BytesMut,
 ) -> Result<usize> {
     poll_fn(|context| {
@@ -202,7 +210,7 @@ async fn read(
 
 /// Hears out a client that is still sending when its connection is over, for a moment: closing on unread bytes would take the
 /// last replies away from it.
-async fn hear_out(executor: &RefCell<Executor>, mut reader: OwnedReadHalf, mut unread: BytesMut) {
+async fn hear_out(executor: &RefCell<Executor>, mut reader: Reader, mut unread: BytesMut) {
     let mut sends = false;
     let hear = async {
         loop {
@@ -223,7 +231,7 @@ async fn hear_out(executor: &RefCell<Executor>, mut reader: OwnedReadHalf, mut u
 }
 
 impl Task {
-    async fn run(self, mut reader: OwnedReadHalf, mut buffer: BytesMut) {
+    async fn run(self, mut reader: Reader, mut buffer: BytesMut) {
         let moves_to = self.serve(&mut reader, &mut buffer).await;
         self.subscription.take();
         self.executor
@@ -234,8 +242,8 @@ impl Task {
         if let Some(inbox) = moves_to.and_then(|index| self.runtime.scheduler.inboxes().get(index))
         {
             if let Some(connection) = Rc::into_inner(self.connection)
-                && let Ok(stream) = net::unite(reader, connection.writer)
-                && let Ok(stream) = net::detach(stream)
+                && let Ok(stream) = reader.unite(connection.writer, net::unite)
+                && let Ok(stream) = stream.map(net::detach)
             {
                 let state = connection.state.into_inner();
                 inbox.take_over(Box::new(Moving {
@@ -247,6 +255,9 @@ impl Task {
             }
         } else if !self.connection.state.borrow().dead {
             // The client learns that this is the end, since nobody can write any more.
+            self.connection
+                .writer
+                .close_notify(OwnedWriteHalf::try_write);
             drop(self.connection);
             hear_out(&self.executor, reader, buffer).await;
             self.inbox.wake();
@@ -255,7 +266,7 @@ impl Task {
     }
 
     /// Serves the client until it goes, or is to move on to the executor with this index.
-    async fn serve(&self, reader: &mut OwnedReadHalf, buffer: &mut BytesMut) -> Option<usize> {
+    async fn serve(&self, reader: &mut Reader, buffer: &mut BytesMut) -> Option<usize> {
         let connection = &self.connection;
         let mut args = Args::default();
         let mut found = Found::default();
@@ -299,7 +310,7 @@ impl Task {
                         }
                     }
                 },
-                _ = connection.writer.writable(), if blocked => connection.flush(),
+                _ = connection.writer.socket().writable(), if blocked => connection.flush(),
                 () = connection.progress.given() => {}
                 () = self.forward_publications(), if is_subscribed && !closing => {}
             }

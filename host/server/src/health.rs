@@ -5,7 +5,7 @@ pub(crate) mod readiness;
 mod strong;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use vnode_handoff::HandoffManager;
@@ -15,6 +15,7 @@ use vnode_runtime::Runtime;
 use vnode_runtime::peer::health::PeerReport;
 use vnode_store::Health;
 
+use crate::certificates::Certificates;
 use crate::supervisor::Supervisor;
 
 /// Something that somebody should look at.
@@ -78,6 +79,8 @@ pub struct HealthReport {
     rollouts: Arc<RolloutManager>,
     /// Runs the background loops, whose failures are among the problems.
     pub(crate) supervisor: Supervisor,
+    /// Set while the node starts; a simulated node has none.
+    pub(crate) certificates: OnceLock<Arc<Certificates>>,
     first_seen: Mutex<Known>,
 }
 
@@ -92,6 +95,7 @@ impl HealthReport {
             handoff,
             rollouts,
             supervisor: Supervisor::default(),
+            certificates: OnceLock::new(),
             first_seen: Mutex::default(),
         }
     }
@@ -210,6 +214,9 @@ impl HealthReport {
             problems.push(Problem::new("service_missing", text, hint).about(&service));
         }
         problems.extend(dead_letters(&self.runtime, view));
+        if let Some(certificates) = self.certificates.get() {
+            problems.extend(certificates.problems(self.runtime.clock.now_ms()));
+        }
         let cells = self.runtime.scheduler.cells().views(view.ring().size());
         let (mut down, mut runs) = (Vec::new(), false);
         for cell in cells {

@@ -27,6 +27,7 @@ mod services;
 mod shadow;
 mod subscribe;
 mod transfers;
+mod transport;
 
 /// Resolves the address that a node was told to join.
 pub mod join {
@@ -56,7 +57,11 @@ pub async fn serve(
     end: oneshot::Receiver<()>,
 ) {
     let limits = shared.config.limits.clone();
-    serve::serve(listener, router(shared), &limits, end).await;
+    let transport = transport::Transport {
+        tls: shared.client_tls().cloned(),
+        peer_address: shared.config.advertised(shared.addresses.peer),
+    };
+    serve::serve(listener, router(shared), &limits, transport, end).await;
 }
 
 /// Every route, with its middleware.

@@ -2,6 +2,7 @@
 
 pub mod about;
 mod capacity;
+mod certificates;
 #[doc(hidden)]
 pub mod compat;
 pub mod coordinator;

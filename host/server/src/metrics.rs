@@ -3,6 +3,7 @@
 //! Counters live where they are counted, one set for each executor and service, and are added up here when somebody
 //! asks. Nothing here waits for an executor, so metrics come even while every guest loops.
 
+mod certificates;
 mod effects;
 mod ranges;
 mod strong;
@@ -170,6 +171,7 @@ impl Collector for NodeCollector {
         self.durations(&mut encoder)?;
         self.transfers(&mut encoder)?;
         strong::encode(&self.coordinator.runtime.view(), &mut encoder)?;
+        certificates::encode(&self.coordinator.health, &mut encoder)?;
         effects::encode(&self.coordinator.runtime, &mut encoder)?;
         ranges::encode(&self.coordinator.runtime, &mut encoder)?;
         self.node(&mut encoder)

@@ -15,6 +15,7 @@ pub mod simulated;
 mod socket;
 mod startup;
 mod storage;
+mod systemd;
 mod tasks;
 mod threads;
 mod turns;
@@ -32,7 +33,8 @@ use tokio::sync::oneshot;
 use vnode::service::Service;
 use vnode_cluster::ClusterError;
 use vnode_cluster::join::JoinError;
-use vnode_cluster::tls::{Tls, TlsError};
+use vnode_cluster::task::essential;
+use vnode_cluster::tls::TlsError;
 use vnode_config::{Config, StorageKind};
 use vnode_handoff::resize::KeepRing;
 use vnode_ring::{IndexError, NodeName, RingError};
@@ -50,6 +52,7 @@ use self::startup::Startup;
 use self::storage::open_store;
 use crate::about::About;
 use crate::capacity::Shortage;
+use crate::certificates::Certificates;
 use crate::coordinator::Coordinator;
 use crate::metrics::Metrics;
 use crate::open_files;
@@ -178,9 +181,8 @@ impl Node {
         let addresses = addresses(&resp, &http, &peer)?;
         let name = config.node_name(addresses.peer);
         let node = NodeName::new(&name)?;
-        let tls = config.tls_dir.as_deref();
-        let tls = tls.map(|directory| Tls::load(directory, &node));
-        let tls = tls.transpose()?.map(Arc::new);
+        let certificates = Arc::new(Certificates::load(&config, &node)?);
+        let (tls, client_tls) = (certificates.peer.clone(), certificates.client.clone());
         let path = config.data_dir(&name);
         let new_directory = !path.join("node.toml").exists();
         let control = Builder::new_multi_thread()
@@ -193,9 +195,12 @@ impl Node {
             .map_err(system("start the control threads"))?;
         let (mut terminate, frontends) = {
             let _context = control.enter();
+            let hangup = signal(SignalKind::hangup()).map_err(system("listen for SIGHUP"))?;
+            let reloads = Arc::clone(&certificates).watch(hangup);
+            tokio::spawn(essential("certificate reload", reloads));
             (
                 signal(SignalKind::terminate()).map_err(system("listen for SIGTERM"))?,
-                Frontends::new(&config, node.clone(), addresses, (resp, http))?,
+                Frontends::new(&config, node.clone(), addresses, (resp, http), client_tls)?,
             )
         };
         let mut startup = Startup {
@@ -258,6 +263,7 @@ impl Node {
             started,
         };
         let (shared, about) = parts.assemble(&membership, stamps);
+        shared.health().certificates.get_or_init(|| certificates);
         let greeter = Arc::new(membership.greeter());
         let executors = threads::start(
             &shared.config,
@@ -378,7 +384,9 @@ pub fn run(config: Config) -> Result<(), NodeError> {
     // Nobody may be reading; that is no reason not to serve.
     drop(std::io::stdout().write_all(banner::banner(&node).as_bytes()));
     drop(std::io::stdout().flush());
+    systemd::ready();
     node.wait();
+    systemd::stopping();
     tracing::info!("draining");
     node.drain()
 }

@@ -16,6 +16,7 @@ pub(crate) fn host_and_port(address: &str) -> &str {
     let given = address
         .trim()
         .trim_start_matches("http://")
+        .trim_start_matches("https://")
         .trim_end_matches('/');
     given.rsplit('@').next().unwrap_or(given)
 }

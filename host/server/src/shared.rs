@@ -13,6 +13,7 @@ use vnode_rollout::RolloutManager;
 use vnode_runtime::Runtime;
 use vnode_store::Engine;
 
+use crate::certificates::ListenerTls;
 use crate::coordinator::Coordinator;
 use crate::health::HealthReport;
 use crate::metrics::Metrics;
@@ -64,6 +65,11 @@ impl Shared {
     /// Whether the store has rows, of services that run here or not.
     pub(crate) fn has_rows(&self) -> bool {
         partition_sizes::has_rows(self.runtime()) || self.handoff().has_unserved_rows()
+    }
+
+    /// How clients use TLS, if they do.
+    pub(crate) fn client_tls(&self) -> Option<&ListenerTls> {
+        self.health().certificates.get()?.client.as_ref()
     }
 
     pub(crate) fn handoff(&self) -> &Arc<HandoffManager> {

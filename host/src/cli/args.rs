@@ -28,6 +28,7 @@ Exit codes: 0 ok, 1 failed, 2 usage, 3 unhealthy, 4 --wait ran out, 5 refused";
 /// is given.
 #[derive(Debug, Parser)]
 #[command(name = "host", version, after_help = EXAMPLES, max_term_width = 120)]
+#[command(arg = super::trust::arg())]
 pub struct Cli {
     /// Options of every command.
     #[command(flatten)]
@@ -44,7 +45,7 @@ pub struct Cli {
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Common options")]
 pub struct Global {
-    /// HTTP address of the node to connect to
+    /// HTTP or HTTPS address of the node to connect to
     #[arg(
         short,
         long,
@@ -172,7 +173,7 @@ pub enum Command {
     /// Print default or effective settings, or check a settings file
     #[command(subcommand)]
     Config(Settings),
-    /// Create certificates for TLS between nodes
+    /// Create test certificates for TLS
     #[command(subcommand)]
     Tls(Tls),
     /// Recover a stopped node after the permanent loss of most voters, or of the cluster it was
@@ -484,7 +485,7 @@ pub enum Node {
 /// Commands about certificates.
 #[derive(Debug, Subcommand)]
 pub enum Tls {
-    /// Create a test CA and node certificates for --tls-dir; an existing CA is reused
+    /// Create a test CA and certificates for --tls-dir and --client-tls-dir; an existing CA is reused
     Dev(TlsDev),
 }
 
@@ -497,6 +498,13 @@ pub struct TlsDev {
     /// nodes, in DIR]
     #[arg(long = "node", value_name = "NAME")]
     pub nodes: Vec<String>,
+    /// Add a DNS name or IP address by which clients reach the nodes; repeatable [always included:
+    /// localhost, 127.0.0.1 and ::1]
+    #[arg(long = "host", value_name = "NAME")]
+    pub hosts: Vec<String>,
+    /// How long the certificates are valid; a new CA is valid for ten years
+    #[arg(long, value_name = "TIME", default_value = "365d", value_parser = duration)]
+    pub valid_for: Duration,
 }
 
 /// A stopped node that goes on alone.

@@ -39,6 +39,9 @@ fn measure(session: &mut Session<'_>, args: &BenchRun) -> anyhow::Result<Exit> {
     let settings = Settings {
         workload,
         nodes,
+        dialer: vnode_bench::Dialer {
+            tls: super::trust::resp_tls(&session.client()?)?,
+        },
         workers: args.workers,
         threads: args.threads,
         pipeline: args.pipeline.into(),

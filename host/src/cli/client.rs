@@ -1,11 +1,14 @@
 //! Requests of the command line to one node's HTTP API, and what can go wrong with them.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use vnode_api::problem::Problem;
+
+use super::trust;
 
 /// Most bytes of one answer, above the largest reply of a coverage command in JSON.
 const ANSWER_BYTES_MAX: u64 = 1 << 30;
@@ -15,6 +18,7 @@ pub(super) struct Client {
     agent: ureq::Agent,
     endpoint: String,
     timeout: Duration,
+    ca_file: Option<PathBuf>,
 }
 
 /// Why a node did not give what it was asked for.
@@ -37,6 +41,28 @@ pub(super) enum ClientError {
         url: String,
         /// What the system says.
         source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    /// The file of `--ca-cert` is unusable.
+    #[error(
+        "cannot use {} as a CA: {why}\n  next: give --ca-cert or VNODE_CA_CERT the CA's certificate as a PEM file",
+        file.display()
+    )]
+    CaFile {
+        /// What was given.
+        file: PathBuf,
+        /// What is wrong with it.
+        why: String,
+    },
+    /// The TLS handshake failed.
+    #[error(
+        "no TLS connection: {why}\n  in: {url}\n  next: {}",
+        trust::advice(why)
+    )]
+    Tls {
+        /// What was asked.
+        url: String,
+        /// What rustls says.
+        why: rustls::Error,
     },
     /// It does not want all that it was sent.
     #[error(
@@ -95,6 +121,15 @@ impl ClientError {
 impl Client {
     /// A client of the node at `endpoint`.
     pub(super) fn new(endpoint: &str, timeout: Duration) -> Result<Self, ClientError> {
+        Self::trusting(endpoint, timeout, None)
+    }
+
+    /// The same, which verifies an `https://` endpoint with the CAs in a file.
+    pub(super) fn trusting(
+        endpoint: &str,
+        timeout: Duration,
+        ca_file: Option<&Path>,
+    ) -> Result<Self, ClientError> {
         let endpoint = endpoint.trim();
         let base = if endpoint.contains("://") {
             endpoint.to_owned()
@@ -105,28 +140,45 @@ impl Client {
         };
         let authority = base
             .strip_prefix("http://")
+            .or_else(|| base.strip_prefix("https://"))
             .map(|rest| rest.trim_end_matches('/'));
         if authority.is_none_or(|rest| rest.is_empty() || rest.contains(['/', '?', '#', ' '])) {
             return Err(ClientError::Endpoint {
                 endpoint: endpoint.into(),
             });
         }
+        let ca_file = ca_file.filter(|_| base.starts_with("https://"));
         let config = ureq::Agent::config_builder()
             .timeout_global(Some(timeout))
             .http_status_as_error(false)
             // A proxy of the environment does not know this machine's loopback.
             .proxy(None)
+            .tls_config(trust::tls_config(ca_file)?)
             .build();
         Ok(Self {
             agent: config.into(),
             endpoint: base.trim_end_matches('/').to_owned(),
             timeout,
+            ca_file: ca_file.map(Path::to_owned),
         })
     }
 
-    /// A client of another node, which waits as long.
-    pub(super) fn elsewhere(&self, endpoint: &str) -> Result<Self, ClientError> {
-        Self::new(endpoint, self.timeout)
+    /// A client of another node, at `HOST:PORT`, with the same scheme, CA and timeout.
+    pub(super) fn elsewhere(&self, address: &str) -> Result<Self, ClientError> {
+        let scheme = if self.uses_tls() { "https" } else { "http" };
+        let address = address.trim_start_matches("http://");
+        let endpoint = format!("{scheme}://{address}");
+        Self::trusting(&endpoint, self.timeout, self.ca_file.as_deref())
+    }
+
+    /// The file of `--ca-cert`, if the endpoint uses TLS.
+    pub(super) fn ca_file(&self) -> Option<&Path> {
+        self.ca_file.as_deref()
+    }
+
+    /// Whether the endpoint is `https://`.
+    pub(super) fn uses_tls(&self) -> bool {
+        self.endpoint.starts_with("https://")
     }
 
     /// What is asked, as a URL.
@@ -278,6 +330,9 @@ impl Client {
 
     fn explain(&self, url: &str, error: ureq::Error) -> ClientError {
         let url = url.to_owned();
+        if let Some(why) = trust::handshake_error(&error).cloned() {
+            return ClientError::Tls { url, why };
+        }
         match error {
             ureq::Error::Timeout(_) => ClientError::Timeout {
                 url,

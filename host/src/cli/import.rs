@@ -5,6 +5,7 @@
 
 mod copy;
 mod ledger;
+mod link;
 mod plan;
 mod source;
 mod summary;

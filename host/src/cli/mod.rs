@@ -44,12 +44,14 @@ mod testing;
 mod tests;
 mod tls;
 mod transfers;
+mod trust;
 mod vnode;
 mod wait;
 mod writes;
 
 use std::ffi::OsString;
 use std::io::Write;
+use std::path::PathBuf;
 
 use clap::{CommandFactory, FromArgMatches};
 use vnode_api::rollout::RolloutAction;
@@ -68,6 +70,7 @@ pub struct Invocation {
     cli: Cli,
     /// The name that the program was started with.
     program: String,
+    ca_file: Option<PathBuf>,
 }
 
 /// Reads a command line, the program's name first.
@@ -89,7 +92,12 @@ where
         return Err(command.error(clap::error::ErrorKind::ArgumentConflict, text));
     }
     let program = command.get_bin_name().unwrap_or("host").to_owned();
-    Ok(Invocation { cli, program })
+    let ca_file = trust::ca_file(&matches);
+    Ok(Invocation {
+        cli,
+        program,
+        ca_file,
+    })
 }
 
 impl Invocation {
@@ -129,7 +137,7 @@ impl Invocation {
     /// Whatever went wrong, once; [`render`] and [`JsonError`] format it, and [`exit_of`] gives
     /// the exit code.
     pub fn run_command(&self, out: &mut dyn Write) -> anyhow::Result<Exit> {
-        self.run(&mut Session::new(&self.cli.global, out))
+        self.run(&mut Session::new(&self.cli.global, out).trusting(self.ca_file.as_deref()))
     }
 
     /// Like [`Invocation::run_command`], but under `--format json` it also writes a node's refusal

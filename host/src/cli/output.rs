@@ -1,6 +1,7 @@
 //! Where a command prints: the writer, the format that was asked for, and colours.
 
 use std::io::{IsTerminal, Write};
+use std::path::Path;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -16,6 +17,7 @@ pub struct Session<'a> {
     /// Standard output, or a buffer in tests.
     pub out: &'a mut dyn Write,
     global: &'a Global,
+    ca_file: Option<&'a Path>,
     colours: bool,
     live: bool,
 }
@@ -26,9 +28,15 @@ impl<'a> Session<'a> {
         Self {
             out,
             global,
+            ca_file: None,
             colours: colours(global.color),
             live: global.color != Color::Never && !dumb() && std::io::stdout().is_terminal(),
         }
+    }
+
+    /// The same session, which verifies nodes with the CAs in this file.
+    pub(super) fn trusting(self, ca_file: Option<&'a Path>) -> Self {
+        Self { ca_file, ..self }
     }
 
     /// Options of every command.
@@ -43,7 +51,7 @@ impl<'a> Session<'a> {
 
     /// The node to ask, where an answer may take so long.
     pub(super) fn client_within(&self, timeout: Duration) -> Result<Client, ClientError> {
-        Client::new(&self.global.endpoint, timeout)
+        Client::trusting(&self.global.endpoint, timeout, self.ca_file)
     }
 
     /// The time that was asked for.

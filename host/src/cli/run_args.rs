@@ -84,7 +84,7 @@ fn arg(setting: &Setting) -> Arg {
         format!("{} [default: {default}]", setting.help)
     };
     let limit = setting.key.starts_with("limits.");
-    let list = setting.key == "vnode";
+    let list = setting.kind == Kind::List;
     let switch = setting.kind == Kind::Switch;
     let arg = Arg::new(setting.key);
     let arg = match switch {

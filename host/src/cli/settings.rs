@@ -52,7 +52,7 @@ fn entry(setting: &Setting, name: &str) -> String {
     let value = (setting.show)(&Config::default());
     let value = match setting.kind {
         Kind::Number | Kind::Switch => value,
-        Kind::List => "[\"kv\"]".into(),
+        Kind::List if setting.key == "vnode" => "[\"kv\"]".into(),
         _ => toml::Value::from(value).to_string(),
     };
     format!("\n# {}\n#{name} = {value}\n", setting.help)

@@ -455,7 +455,7 @@ fn a_silent_or_foreign_server_is_told_apart() {
     assert!(text.contains("the RESP port plus one"), "{text}");
     thread.join().unwrap();
 
-    for endpoint in ["ftp://a", "https://a:1", "http://", "http://a/b"] {
+    for endpoint in ["ftp://a", "https://", "http://", "http://a/b"] {
         let error = execute(&format!("host status -e {endpoint}"))
             .0
             .unwrap_err();

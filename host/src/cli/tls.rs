@@ -1,4 +1,4 @@
-//! `host tls dev`: a throw-away CA with certificates, to try TLS between nodes.
+//! `host tls dev`: a throw-away CA with certificates, to try TLS between nodes and with clients.
 
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -11,8 +11,12 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,
 };
+use rustls::pki_types::{DnsName, ServerName};
 use serde_json::json;
-use vnode_cluster::tls::{ANY_NODE, CA_FILE, CERTIFICATE_FILE, KEY_FILE, Tls, URI_SCHEME};
+use vnode_cluster::tls::{
+    ANY_NODE, CA_FILE, CERTIFICATE_FILE, CLIENT_CERTIFICATE_FILE, CLIENT_KEY_FILE, KEY_FILE, Tls,
+    URI_SCHEME,
+};
 use vnode_ring::NodeName;
 
 use super::args::TlsDev;
@@ -25,8 +29,11 @@ const CA_KEY_FILE: &str = "ca-key.pem";
 /// What every CA of this kind is called, so that its key is enough to go on with it.
 const CA_NAME: &str = "vnode host: CA to try TLS";
 
-/// How long the certificates are good for.
-const VALID: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// How long a new CA is valid, and a certificate at most.
+const CA_VALID: Duration = Duration::from_secs(3650 * 24 * 60 * 60);
+
+/// Every certificate for clients is valid for these.
+const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Clocks may differ by so much.
 const SKEW: Duration = Duration::from_secs(60 * 60);
@@ -35,12 +42,15 @@ const SKEW: Duration = Duration::from_secs(60 * 60);
 pub(super) fn dev(session: &mut Session<'_>, args: &TlsDev) -> anyhow::Result<Exit> {
     let names = args.nodes.iter().map(|name| directory_name(name));
     let names = names.collect::<Result<Vec<NodeName>, _>>()?;
+    let hosts = hosts(&args.hosts)?;
+    if !(Duration::from_secs(1)..=CA_VALID).contains(&args.valid_for) {
+        return Err(Failure::usage("--valid-for must be from 1s to 3650d").into());
+    }
     fs::create_dir_all(&args.dir)
         .with_context(|| format!("cannot make the directory {}", args.dir.display()))?;
     let (ca, made) = Ca::open(&args.dir)?;
     let mut directories = Vec::new();
     if names.is_empty() {
-        ca.certify(&args.dir, ANY_NODE)?;
         directories.push((ANY_NODE, args.dir.clone()));
     }
     for name in &names {
@@ -49,22 +59,27 @@ pub(super) fn dev(session: &mut Session<'_>, args: &TlsDev) -> anyhow::Result<Ex
             .with_context(|| format!("cannot make the directory {}", directory.display()))?;
         fs::write(directory.join(CA_FILE), &ca.pem)
             .with_context(|| format!("cannot write {}", directory.join(CA_FILE).display()))?;
-        ca.certify(&directory, name.as_str())?;
         directories.push((name.as_str(), directory));
     }
-    report(session, &args.dir, made, &directories)
+    for (node, directory) in &directories {
+        ca.certify(directory, node, args.valid_for)?;
+        ca.certify_hosts(directory, &hosts, args.valid_for)?;
+    }
+    report(session, args, &hosts, made, &directories)
 }
 
 fn report(
     session: &mut Session<'_>,
-    dir: &Path,
+    args: &TlsDev,
+    hosts: &[String],
     made: bool,
     directories: &[(&str, PathBuf)],
 ) -> anyhow::Result<Exit> {
+    let dir = &args.dir;
     if session.wants_json() {
         let nodes = directories
             .iter()
-            .map(|(node, directory)| json!({ "node": node, "tls_dir": directory }));
+            .map(|(node, directory)| json!({ "node": node, "tls_dir": directory, "hosts": hosts }));
         session.print_json(&json!({
             "ca": dir.join(CA_FILE), "ca_made": made, "certificates": nodes.collect::<Vec<_>>(),
         }))?;
@@ -85,22 +100,50 @@ fn report(
         };
         let certificate = directory.join(CERTIFICATE_FILE);
         text += &format!(
-            "made {} for {whose}, with its key in {KEY_FILE}; good for a year\n",
+            "made {} for {whose}, with its key in {KEY_FILE}\n",
             certificate.display()
         );
+        text += &format!(
+            "made {} for clients of {}, with its key in {CLIENT_KEY_FILE}\n",
+            directory.join(CLIENT_CERTIFICATE_FILE).display(),
+            hosts.join(", ")
+        );
     }
+    let expiry = humantime::format_rfc3339_seconds(SystemTime::now() + args.valid_for);
+    text += &format!("the certificates expire at {expiry}\n");
     if let Some((node, directory)) = directories.first() {
         let name = match *node {
             ANY_NODE => String::new(),
             node => format!(" --name {node}"),
         };
         text += &format!(
-            "next: host --vnode kv{name} --tls-dir {}\n",
+            "next: host --vnode kv{name} --tls-dir {0} --client-tls-dir {0}\n",
             directory.display()
         );
     }
     session.print(&text)?;
     Ok(Exit::Ok)
+}
+
+/// The names for which clients' certificates are valid.
+fn hosts(given: &[String]) -> Result<Vec<String>, Failure> {
+    let mut hosts = Vec::from(LOOPBACK.map(String::from));
+    for host in given {
+        let is_valid = match host.strip_prefix("*.") {
+            Some(suffix) => DnsName::try_from(suffix).is_ok(),
+            None => ServerName::try_from(host.as_str()).is_ok(),
+        };
+        if !is_valid {
+            return Err(
+                Failure::usage(format!("{host:?} is not a DNS name or an IP address"))
+                    .next("give --host a name without a port, such as db.example or *.db.example"),
+            );
+        }
+        if !hosts.contains(host) {
+            hosts.push(host.clone());
+        }
+    }
+    Ok(hosts)
 }
 
 /// A node whose certificate gets a directory of its name.
@@ -152,40 +195,67 @@ impl Ca {
     }
 
     /// Writes a certificate for a node, or for any, with a new key, and sees whether a node could use them.
-    fn certify(&self, directory: &Path, node: &str) -> anyhow::Result<()> {
-        let key = KeyPair::generate()?;
-        let mut params = params(&format!("vnode {node}"))?;
+    fn certify(&self, directory: &Path, node: &str, valid: Duration) -> anyhow::Result<()> {
+        let mut params = params(&format!("vnode {node}"), valid)?;
         params.subject_alt_names = vec![SanType::URI(format!("{URI_SCHEME}{node}").try_into()?)];
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
-        params.use_authority_key_identifier_extension = true;
-        let pem = params.signed_by(&key, &self.issuer)?.pem();
-        write_key(&directory.join(KEY_FILE), &key)?;
-        let path = directory.join(CERTIFICATE_FILE);
-        fs::write(&path, pem).with_context(|| format!("cannot write {}", path.display()))?;
+        self.issue(params, directory, (CERTIFICATE_FILE, KEY_FILE))?;
         Tls::load(directory, &NodeName::new(node)?).context(
             "the new certificate does not verify against the existing CA; use another directory",
         )?;
         Ok(())
     }
+
+    /// Writes the certificate that clients see. It is separate, because peers would take its DNS
+    /// names for node names.
+    fn certify_hosts(
+        &self,
+        directory: &Path,
+        hosts: &[String],
+        valid: Duration,
+    ) -> anyhow::Result<()> {
+        let mut params = params("vnode host", valid)?;
+        params.subject_alt_names = CertificateParams::new(hosts)?.subject_alt_names;
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        self.issue(
+            params,
+            directory,
+            (CLIENT_CERTIFICATE_FILE, CLIENT_KEY_FILE),
+        )
+    }
+
+    fn issue(
+        &self,
+        mut params: CertificateParams,
+        directory: &Path,
+        (certificate_file, key_file): (&str, &str),
+    ) -> anyhow::Result<()> {
+        let key = KeyPair::generate()?;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.use_authority_key_identifier_extension = true;
+        let pem = params.signed_by(&key, &self.issuer)?.pem();
+        write_key(&directory.join(key_file), &key)?;
+        let path = directory.join(certificate_file);
+        fs::write(&path, pem).with_context(|| format!("cannot write {}", path.display()))
+    }
 }
 
 fn ca_params() -> anyhow::Result<CertificateParams> {
-    let mut params = params(CA_NAME)?;
+    let mut params = params(CA_NAME, CA_VALID)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)
 }
 
-fn params(name: &str) -> anyhow::Result<CertificateParams> {
+fn params(name: &str, valid: Duration) -> anyhow::Result<CertificateParams> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name.push(DnType::CommonName, name);
     let now = SystemTime::now();
     params.not_before = (now - SKEW).into();
-    params.not_after = (now + VALID).into();
+    params.not_after = (now + valid).into();
     Ok(params)
 }
 
@@ -248,12 +318,12 @@ mod tests {
             text.starts_with(&format!("made {shown}/ca.pem, a CA")),
             "{text}"
         );
-        let next = format!("\nnext: host --vnode kv --tls-dir {shown}\n");
+        let next = format!("\nnext: host --vnode kv --tls-dir {shown} --client-tls-dir {shown}\n");
         assert!(text.ends_with(&next), "{text}");
         for name in ["a", "node@127.0.0.1:7381"] {
             assert!(Tls::load(&dir, &node(name)).is_ok());
         }
-        for key in [KEY_FILE, CA_KEY_FILE] {
+        for key in [KEY_FILE, CLIENT_KEY_FILE, CA_KEY_FILE] {
             let mode = fs::metadata(dir.join(key)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{key}");
         }
@@ -304,6 +374,28 @@ mod tests {
             error.contains("does not verify against the existing CA"),
             "{error}"
         );
+    }
+
+    #[test]
+    fn the_certificate_for_clients_has_the_given_hosts() {
+        let folder = tempfile::tempdir().unwrap();
+        make(
+            folder.path(),
+            "--host db.example --host *.db.example --host 192.0.2.1",
+        );
+        let tls = vnode_cluster::tls::ClientTls::load(folder.path()).unwrap();
+        for host in [
+            "localhost",
+            "::1",
+            "db.example",
+            "a.db.example",
+            "192.0.2.1",
+        ] {
+            assert!(tls.is_for(host), "{host}");
+        }
+        assert!(!tls.is_for("other.example"));
+        assert!(refusal(folder.path(), "--host a:1").contains("is not a DNS name"));
+        assert!(refusal(folder.path(), "--valid-for 9000y").contains("--valid-for must be"));
     }
 
     #[test]

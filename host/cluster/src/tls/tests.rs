@@ -285,7 +285,7 @@ async fn a_certificate_of_another_ca_is_explained_on_both_sides() {
 async fn who_shows_no_certificate_is_not_let_in() {
     let ca = Ca::new("ca");
     let b = ca.tls("b");
-    let mut stranger = (*ca.tls("a").client).clone();
+    let mut stranger = (*ca.tls("a").current.get().client).clone();
     stranger.client_auth_cert_resolver = Arc::new(Nobody);
     let tls = ClientConnection::new(Arc::new(stranger), "node".try_into().unwrap()).unwrap();
     let (mut dialled, mut accepted) = sockets().await;
@@ -328,4 +328,72 @@ fn files_saved_on_windows_are_read() {
         std::fs::write(path, format!("\u{feff}{pem}")).unwrap();
     }
     assert!(Tls::load(folder.path(), &node("a")).is_ok());
+}
+
+fn copy_files(from: &TempDir, to: &TempDir) {
+    for name in [CA_FILE, CERTIFICATE_FILE, KEY_FILE] {
+        std::fs::copy(from.path().join(name), to.path().join(name)).unwrap();
+    }
+}
+
+fn until(year: i32) -> impl FnOnce(&mut CertificateParams) {
+    move |params| params.not_after = rcgen::date_time_ymd(year, 1, 1)
+}
+
+/// 2100-01-01, in seconds since 1970.
+const YEAR_2100: i64 = 4_102_444_800;
+
+#[test]
+fn the_names_of_a_kubernetes_secret_are_accepted() {
+    let folder = Ca::new("ca").directory(&["vnode:a"], |_| {});
+    let path = |name| folder.path().join(name);
+    for (old, new) in [
+        (CA_FILE, "ca.crt"),
+        (CERTIFICATE_FILE, "tls.crt"),
+        (KEY_FILE, "tls.key"),
+    ] {
+        std::fs::rename(path(old), path(new)).unwrap();
+    }
+    assert!(Tls::load(folder.path(), &node("a")).is_ok());
+    assert!(ClientTls::load(folder.path()).is_ok());
+    std::fs::remove_file(path("ca.crt")).unwrap();
+    assert!(refusal(&folder, "a").contains("ca.crt for TLS: No such file"));
+    assert!(ClientTls::load(folder.path()).is_ok());
+}
+
+#[test]
+fn only_usable_changes_are_loaded() {
+    let ca = Ca::new("ca");
+    let folder = ca.directory(&["vnode:a"], until(2099));
+    let peers = Tls::load(folder.path(), &node("a")).unwrap();
+    let clients = ClientTls::load(folder.path()).unwrap();
+    let both: [&dyn Reload; 2] = [&peers, &clients];
+    for tls in both {
+        assert!(!tls.reload(false).unwrap());
+        assert!(tls.reload(true).unwrap());
+    }
+    copy_files(&ca.directory(&["vnode:a"], until(2100)), &folder);
+    for tls in both {
+        assert!(tls.reload(false).unwrap());
+        assert_eq!(tls.expiries()[0].not_after, YEAR_2100);
+    }
+    copy_files(&ca.directory(&["vnode:a"], until(2001)), &folder);
+    for tls in both {
+        let error = tls.reload(false).unwrap_err().summary();
+        assert!(error.contains("expired"), "{error}");
+        assert_eq!(tls.expiries()[0].not_after, YEAR_2100);
+    }
+}
+
+#[test]
+fn only_the_issuing_ca_counts_for_expiry() {
+    let ca = Ca::new("ca");
+    let mut retired = CertificateParams::new(Vec::new()).unwrap();
+    retired.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    let retired = retired.self_signed(&KeyPair::generate().unwrap()).unwrap();
+    let folder = ca.directory(&["vnode:a"], |_| {});
+    std::fs::write(folder.path().join(CA_FILE), retired.pem() + &ca.pem).unwrap();
+    let expiries = Tls::load(folder.path(), &node("a")).unwrap().expiries();
+    assert_eq!(expiries[1].certificate, "peer_ca");
+    assert!(expiries[1].not_after > YEAR_2100);
 }

@@ -16,6 +16,7 @@ use std::time::Duration;
 use slab::Slab;
 use tokio::time::Instant;
 use vnode::service::traffic::OVERSHOOT_MAX;
+use vnode_cluster::stream::PeerStream;
 use vnode_protocol::resp::session::Session;
 
 use crate::Runtime;
@@ -34,7 +35,7 @@ pub(crate) const HOLD: Duration = Duration::from_millis(2);
 /// What the connection's task and the executor share.
 pub(crate) struct Connection {
     pub(crate) id: u64,
-    pub(crate) writer: OwnedWriteHalf,
+    pub(crate) writer: PeerStream<OwnedWriteHalf>,
     pub(crate) state: RefCell<State>,
     /// Something happened that the task may wait for.
     pub(crate) progress: Signal,
@@ -63,7 +64,7 @@ impl Connection {
             return;
         }
         let write = |bytes: &[u8]| {
-            let count = self.writer.try_write(bytes)?;
+            let count = self.writer.try_write(bytes, OwnedWriteHalf::try_write)?;
             self.inbox.count_output(count);
             Ok(count)
         };
@@ -105,7 +106,7 @@ impl Connection {
         let blocked = self.state.borrow().blocked_since.is_some();
         tokio::select! {
             () = self.progress.given() => {}
-            _ = self.writer.writable(), if blocked => self.flush(),
+            _ = self.writer.socket().writable(), if blocked => self.flush(),
         }
         self.set_waits(false);
     }
@@ -151,7 +152,11 @@ impl Connections {
         }
     }
 
-    pub(crate) fn open(&mut self, writer: OwnedWriteHalf, session: Session) -> Rc<Connection> {
+    pub(crate) fn open(
+        &mut self,
+        writer: PeerStream<OwnedWriteHalf>,
+        session: Session,
+    ) -> Rc<Connection> {
         self.opened = self.opened.wrapping_add(1);
         let entry = self.live.vacant_entry();
         // A place is used again; the number of the opening tells its users apart.

@@ -92,7 +92,7 @@ impl Task {
 
     /// Whether the client has hung up or been killed.
     pub(crate) fn has_left(&self) -> bool {
-        self.connection.state.borrow().dead || net::has_hung_up(&self.connection.writer)
+        self.connection.state.borrow().dead || net::has_hung_up(self.connection.writer.socket())
     }
 
     /// Returns when the client has hung up or been killed, or the node drains.

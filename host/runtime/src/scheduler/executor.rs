@@ -27,6 +27,7 @@ use vnode::request::{Replies, ReplyTo, Request};
 use vnode::service::Ended;
 use vnode::{Call, refuse_late};
 use vnode_cluster::Greeter;
+use vnode_cluster::stream::PeerStream;
 use vnode_ring::View;
 use vnode_store::{Acknowledge, Commit, Verdict};
 
@@ -258,7 +259,10 @@ impl Executor {
         self.adopt_newest();
         for message in inbox.take() {
             match message {
-                Message::Connect(stream) => connect.push(Arrival::Client(stream)),
+                Message::Connect(socket) => {
+                    connect.push(Arrival::Client(PeerStream::plain(socket)))
+                }
+                Message::ConnectStream(stream) => connect.push(Arrival::Client(stream)),
                 Message::Move(moving) => connect.push(Arrival::Moved(moving)),
                 Message::Peer(arriving) => connect.push(Arrival::Peer(arriving)),
                 Message::Look(number) => self.schedule(number),
@@ -540,7 +544,7 @@ impl Executor {
 
 /// A connection that is to be served.
 pub(super) enum Arrival {
-    Client(Detached),
+    Client(PeerStream<Detached>),
     /// From another executor.
     Moved(Box<client::Moving>),
     /// A link.

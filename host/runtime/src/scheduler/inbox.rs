@@ -7,6 +7,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use vnode::request::{Replies, Request};
+use vnode_cluster::stream::PeerStream;
 use vnode_ring::NodeName;
 
 use crate::client::Moving;
@@ -44,6 +45,8 @@ pub enum Message {
     Drain(oneshot::Sender<()>),
     /// End the guests and the thread.
     End,
+    /// Serve this client, which may use TLS.
+    ConnectStream(PeerStream<Detached>),
 }
 
 #[derive(Default)]
@@ -113,8 +116,13 @@ impl Inbox {
 
     /// Gives it one more client.
     pub fn connect(&self, stream: Detached) {
+        self.connect_stream(PeerStream::plain(stream));
+    }
+
+    /// Gives it one more client, which may use TLS.
+    pub fn connect_stream(&self, stream: PeerStream<Detached>) {
         self.connections.fetch_add(1, Ordering::Relaxed);
-        self.send(Message::Connect(stream));
+        self.send(Message::ConnectStream(stream));
     }
 
     /// Gives it a client of another executor.

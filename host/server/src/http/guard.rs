@@ -1,33 +1,46 @@
-//! Keeps web pages out: a page that somebody opens in a browser beside a node must not be able to drive the node.
+//! Keeps a web page in somebody's browser from driving a node.
 //!
-//! Two doors are shut. A request that a page sends across sites carries an `Origin` other than the `Host`. And a page whose
-//! own name was rebound to the node's address asks for that name: a node answers to addresses, to `localhost`, and to the names that
-//! it listens on or gives other nodes.
+//! A cross-site request carries an `Origin` other than its `Host`. A page whose own name was rebound
+//! to the node's address sends that name as `Host`, so a node answers only to IP addresses,
+//! `localhost`, its own names and those of the `http_allow` setting. Health checks and metrics are
+//! served under any name, because probes and scrapers use names that the node cannot know.
 
 use std::net::IpAddr;
 
 use axum::extract::{Request, State};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use vnode_config::AllowList;
 
 use super::Node;
 use super::problem::Problem;
+use super::transport::OverTls;
+
+const UNDER_ANY_HOST: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
 /// Refuses what a foreign web page may have sent.
 pub(super) async fn same_site(State(node): Node, request: Request, next: Next) -> Response {
-    let own = node.name.as_str().rsplit('@').next();
-    let own = [
-        own,
-        node.config.advertise.as_deref(),
-        node.config.http_name(),
-    ]
-    .map(|name| host_of(name.unwrap_or_default()));
-    match check(request.headers(), &own) {
+    let is_own = |name: &str| {
+        let own = [
+            node.name.as_str().rsplit('@').next(),
+            node.config.advertise.as_deref(),
+            node.config.http_name(),
+        ];
+        let mut own = own.into_iter().flatten().map(host_of);
+        own.any(|own| own.eq_ignore_ascii_case(name))
+            || node
+                .client_tls()
+                .is_some_and(|tls| tls.certificate.is_for(name))
+    };
+    match check(&request, &node.config.http_allow, is_own) {
         Ok(()) => next.run(request).await,
         Err(detail) => Problem::new(StatusCode::FORBIDDEN, detail)
-            .hint("use the node's address, localhost, or the name that it was started with as --advertise; pages of other sites may not use this API")
+            .hint(
+                "use the node's address, localhost or its --advertise name, or list the host or \
+                 origin in --http-allow",
+            )
             .into_response(),
     }
 }
@@ -37,58 +50,106 @@ fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
-/// Whether the request is for this node, which has these names, and not from the page of another.
-fn check(headers: &HeaderMap, own: &[&str]) -> Result<(), &'static str> {
+/// Whether the request is for this node, and not from the page of another site.
+fn check(
+    request: &Request,
+    allowed: &AllowList,
+    is_own: impl Fn(&str) -> bool,
+) -> Result<(), &'static str> {
+    let headers = request.headers();
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     // HTTP/1.0 has no Host; no browser speaks it.
     let Some(host) = text(header::HOST) else {
         return Ok(());
     };
-    let Ok(authority) = host.parse::<Authority>() else {
-        return Err("the Host header cannot be read");
-    };
-    let name = authority.host().trim_matches(['[', ']']);
-    let mut known = own.iter().chain(&["localhost"]);
-    let known = !name.is_empty() && known.any(|known| known.eq_ignore_ascii_case(name));
-    if !known && name.parse::<IpAddr>().is_err() {
-        return Err("the Host header names another host than this node");
-    }
-    match text(header::ORIGIN) {
-        Some(origin) if origin != format!("http://{host}") => {
-            Err("the request comes from another site")
+    if !UNDER_ANY_HOST.contains(&request.uri().path()) {
+        let Ok(authority) = host.parse::<Authority>() else {
+            return Err("the Host header cannot be read");
+        };
+        let name = authority.host().trim_matches(['[', ']']);
+        let is_known = name.parse::<IpAddr>().is_ok()
+            || name.eq_ignore_ascii_case("localhost")
+            || (!name.is_empty() && (allowed.has_host(name) || is_own(name)));
+        if !is_known {
+            return Err("the Host header names another host than this node");
         }
-        _ => Ok(()),
+    }
+    let Some(origin) = text(header::ORIGIN) else {
+        return Ok(());
+    };
+    // An https page reaches a plaintext listener through a proxy. The reverse is another site.
+    let is_plaintext = request.extensions().get::<OverTls>().is_none();
+    let is_same = origin.strip_prefix("https://") == Some(host)
+        || (is_plaintext && origin.strip_prefix("http://") == Some(host));
+    if is_same || allowed.has_origin(origin) {
+        Ok(())
+    } else {
+        Err("the request comes from another site")
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use axum::body::Body;
+
     use super::*;
+
+    fn request(path: &str, host: Option<&str>, origin: Option<&str>) -> Request {
+        let mut request = Request::builder().uri(path);
+        for (name, value) in [(header::HOST, host), (header::ORIGIN, origin)] {
+            if let Some(value) = value {
+                request = request.header(name, value);
+            }
+        }
+        request.body(Body::empty()).unwrap()
+    }
+
+    fn passes(request: &Request) -> bool {
+        let allowed = AllowList::parse(&["*.svc,https://ops.example".to_owned()]).unwrap();
+        check(request, &allowed, |name| name == "node1.example").is_ok()
+    }
 
     #[test]
     fn only_programs_and_the_own_page_get_through() {
         let cases = [
             (Some("127.0.0.1:7380"), None, true),
             (Some("localhost:7380"), Some("http://localhost:7380"), true),
+            (Some("localhost:7380"), Some("https://localhost:7380"), true),
             (Some("[::1]:7380"), None, true),
             (None, None, true),
             (Some("node1.example:7380"), None, true),
+            (Some("vnode.default.svc:7380"), None, true),
+            (Some("ops.example"), Some("https://ops.example"), true),
+            (Some("127.0.0.1:7380"), Some("https://ops.example"), true),
+            (Some("127.0.0.1:7380"), Some("http://ops.example"), false),
+            (Some("127.0.0.1:7380"), Some("http://other.svc"), false),
             (Some("evil.example:7380"), None, false),
             (Some(":7380"), None, false),
             (Some("127.0.0.1:7380"), Some("http://evil.example"), false),
             (Some("127.0.0.1:7380"), Some("null"), false),
             (Some("127.0.0.1:7380"), Some("http://127.0.0.1:9999"), false),
         ];
-        for (host, origin, passes) in cases {
-            let mut headers = HeaderMap::new();
-            if let Some(host) = host {
-                headers.insert(header::HOST, host.parse().unwrap());
-            }
-            if let Some(origin) = origin {
-                headers.insert(header::ORIGIN, origin.parse().unwrap());
-            }
-            let own = ["", "Node1.example"];
-            assert_eq!(check(&headers, &own).is_ok(), passes, "{host:?} {origin:?}");
+        for (host, origin, expected) in cases {
+            let request = request("/v1/status", host, origin);
+            assert_eq!(passes(&request), expected, "{host:?} {origin:?}");
         }
+    }
+
+    #[test]
+    fn probes_and_metrics_pass_under_any_host() {
+        for path in ["/healthz", "/readyz?verbose", "/metrics"] {
+            assert!(
+                passes(&request(path, Some("other.example"), None)),
+                "{path}"
+            );
+        }
+        assert!(!passes(&request("/metrics/x", Some("other.example"), None)));
+    }
+
+    #[test]
+    fn a_plaintext_page_is_another_site_than_the_node_with_tls() {
+        let mut request = request("/", Some("localhost"), Some("http://localhost"));
+        request.extensions_mut().insert(OverTls);
+        assert!(!passes(&request));
     }
 }

@@ -19,7 +19,9 @@ use vnode_config::Config;
 use vnode_ring::NodeName;
 
 use super::problem::Problem;
+use super::transport::Transport;
 use super::{monitoring, serve};
+use crate::certificates::ListenerTls;
 use crate::peer_address::PEER_HEADER;
 use crate::shared::Shared;
 
@@ -57,9 +59,16 @@ impl Server {
     }
 
     /// Serves until `stop` fires, then finishes the requests in progress.
-    pub(crate) async fn run(self: Arc<Self>, listener: TcpListener, stop: oneshot::Receiver<()>) {
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        listener: TcpListener,
+        tls: Option<ListenerTls>,
+        stop: oneshot::Receiver<()>,
+    ) {
         let router = Router::new().fallback(handle).with_state(Arc::clone(&self));
-        serve::serve(listener, router, &self.config.limits, stop).await;
+        let peer_address = self.peer_address.clone();
+        let transport = Transport { tls, peer_address };
+        serve::serve(listener, router, &self.config.limits, transport, stop).await;
     }
 
     /// Switches to the full API.

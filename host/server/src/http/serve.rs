@@ -8,16 +8,11 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::{ConnectInfo, Request, State};
+use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::{Service, service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulShutdown;
-use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
@@ -26,6 +21,7 @@ use vnode_config::Limits;
 
 use super::Node;
 use super::problem::Problem;
+use super::transport::{Connection, Transport};
 use crate::open_files::http_connections_max;
 
 /// How long the door waits before it accepts again when the system refuses: mostly no file descriptor is left.
@@ -48,13 +44,14 @@ pub(super) async fn serve(
     listener: TcpListener,
     router: Router,
     limits: &Limits,
+    transport: Transport,
     end: oneshot::Receiver<()>,
 ) {
     let open = GracefulShutdown::new();
     tokio::select! {
         // It also ends when nobody can say so any more.
         _ = end => {}
-        never = accept(&listener, router, limits, &open) => match never {},
+        never = accept(&listener, router, limits, &transport, &open) => match never {},
     }
     drop(listener);
     open.shutdown().await;
@@ -64,9 +61,11 @@ async fn accept(
     listener: &TcpListener,
     router: Router,
     limits: &Limits,
+    transport: &Transport,
     open: &GracefulShutdown,
 ) -> std::convert::Infallible {
-    let read_only = router.clone().layer(from_fn(refuse_changes));
+    let read_only = transport.routes(router.clone().layer(from_fn(refuse_changes)));
+    let all = transport.routes(router);
     let places = Arc::new(Semaphore::new(http_connections_max(limits)));
     let mut overflow = Overflow::default();
     loop {
@@ -80,18 +79,14 @@ async fn accept(
         };
         let place = Arc::clone(&places).try_acquire_owned().ok();
         let within_limit = place.is_some();
-        let routes = if within_limit { &router } else { &read_only };
-        let routes = TowerToHyperService::new(routes.clone());
-        let service = service_fn(move |mut request: Request<Incoming>| {
-            request.extensions_mut().insert(ConnectInfo(client));
-            routes.call(request)
-        });
-        let connection = http1::Builder::new()
-            .keep_alive(within_limit)
-            .timer(TokioTimer::new())
-            .header_read_timeout(limits.request_read_timeout)
-            .serve_connection(TokioIo::new(stream), service);
-        let connection = open.watch(connection);
+        let routes = if within_limit { &all } else { &read_only };
+        let connection = Connection {
+            client,
+            keep_alive: within_limit,
+            header_timeout: limits.request_read_timeout,
+            shutdown: open.watcher(),
+        };
+        let connection = connection.serve(stream, routes.clone(), transport.tls.clone());
         let task = tokio::spawn(async move {
             if let Err(error) = connection.await {
                 tracing::debug!(%error, "an HTTP connection broke");

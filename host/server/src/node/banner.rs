@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use vnode::service::Service;
+use vnode_cluster::tls::{ClientTls, Reload};
 use vnode_config::{StorageKind, SyncMode};
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::catalog::{Catalog, GuestCommand};
@@ -86,15 +87,19 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
     )?;
     writeln!(out, "storage   {}", storage(shared))?;
     let resp = shared.addresses.resp;
+    let (scheme, tls_flags) = match shared.client_tls() {
+        None => ("http", String::new()),
+        Some(tls) => ("https", redis_cli_flags(&tls.certificate)),
+    };
     writeln!(
         out,
-        "resp      {resp}     try: redis-cli -p {} {}",
+        "resp      {resp}     try: redis-cli {tls_flags}-p {} {}",
         resp.port(),
         try_it(shared)
     )?;
     writeln!(
         out,
-        "http      http://{}   dashboard, /metrics, /v1/openapi.json",
+        "http      {scheme}://{}   dashboard, /metrics, /v1/openapi.json",
         shared.addresses.http
     )?;
     writeln!(out, "peer      {}", shared.addresses.peer)?;
@@ -121,6 +126,14 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
             ""
         }
     )
+}
+
+fn redis_cli_flags(tls: &ClientTls) -> String {
+    let mut expiries = tls.expiries().into_iter();
+    match expiries.find(|one| one.certificate == "client_ca") {
+        Some(ca) => format!("--tls --cacert {} ", ca.file.display()),
+        None => "--tls ".to_owned(),
+    }
 }
 
 /// Its commands by the shortest names that reach them: another one may have the short name.

@@ -18,6 +18,7 @@ use vnode_runtime::peer::net;
 use super::listener::accept;
 use super::{Addresses, NodeError, Shared, system};
 use crate::about::About;
+use crate::certificates::ListenerTls;
 use crate::http::loading::Server;
 
 /// How far the start of a node has come.
@@ -44,6 +45,7 @@ impl Frontends {
         name: NodeName,
         addresses: Addresses,
         (resp, http): (TcpListener, TcpListener),
+        tls: Option<ListenerTls>,
     ) -> Result<Frontends, NodeError> {
         let resp = net::listen(resp).map_err(system("listen"))?;
         let http = tokio::net::TcpListener::from_std(http).map_err(system("listen"))?;
@@ -52,8 +54,11 @@ impl Frontends {
         let peer = config.advertised(addresses.peer);
         let server = Arc::new(Server::new(name, config.clone(), peer, reason.subscribe()));
         let (stop_http, stop) = oneshot::channel();
-        let serve_http = once_open(stage.subscribe(), Arc::clone(&server).run(http, stop));
-        let serve_resp = serve_resp(resp, stage.subscribe(), reason.subscribe());
+        let serve_http = once_open(
+            stage.subscribe(),
+            Arc::clone(&server).run(http, tls.clone(), stop),
+        );
+        let serve_resp = serve_resp(resp, tls, stage.subscribe(), reason.subscribe());
         let serve_resp = once_open(stage.subscribe(), serve_resp);
         Ok(Frontends {
             stage,
@@ -112,15 +117,16 @@ async fn serving(stage: &mut watch::Receiver<Stage>) -> Option<Arc<About>> {
 
 async fn serve_resp(
     listener: net::TcpListener,
+    tls: Option<ListenerTls>,
     mut stage: watch::Receiver<Stage>,
     reason: watch::Receiver<String>,
 ) {
-    let loading = loading::accept(&listener, stage.clone(), reason);
+    let loading = loading::accept(&listener, tls.clone(), stage.clone(), reason);
     let about = tokio::select! { biased;
         about = serving(&mut stage) => about,
         () = loading => None,
     };
     if let Some(about) = about {
-        accept(listener, about).await;
+        accept(listener, about, tls).await;
     }
 }

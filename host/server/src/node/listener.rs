@@ -1,19 +1,36 @@
 //! The RESP listener.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use vnode_runtime::peer::net;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use vnode_cluster::stream::PeerStream;
+use vnode_cluster::tls::HANDSHAKE_BYTE;
+use vnode_runtime::peer::net::{self, TcpStream};
 use vnode_runtime::scheduler::load::first_with_time;
 
 use crate::about::About;
+use crate::certificates::ListenerTls;
+
+const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
+const TLS_REQUIRED: &[u8] = b"-ERR this port requires TLS, as with redis-cli --tls\r\n";
+/// The most input that is discarded from a client without TLS, so that it can read the refusal.
+const DISCARDED_BYTES_MAX: u64 = 1 << 20;
 
 /// Takes clients in and gives each to an executor.
-pub(super) async fn accept(listener: net::TcpListener, about: Arc<About>) {
+pub(super) async fn accept(
+    listener: net::TcpListener,
+    about: Arc<About>,
+    tls: Option<ListenerTls>,
+) {
+    let handshakes = Arc::new(Semaphore::new(about.clients_max));
     loop {
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
+        let socket = match listener.accept().await {
+            Ok((socket, _)) => socket,
             Err(error) => {
                 // Out of file descriptors, most likely: it passes when clients leave.
                 tracing::warn!(%error, "a client could not be accepted");
@@ -21,22 +38,87 @@ pub(super) async fn accept(listener: net::TcpListener, about: Arc<About>) {
                 continue;
             }
         };
-        admit(stream, &about);
+        drop(socket.set_nodelay(true));
+        let Some(tls) = tls.clone() else {
+            admit(PeerStream::plain(socket), &about);
+            continue;
+        };
+        // Handshakes count as clients. One more may run, so that a full node can say so over TLS.
+        let has_room = connected(&about) <= handshakes.available_permits();
+        let permit = Arc::clone(&handshakes).try_acquire_owned().ok();
+        let Some(permit) = permit.filter(|_| has_room) else {
+            refuse(&PeerStream::plain(socket), &about);
+            continue;
+        };
+        let about = Arc::clone(&about);
+        tokio::spawn(async move {
+            match negotiate(socket, &tls).await {
+                Ok(stream) => admit(stream, &about),
+                Err(error) => tracing::debug!(%error, "a RESP client's TLS handshake failed"),
+            }
+            drop(permit);
+        });
     }
 }
 
+/// Completes the handshake of a client that begins one, and refuses any other unless TLS is optional.
+pub(super) async fn negotiate(socket: TcpStream, tls: &ListenerTls) -> io::Result<PeerStream> {
+    let (socket, is_tls) = if tls.optional {
+        // A pool's connection without TLS may stay silent for any time.
+        sniff(socket).await?
+    } else {
+        timeout(tls.handshake_timeout, sniff(socket)).await??
+    };
+    if is_tls {
+        // Boxed, because a rustls connection is large.
+        return timeout(
+            tls.handshake_timeout,
+            Box::pin(tls.certificate.accept(socket)),
+        )
+        .await?;
+    }
+    if tls.optional {
+        return Ok(PeerStream::plain(socket));
+    }
+    timeout(tls.handshake_timeout, require_tls(socket)).await??;
+    Err(io::Error::other("the client does not use TLS"))
+}
+
+/// Waits for the first byte, and returns whether it begins a TLS handshake.
+#[allow(unused_mut, reason = "the simulator's socket needs it to peek")]
+async fn sniff(mut socket: TcpStream) -> io::Result<(TcpStream, bool)> {
+    let mut first = [0];
+    socket.peek(&mut first).await?;
+    Ok((socket, first == [HANDSHAKE_BYTE]))
+}
+
+async fn require_tls(mut socket: TcpStream) -> io::Result<()> {
+    socket.write_all(TLS_REQUIRED).await?;
+    socket.shutdown().await?;
+    // Closing with unread input would reset the connection and lose the reply.
+    let mut rest = socket.take(DISCARDED_BYTES_MAX);
+    tokio::io::copy(&mut rest, &mut tokio::io::sink()).await?;
+    Ok(())
+}
+
 /// Gives a client to an executor, unless there are too many.
-pub(super) fn admit(stream: net::TcpStream, about: &About) {
+pub(super) fn admit(stream: PeerStream, about: &About) {
+    if connected(about) >= about.clients_max {
+        return refuse(&stream, about);
+    }
     let inboxes = about.coordinator.runtime.scheduler.inboxes();
-    let total: usize = inboxes.iter().map(|inbox| inbox.connected()).sum();
-    if total >= about.clients_max {
-        about.refused.fetch_add(1, Ordering::Relaxed);
-        // The client gets the reason if it can be said at once.
-        drop(stream.try_write(b"-ERR max number of clients reached\r\n"));
-        return;
+    if let (Some(inbox), Ok(stream)) = (first_with_time(inboxes), stream.map(net::detach)) {
+        inbox.connect_stream(stream);
     }
-    drop(stream.set_nodelay(true));
-    if let (Some(inbox), Ok(stream)) = (first_with_time(inboxes), net::detach(stream)) {
-        inbox.connect(stream);
-    }
+}
+
+fn connected(about: &About) -> usize {
+    let inboxes = about.coordinator.runtime.scheduler.inboxes();
+    inboxes.iter().map(|inbox| inbox.connected()).sum()
+}
+
+/// The client gets the reason if it can be written at once.
+fn refuse(stream: &PeerStream, about: &About) {
+    about.refused.fetch_add(1, Ordering::Relaxed);
+    drop(stream.try_write(TOO_MANY, TcpStream::try_write));
 }

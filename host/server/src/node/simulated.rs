@@ -138,7 +138,7 @@ pub async fn run_with(
         Arc::clone(&shared.cluster),
         prepare,
     ));
-    tokio::spawn(accept(resp, Arc::clone(&about)));
+    tokio::spawn(accept(resp, Arc::clone(&about), None));
     let pool = BlockingPool::start(0).map_err(system("start the slow threads"))?;
     tokio::task::spawn_local(Executor::run(
         0,

@@ -1,16 +1,20 @@
 //! Writes to the service over RESP, and retries through failovers on any node that answers.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use redis::{Cmd, Connection, IntoConnectionInfo, Value, cmd};
+use redis::{Cmd, IntoConnectionInfo, Value, cmd};
+use rustls::ClientConfig;
 use vnode_api::cluster::{Cluster, Member};
 
+use super::link::Link;
 use super::plan::Limits;
 use super::wire::{self, Info};
 use super::{Import, Interrupt, RUN_AGAIN};
 use crate::cli::client::Client;
 use crate::cli::report::Failure;
+use crate::cli::trust;
 
 /// The commands in flight at once.
 const WINDOW: usize = 512;
@@ -37,7 +41,8 @@ pub(super) struct Target {
     members: Vec<String>,
     /// The first is the one in use.
     addresses: Vec<SocketAddr>,
-    connections: Vec<Connection>,
+    tls: Option<Arc<ClientConfig>>,
+    connections: Vec<Link>,
     source_run_id: Option<String>,
     timeout: Duration,
     tokens: u64,
@@ -53,7 +58,7 @@ impl Target {
         interrupt: Interrupt,
     ) -> anyhow::Result<Self> {
         let cluster: Cluster = client.fetch("/v1/cluster")?;
-        let endpoint = resolve(client.endpoint().trim_start_matches("http://"));
+        let endpoint = resolve(client.endpoint().rsplit("://").next().unwrap_or_default());
         let address_of = |member: &Member| {
             let is_endpoint = Some(&member.name) == cluster.as_seen_by.as_ref();
             let resp = resolve(&member.addresses.resp)?;
@@ -77,6 +82,7 @@ impl Target {
             service: args.service.clone(),
             members: members.iter().map(|member| member.name.clone()).collect(),
             addresses,
+            tls: trust::resp_tls(client)?,
             connections: Vec::new(),
             source_run_id: source.get("run_id").map(str::to_owned),
             timeout,
@@ -116,16 +122,16 @@ impl Target {
         self.members.iter().any(is_named)
     }
 
-    fn greet(&self, address: SocketAddr) -> redis::RedisResult<(Connection, Info)> {
+    fn greet(&self, address: SocketAddr) -> redis::RedisResult<(Link, Info)> {
         let url = (address.ip().to_string(), address.port()).into_connection_info()?;
-        let mut connection = wire::connect(url, self.timeout)?;
-        let info: Vec<u8> = cmd("INFO").arg("server").query(&mut connection)?;
+        let mut connection = Link::open((address, url), self.tls.as_ref(), self.timeout)?;
+        let info: Vec<u8> = redis::from_redis_value(connection.query(cmd("INFO").arg("server"))?)?;
         Ok((connection, Info::parse(&info)))
     }
 
     /// Connects to the first address at which a member answers. Behind a port mapping, a reported
     /// address may lead to another server, even the source.
-    fn reconnect(&mut self) -> Result<Connection, String> {
+    fn reconnect(&mut self) -> Result<Link, String> {
         let mut why = "no member has one that this machine can reach".to_owned();
         for _ in 0..self.addresses.len() {
             let Some(&address) = self.addresses.first() else {
@@ -253,11 +259,13 @@ impl Target {
             self.connections.push(connection);
         }
         for (connection, share) in self.connections.iter_mut().zip(shares.clone()) {
-            wire::send(connection, share.iter().copied()).map_err(|error| error.to_string())?;
+            connection
+                .send(share.iter().copied())
+                .map_err(|error| error.to_string())?;
         }
         let mut replies = Vec::with_capacity(commands.len());
         for (connection, share) in self.connections.iter_mut().zip(shares) {
-            match wire::receive(connection, share.len()) {
+            match connection.receive(share.len()) {
                 // The node is not at fault, and an import that is being cancelled must clean up.
                 Err(error) if wire::is_interrupted(&error) => {
                     self.connections.clear();

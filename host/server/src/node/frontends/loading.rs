@@ -7,12 +7,14 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
+use vnode_cluster::stream::PeerStream;
 use vnode_protocol::resp::codec::{self, Args, Limits, Progress};
 use vnode_protocol::resp::write;
 use vnode_runtime::peer::net::{TcpListener, TcpStream};
 
 use super::{Stage, serving};
-use crate::node::listener::admit;
+use crate::certificates::ListenerTls;
+use crate::node::listener::{admit, negotiate};
 
 /// Further clients wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 128;
@@ -25,6 +27,7 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// Accepts clients until the future is dropped. Their connections outlive it.
 pub(super) async fn accept(
     listener: &TcpListener,
+    tls: Option<ListenerTls>,
     stage: watch::Receiver<Stage>,
     reason: watch::Receiver<String>,
 ) {
@@ -34,7 +37,7 @@ pub(super) async fn accept(
             sleep(ACCEPT_RETRY).await;
             continue;
         };
-        let client = serve(stream, stage.clone(), reason.clone());
+        let client = serve(stream, tls.clone(), stage.clone(), reason.clone());
         tokio::spawn(async move {
             if let Err(error) = client.await {
                 tracing::debug!(%error, "a connection closed while the node was joining");
@@ -46,11 +49,16 @@ pub(super) async fn accept(
 
 /// Refuses commands until the node serves, then hands the connection over between two requests.
 async fn serve(
-    mut stream: TcpStream,
+    socket: TcpStream,
+    tls: Option<ListenerTls>,
     mut stage: watch::Receiver<Stage>,
     reason: watch::Receiver<String>,
 ) -> io::Result<()> {
-    stream.set_nodelay(true)?;
+    socket.set_nodelay(true)?;
+    let mut stream = match tls {
+        Some(tls) => negotiate(socket, &tls).await?,
+        None => PeerStream::plain(socket),
+    };
     let mut input = Vec::new();
     loop {
         if input.is_empty() {
@@ -71,7 +79,7 @@ async fn serve(
 }
 
 /// Consumes the request at the front of `input` and answers it.
-async fn refuse(stream: &mut TcpStream, input: &mut Vec<u8>, reply: &[u8]) -> io::Result<()> {
+async fn refuse(stream: &mut PeerStream, input: &mut Vec<u8>, reply: &[u8]) -> io::Result<()> {
     let limits = Limits {
         request_bytes_max: REQUEST_BYTES_MAX,
         ..Limits::default()
@@ -98,7 +106,7 @@ async fn refuse(stream: &mut TcpStream, input: &mut Vec<u8>, reply: &[u8]) -> io
     }
 }
 
-async fn read_more(stream: &mut TcpStream, input: &mut Vec<u8>) -> io::Result<()> {
+async fn read_more(stream: &mut PeerStream, input: &mut Vec<u8>) -> io::Result<()> {
     match stream.read_buf(input).await? {
         0 => Err(io::ErrorKind::UnexpectedEof.into()),
         _ => Ok(()),

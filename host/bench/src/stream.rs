@@ -1,0 +1,101 @@
+//! A connection to a node, with or without TLS, over a blocking or a non-blocking socket.
+
+use std::io::{Error, ErrorKind, Read, Result, Write};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use rustls::{ClientConfig, ClientConnection};
+
+pub(super) struct Stream<S> {
+    pub(super) socket: S,
+    tls: Option<Box<ClientConnection>>,
+}
+
+impl<S: Read + Write> Stream<S> {
+    pub(super) fn new(
+        socket: S,
+        node: SocketAddr,
+        tls: Option<&Arc<ClientConfig>>,
+    ) -> Result<Self> {
+        let open = |config| ClientConnection::new(Arc::clone(config), node.ip().into());
+        let tls = tls
+            .map(open)
+            .transpose()
+            .map_err(Error::other)?
+            .map(Box::new);
+        Ok(Stream { socket, tls })
+    }
+
+    /// Completes the handshake on a blocking socket. Otherwise reads and writes drive it.
+    pub(super) fn handshake(&mut self) -> Result<()> {
+        match &mut self.tls {
+            Some(tls) => tls.complete_io(&mut self.socket).map(drop),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn map<T>(self, change: impl FnOnce(S) -> T) -> Stream<T> {
+        Stream {
+            socket: change(self.socket),
+            tls: self.tls,
+        }
+    }
+
+    /// Whether a short read shows that nothing more has arrived. TLS returns record by record.
+    pub(super) fn reads_all(&self) -> bool {
+        self.tls.is_none()
+    }
+}
+
+/// Writes as much of the encrypted output as the socket takes.
+fn send(tls: &mut ClientConnection, socket: &mut impl Write) -> Result<()> {
+    while tls.wants_write() {
+        match tls.write_tls(socket) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            written => drop(written?),
+        }
+    }
+    Ok(())
+}
+
+impl<S: Read + Write> Read for Stream<S> {
+    fn read(&mut self, into: &mut [u8]) -> Result<usize> {
+        let Some(tls) = &mut self.tls else {
+            return self.socket.read(into);
+        };
+        loop {
+            match tls.reader().read(into) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                // A node that was killed sends no close_notify.
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
+                read => return read,
+            }
+            tls.read_tls(&mut self.socket)?;
+            tls.process_new_packets().map_err(Error::other)?;
+        }
+    }
+}
+
+impl<S: Write> Write for Stream<S> {
+    fn write(&mut self, bytes: &[u8]) -> Result<usize> {
+        let Some(tls) = &mut self.tls else {
+            return self.socket.write(bytes);
+        };
+        send(tls, &mut self.socket)?;
+        let taken = tls.writer().write(bytes)?;
+        send(tls, &mut self.socket)?;
+        if taken == 0 {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        Ok(taken)
+    }
+
+    /// What the socket does not take now is left for the next call.
+    fn flush(&mut self) -> Result<()> {
+        match &mut self.tls {
+            Some(tls) => send(tls, &mut self.socket),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! The PEM files of a certificate directory.
+
+use std::path::{Path, PathBuf};
+
+use rustls::RootCertStore;
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{
+    CA_FILE, CERTIFICATE_FILE, CLIENT_CERTIFICATE_FILE, CLIENT_KEY_FILE, KEY_FILE, TlsError,
+};
+
+/// CA, certificate and key.
+type Names = [&'static str; 3];
+
+const OWN_NAMES: Names = [CA_FILE, CERTIFICATE_FILE, KEY_FILE];
+/// The names in a Kubernetes TLS secret.
+const SECRET_NAMES: Names = ["ca.crt", CLIENT_CERTIFICATE_FILE, CLIENT_KEY_FILE];
+
+pub(super) const CA_NEXT: &str =
+    "put the certificate of the cluster's CA there as PEM; `host tls dev DIR` makes one to try it";
+pub(super) const CERTIFICATE_NEXT: &str = "put a certificate for this node there that the CA has \
+     signed, as PEM; `host tls dev DIR` makes one to try it";
+
+/// The three files of a directory, under the names that they have there.
+#[derive(Clone, Debug)]
+pub(super) struct Files {
+    directory: PathBuf,
+    pub(super) ca: &'static str,
+    pub(super) certificate: &'static str,
+    pub(super) key: &'static str,
+}
+
+impl Files {
+    /// Prefers `node.pem`, so that one directory can hold the certificates for peers and clients.
+    pub(super) fn for_peers(directory: &Path) -> Files {
+        Files::find(directory, OWN_NAMES, SECRET_NAMES)
+    }
+
+    /// Prefers `tls.crt`.
+    pub(super) fn for_clients(directory: &Path) -> Files {
+        Files::find(directory, SECRET_NAMES, OWN_NAMES)
+    }
+
+    fn find(directory: &Path, preferred: Names, other: Names) -> Files {
+        let exists = |name: &str| directory.join(name).exists();
+        let has_pair = |[_, certificate, key]: Names| exists(certificate) || exists(key);
+        let ([ca, certificate, key], [other_ca, ..]) = if has_pair(preferred) || !has_pair(other) {
+            (preferred, other)
+        } else {
+            (other, preferred)
+        };
+        Files {
+            directory: directory.to_owned(),
+            ca: if exists(ca) || !exists(other_ca) {
+                ca
+            } else {
+                other_ca
+            },
+            certificate,
+            key,
+        }
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.directory.join(name)
+    }
+
+    /// A hash of the contents. Modification times would miss a swapped link or a restored file.
+    pub(super) fn fingerprint(&self) -> u64 {
+        let mut hash = Xxh3::new();
+        for name in [self.ca, self.certificate, self.key] {
+            hash.update(name.as_bytes());
+            hash.update(&std::fs::read(self.path(name)).unwrap_or_default());
+        }
+        hash.digest()
+    }
+
+    pub(super) fn unusable(
+        &self,
+        name: &str,
+        why: impl Into<String>,
+        next: impl Into<String>,
+    ) -> TlsError {
+        TlsError {
+            file: self.path(name),
+            why: why.into(),
+            next: next.into(),
+        }
+    }
+
+    /// The certificates of the CAs, at least one.
+    pub(super) fn authorities(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+        self.certificates(self.ca, CA_NEXT)
+    }
+
+    pub(super) fn roots(
+        &self,
+        authorities: &[CertificateDer<'_>],
+    ) -> Result<RootCertStore, TlsError> {
+        let mut roots = RootCertStore::empty();
+        for certificate in authorities {
+            roots.add(certificate.clone()).map_err(|error| {
+                let why = format!("it is no certificate of a CA: {error}");
+                self.unusable(self.ca, why, CA_NEXT)
+            })?;
+        }
+        Ok(roots)
+    }
+
+    /// The certificate, followed by its intermediates.
+    pub(super) fn chain(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+        self.certificates(self.certificate, CERTIFICATE_NEXT)
+    }
+
+    fn certificates(
+        &self,
+        name: &str,
+        next: &str,
+    ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+        let read = read_pem(&self.path(name))
+            .and_then(|pem| CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>())
+            .map_err(|error| self.unusable(name, describe(&error), next))?;
+        match read.is_empty() {
+            true => Err(self.unusable(name, "there is no certificate in it", next)),
+            false => Ok(read),
+        }
+    }
+
+    pub(super) fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
+        let key =
+            read_pem(&self.path(self.key)).and_then(|pem| PrivateKeyDer::from_pem_slice(&pem));
+        key.map_err(|error| {
+            self.bad_key(match error {
+                pem::Error::NoItemsFound => "there is no key in it".to_owned(),
+                pem::Error::Io(error) => error.to_string(),
+                // The parser's error may quote a line of the key.
+                _ => "it is no PEM".to_owned(),
+            })
+        })
+    }
+
+    /// Explains why rustls does not accept the key.
+    pub(super) fn refused_key(&self, error: &rustls::Error) -> TlsError {
+        self.bad_key(match error {
+            rustls::Error::InconsistentKeys(_) => {
+                format!("it is not the key of {} beside it", self.certificate)
+            }
+            error => error.to_string(),
+        })
+    }
+
+    fn bad_key(&self, why: String) -> TlsError {
+        let certificate = self.certificate;
+        let next = format!("put the key of {certificate} there, as unencrypted PEM (PKCS #8)");
+        self.unusable(self.key, why, next)
+    }
+}
+
+/// Reads a PEM file without byte order marks. The parser would silently skip the section after
+/// one, and a bundle of concatenated files may have several.
+fn read_pem(path: &Path) -> Result<Vec<u8>, pem::Error> {
+    let bytes = std::fs::read(path).map_err(pem::Error::Io)?;
+    Ok(String::from_utf8_lossy(&bytes)
+        .replace('\u{feff}', "")
+        .into())
+}
+
+fn describe(error: &pem::Error) -> String {
+    match error {
+        pem::Error::Io(error) => error.to_string(),
+        error => format!("it is no PEM: {error}"),
+    }
+}

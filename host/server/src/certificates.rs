@@ -1,0 +1,168 @@
+//! The certificates of a node: reloads them on change and on SIGHUP, and reports their expiry.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use parking_lot::Mutex;
+use tokio::signal::unix::Signal;
+use vnode_cluster::tls::{ClientTls, Expiry, Reload, Tls, TlsError};
+use vnode_config::Config;
+use vnode_ring::NodeName;
+
+use crate::health::Problem;
+
+/// How often the files are compared with those in use.
+const POLL_EVERY: Duration = Duration::from_secs(1);
+
+/// How the RESP and HTTP listeners use TLS.
+#[derive(Clone)]
+pub(crate) struct ListenerTls {
+    pub(crate) certificate: Arc<ClientTls>,
+    /// Whether clients without TLS are served too.
+    pub(crate) optional: bool,
+    pub(crate) handshake_timeout: Duration,
+}
+
+/// The certificates for peers and for clients. A node may have either, both or none.
+pub(crate) struct Certificates {
+    pub(crate) peer: Option<Arc<Tls>>,
+    pub(crate) client: Option<ListenerTls>,
+    warn_within: Duration,
+    /// Why the latest reload failed, by `peer` or `client`.
+    failures: Mutex<BTreeMap<&'static str, TlsError>>,
+}
+
+impl Certificates {
+    pub(crate) fn load(config: &Config, node: &NodeName) -> Result<Certificates, TlsError> {
+        let peer = config.tls_dir.as_deref();
+        let peer = peer
+            .map(|directory| Tls::load(directory, node))
+            .transpose()?;
+        let client = config.client_tls_dir.as_deref();
+        let client = client.map(ClientTls::load).transpose()?;
+        Ok(Certificates {
+            peer: peer.map(Arc::new),
+            client: client.map(|certificate| ListenerTls {
+                certificate: Arc::new(certificate),
+                optional: config.client_tls_optional,
+                handshake_timeout: config.limits.request_read_timeout,
+            }),
+            warn_within: config.tls_expiry_warning,
+            failures: Mutex::default(),
+        })
+    }
+
+    fn all(&self) -> impl Iterator<Item = (&'static str, &dyn Reload)> {
+        let peer = self.peer.iter().map(|tls| ("peer", &**tls as &dyn Reload));
+        let client = self.client.iter();
+        peer.chain(client.map(|tls| ("client", &*tls.certificate as &dyn Reload)))
+    }
+
+    /// Reloads for as long as the node runs.
+    #[allow(clippy::disallowed_methods, reason = "not simulated")]
+    pub(crate) async fn watch(self: Arc<Self>, mut hangup: Signal) {
+        let has_any = self.all().next().is_some();
+        loop {
+            let force = tokio::select! {
+                Some(()) = hangup.recv() => true,
+                () = tokio::time::sleep(POLL_EVERY), if has_any => false,
+                else => return,
+            };
+            if !has_any {
+                tracing::info!("SIGHUP ignored: this node has no certificates to reload");
+                continue;
+            }
+            let certificates = Arc::clone(&self);
+            drop(tokio::task::spawn_blocking(move || certificates.reload(force)).await);
+        }
+    }
+
+    fn reload(&self, force: bool) {
+        for (certificate, source) in self.all() {
+            match source.reload(force) {
+                Ok(reloaded) => {
+                    self.failures.lock().remove(certificate);
+                    if reloaded {
+                        tracing::info!(certificate, "certificate reloaded");
+                    }
+                }
+                Err(error) => {
+                    let summary = error.summary();
+                    let earlier = self.failures.lock().insert(certificate, error);
+                    // Every poll tries again, and the reason may contain the current time.
+                    if force || earlier.is_none() {
+                        tracing::warn!(certificate, error = summary, "certificate not reloaded");
+                    }
+                }
+            }
+        }
+    }
+
+    /// When the certificates in use expire.
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        self.all()
+            .flat_map(|(_, source)| source.expiries())
+            .collect()
+    }
+
+    /// Failed reloads, and certificates that have expired or soon will.
+    pub(crate) fn problems(&self, now_ms: u64) -> Vec<Problem> {
+        let now = Duration::from_millis(now_ms);
+        let expiries = self.expiries();
+        let expiring = expiries
+            .iter()
+            .filter_map(|one| expiring(one, now, self.warn_within));
+        let failures = self.failures.lock();
+        let failed = failures.iter().map(|(certificate, error)| {
+            let why = error.summary();
+            let text = format!("the previous {certificate} certificate stays in use: {why}");
+            Problem::new("certificate_reload_failed", text, error.remedy()).about(certificate)
+        });
+        expiring.chain(failed).collect()
+    }
+}
+
+/// The problem with a certificate at `now`, which counts from 1970.
+fn expiring(expiry: &Expiry, now: Duration, warn_within: Duration) -> Option<Problem> {
+    let not_after = Duration::from_secs(expiry.not_after.try_into().unwrap_or(0));
+    let (code, verb) = match not_after.checked_sub(now) {
+        None => ("certificate_expired", "expired"),
+        Some(left) if left < warn_within => ("certificate_expiring", "expires"),
+        Some(_) => return None,
+    };
+    let Expiry {
+        certificate, file, ..
+    } = expiry;
+    let date = humantime::format_rfc3339_seconds(UNIX_EPOCH + not_after);
+    let text = format!(
+        "the {certificate} certificate {} {verb} at {date}",
+        file.display()
+    );
+    let hint = "replace the files, which the node reloads by itself; new connections fail with an \
+                expired certificate";
+    Some(Problem::new(code, text, hint).about(certificate))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_reported_from_the_warning_period_on() {
+        let expiry = Expiry {
+            certificate: "peer",
+            file: "/certs/node.pem".into(),
+            not_after: 1000,
+        };
+        let at = |now| expiring(&expiry, Duration::from_secs(now), Duration::from_secs(100));
+        assert!(at(900).is_none());
+        assert_eq!(at(901).unwrap().code, "certificate_expiring");
+        let expired = at(1001).unwrap();
+        assert_eq!(expired.code, "certificate_expired");
+        assert_eq!(
+            expired.text,
+            "the peer certificate /certs/node.pem expired at 1970-01-01T00:16:40Z"
+        );
+    }
+}

@@ -1,0 +1,98 @@
+//! `--ca-cert`: which CAs the command line trusts for a node's certificate.
+
+mod members;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use clap::{Arg, ArgMatches, ValueHint, value_parser};
+use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig};
+
+use super::client::ClientError;
+
+pub(super) use self::members::resp_tls;
+
+const ARG: &str = "ca_cert";
+
+/// The option. It is no field of `Global`, which is released with all its fields public.
+pub(super) fn arg() -> Arg {
+    Arg::new(ARG)
+        .long("ca-cert")
+        .global(true)
+        .env("VNODE_CA_CERT")
+        .hide_env_values(true)
+        .value_name("FILE")
+        // The parser of paths would refuse an empty variable, which counts as unset.
+        .value_parser(value_parser!(OsString))
+        .value_hint(ValueHint::FilePath)
+        .help("PEM file with the CA of an https:// endpoint [default: the public CAs]")
+        .help_heading("Common options")
+}
+
+/// The file that the option names.
+pub(super) fn ca_file(matches: &ArgMatches) -> Option<PathBuf> {
+    let file = matches
+        .get_one::<OsString>(ARG)
+        .filter(|file| !file.is_empty());
+    file.map(PathBuf::from)
+}
+
+/// Trusts only the CAs in `file`, or the public ones if there is none.
+pub(super) fn tls_config(file: Option<&Path>) -> Result<TlsConfig, ClientError> {
+    let roots = match file {
+        None => RootCerts::WebPki,
+        Some(file) => read_ca(file)?.into(),
+    };
+    Ok(TlsConfig::builder().root_certs(roots).build())
+}
+
+fn read_ca(file: &Path) -> Result<Vec<Certificate<'static>>, ClientError> {
+    read_pem(file).map_err(|why| ClientError::CaFile {
+        file: file.to_owned(),
+        why,
+    })
+}
+
+fn read_pem(file: &Path) -> Result<Vec<Certificate<'static>>, String> {
+    let text = vnode_config::text_file::read(file).map_err(|error| error.to_string())?;
+    // A bundle of concatenated files may have byte order marks inside.
+    let text = text.replace('\u{feff}', "");
+    let mut certificates = Vec::new();
+    for item in ureq::tls::parse_pem(text.as_bytes()) {
+        if let PemItem::Certificate(certificate) = item.map_err(|_| "it is not PEM".to_owned())? {
+            certificates.push(certificate);
+        }
+    }
+    if certificates.is_empty() {
+        return Err("there is no certificate in it".into());
+    }
+    Ok(certificates)
+}
+
+/// The TLS error behind a failed request, if that is what it was.
+pub(super) fn handshake_error(error: &ureq::Error) -> Option<&rustls::Error> {
+    match error {
+        ureq::Error::Rustls(error) => Some(error),
+        ureq::Error::Io(error) => error.get_ref()?.downcast_ref(),
+        _ => None,
+    }
+}
+
+/// What to do about a failed handshake.
+pub(super) fn advice(error: &rustls::Error) -> &'static str {
+    use rustls::CertificateError::{
+        BadSignature, NotValidForName, NotValidForNameContext, UnknownIssuer,
+    };
+    match error {
+        rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
+            "name the CA of the node's certificate with --ca-cert FILE or VNODE_CA_CERT"
+        }
+        rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => {
+            "use a name that is in the node's certificate, or add this one to it"
+        }
+        rustls::Error::InvalidCertificate(_) => {
+            "replace the certificate in the node's --client-tls-dir"
+        }
+        _ => "use http:// unless the node was started with --client-tls-dir",
+    }
+}

@@ -1,0 +1,289 @@
+//! TLS for RESP and HTTP clients. `cluster::tls` covers TLS between nodes.
+
+mod hosts;
+mod reload;
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Output;
+use std::sync::Arc;
+
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use tempfile::TempDir;
+use tests::resp::{self, Reply};
+use tests::{Node, PATIENCE, Starter, arg, eventually, finish, run, text, tool};
+
+const KV: &[&str] = &["--vnode", "kv", "--storage", "memory", "--ring-size", "8"];
+
+/// A directory that `host tls dev` has filled.
+struct Certificates(TempDir);
+
+impl Certificates {
+    fn new(flags: &[&str]) -> Certificates {
+        let certificates = Certificates(tempfile::tempdir().unwrap());
+        certificates.issue(flags);
+        certificates
+    }
+
+    /// Replaces the certificates, and keeps the CA.
+    fn issue(&self, flags: &[&str]) {
+        let output = run(&[&["tls", "dev", self.dir()], flags].concat());
+        assert!(output.status.success(), "{}", text(&output));
+    }
+
+    fn dir(&self) -> &str {
+        self.0.path().to_str().unwrap()
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// A node that uses them for clients.
+    fn starter(&self, flags: &[&str]) -> Starter {
+        Starter::new(&[KV, &["--client-tls-dir", self.dir()], flags].concat())
+    }
+
+    fn connect(&self, address: SocketAddr) -> Client {
+        Client::connect(address, &self.file("ca.pem"))
+    }
+
+    /// The command line against a node, over HTTPS.
+    fn cli(&self, node: &Node, args: &[&str]) -> Output {
+        let (endpoint, ca) = (format!("https://{}", node.http), self.file("ca.pem"));
+        run(&[&["-e", &endpoint, "--ca-cert", arg(&ca)], args].concat())
+    }
+
+    fn must(&self, node: &Node, args: &[&str]) -> String {
+        let output = self.cli(node, args);
+        assert!(output.status.success(), "{args:?}: {}", text(&output));
+        text(&output)
+    }
+}
+
+/// A TLS connection whose handshake is complete.
+struct Client(BufReader<StreamOwned<ClientConnection, TcpStream>>);
+
+impl Client {
+    fn connect(address: SocketAddr, ca: &Path) -> Client {
+        let mut roots = RootCertStore::empty();
+        roots
+            .add(CertificateDer::from_pem_file(ca).unwrap())
+            .unwrap();
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let mut tls = ClientConnection::new(Arc::new(config), address.ip().into()).unwrap();
+        let mut socket = TcpStream::connect(address).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_nodelay(true).unwrap();
+        tls.complete_io(&mut socket).unwrap();
+        Client(BufReader::new(StreamOwned::new(tls, socket)))
+    }
+
+    fn send(&mut self, bytes: &[u8]) {
+        self.0.get_mut().write_all(bytes).unwrap();
+    }
+
+    fn reply(&mut self) -> Reply {
+        Reply::read(&mut self.0).unwrap()
+    }
+
+    fn run(&mut self, words: &str) -> Reply {
+        self.send(&resp::line(words));
+        self.reply()
+    }
+
+    /// The whole response to a GET.
+    fn get(mut self, path: &str, headers: &str) -> String {
+        self.send(format!("GET {path} HTTP/1.0\r\n{headers}\r\n").as_bytes());
+        std::io::read_to_string(self.0).unwrap()
+    }
+
+    fn certificate(&self) -> CertificateDer<'static> {
+        self.0.get_ref().conn.peer_certificates().unwrap()[0].clone()
+    }
+}
+
+#[test]
+fn redis_cli_curl_and_the_cli_use_tls() {
+    let (Some(mut redis_cli), Some(mut curl)) = (tool("redis-cli"), tool("curl")) else {
+        return;
+    };
+    let certificates = Certificates::new(&[]);
+    let node = certificates.starter(&[]).start();
+    let (ca, port) = (certificates.file("ca.pem"), node.resp.port().to_string());
+    let flags = ["--tls", "--cacert", arg(&ca), "-p", &port];
+    assert!(node.banner.contains(&flags.join(" ")), "{}", node.banner);
+    assert_eq!(
+        text(&finish(redis_cli.args(flags).args(["set", "k", "v"]))),
+        "OK\n"
+    );
+    assert!(
+        certificates
+            .must(&node, &["call", "get", "k"])
+            .contains('v')
+    );
+
+    let url = format!("https://localhost:{}/v1/status", node.http.port());
+    curl.args([
+        "-sS4",
+        "--noproxy",
+        "*",
+        "--tls-max",
+        "1.2",
+        "--cacert",
+        arg(&ca),
+        &url,
+    ]);
+    let status = text(&finish(&mut curl));
+    assert!(status.contains(r#""as_seen_by":"a@test""#), "{status}");
+}
+
+#[test]
+fn bench_and_import_follow_an_https_endpoint() {
+    let Some(source) = tests::RedisServer::start(&[]) else {
+        return;
+    };
+    let certificates = Certificates::new(&[]);
+    let node = certificates.starter(&["--vnode", "redis"]).start();
+    assert_eq!(source.client().run("SET imported v"), Reply::ok());
+    certificates.must(&node, &["import", &source.url()]);
+    assert_eq!(
+        certificates
+            .connect(node.resp)
+            .run("REDIS.GET imported")
+            .text(),
+        "v"
+    );
+
+    let out = certificates.file("report");
+    let load = "bench run --workload mixed --keys 50 --value 40KiB --workers 2 --pipeline 8 --duration 500ms --timeout 1m";
+    let words: Vec<_> = load.split(' ').chain(["--out", arg(&out)]).collect();
+    certificates.must(&node, &words);
+    let report = std::fs::read(out.join("report.json")).unwrap();
+    let report: serde_json::Value = serde_json::from_slice(&report).unwrap();
+    assert_eq!(report["failed"], 0, "{}", report["failures"]);
+}
+
+#[test]
+fn large_replies_wait_for_a_tls_client_and_the_end_is_announced() {
+    let certificates = Certificates::new(&[]);
+    let node = certificates.starter(&[]).start();
+    let mut client = certificates.connect(node.resp);
+    let value: String = (0..100_000).map(|n| format!("{n},")).collect();
+    client.send(&resp::encode(&["SET", "k", &value]));
+    assert_eq!(client.reply(), Reply::ok());
+    // More than the socket buffers hold.
+    client.send(&resp::line("GET k").repeat(40));
+    for _ in 0..40 {
+        assert!(client.reply().text() == value);
+    }
+    assert_eq!(client.run("QUIT"), Reply::ok());
+    // Without close_notify this would be an error.
+    assert!(client.0.fill_buf().unwrap().is_empty());
+}
+
+#[test]
+fn clients_without_tls_are_told_so_and_only_probes_are_served() {
+    let certificates = Certificates::new(&[]);
+    let node = certificates.starter(&[]).start();
+    let refusal = node.client().run("SET k v").text();
+    assert!(refusal.contains("this port requires TLS"), "{refusal}");
+    node.refuses(&["status"], &["this port requires TLS", "use https://"]);
+    assert_eq!(node.get("/metrics").0, 400);
+    assert_eq!(node.get("/healthz").0, 200);
+    eventually("readiness", || (node.get("/readyz").0 == 200).then_some(()));
+}
+
+#[test]
+fn optional_tls_serves_both_kinds_of_client() {
+    let certificates = Certificates::new(&[]);
+    let node = certificates.starter(&["--client-tls-optional"]).start();
+    assert_eq!(node.client().run("SET k v"), Reply::ok());
+    assert_eq!(certificates.connect(node.resp).run("GET k").text(), "v");
+    assert_eq!(
+        node.must(&["call", "get", "k"]),
+        certificates.must(&node, &["call", "get", "k"])
+    );
+}
+
+#[test]
+fn the_cli_explains_a_failed_handshake() {
+    let (certificates, other) = (Certificates::new(&[]), Certificates::new(&[]));
+    let node = certificates.starter(&[]).start();
+    let endpoint = format!("https://{}", node.http);
+    for output in [
+        other.cli(&node, &["status"]),
+        run(&["-e", &endpoint, "status"]),
+    ] {
+        assert_eq!(output.status.code(), Some(1));
+        assert!(
+            text(&output).contains("with --ca-cert FILE"),
+            "{}",
+            text(&output)
+        );
+    }
+    let mut status = tests::command();
+    status
+        .args(["status", "-e", &endpoint])
+        .env("VNODE_CA_CERT", certificates.file("tls.key"));
+    let said = text(&finish(&mut status));
+    assert!(
+        said.contains("tls.key as a CA: there is no certificate in it"),
+        "{said}"
+    );
+
+    // TLS between nodes alone leaves clients as they were.
+    let plain = Starter::new(&[KV, &["--tls-dir", certificates.dir()]].concat()).start();
+    assert_eq!(plain.client().run("SET k v"), Reply::ok());
+    let said = text(&certificates.cli(&plain, &["status"]));
+    assert!(said.contains("use http:// unless"), "{said}");
+}
+
+#[test]
+fn a_silent_or_broken_handshake_is_closed_and_a_full_node_says_so() {
+    let certificates = Certificates::new(&[]);
+    let node = certificates
+        .starter(&["--request-read-timeout", "200ms"])
+        .start();
+    for start in [&b""[..], b"\x16\x03\x01\x02", b"\x16garbage"] {
+        assert!(node.talk(start, |_| false).is_empty());
+    }
+    let node = certificates.starter(&["--connections-max", "2"]).start();
+    let mut clients = [(); 2].map(|()| certificates.connect(node.resp));
+    for client in &mut clients {
+        assert_eq!(client.run("PING").text(), "PONG");
+    }
+    let refusal = certificates.connect(node.resp).reply().text();
+    assert!(refusal.contains("max number of clients"), "{refusal}");
+}
+
+#[test]
+fn a_connection_from_before_the_join_is_served_afterwards() {
+    let certificates = Certificates::new(&[]);
+    let port = Starter::reserve_ports();
+    // The seed is an HTTPS address.
+    let seed = format!("https://127.0.0.1:{}", port + 1);
+    let both = ["--tls-dir", certificates.dir()];
+    let joining = certificates.starter(&[&both[..], &["--join", &seed, "--auto-commit"]].concat());
+    let mut joining = joining.named("b@test").spawn();
+    let mut client = certificates.connect(joining.resp);
+    assert!(client.run("SET k v").is_error("LOADING"));
+    tests::signal("HUP", &joining.pid().to_string());
+
+    let first = certificates.starter(&[&both[..], &["--port", &port.to_string()]].concat());
+    let first = first.own_ports().start();
+    joining.await_ready();
+    certificates.must(&first, &["cluster", "wait", "--timeout", "3m"]);
+    eventually("a write", || {
+        (client.run("SET k v") == Reply::ok()).then_some(())
+    });
+    assert_eq!(certificates.connect(first.resp).run("GET k").text(), "v");
+}
