@@ -79,6 +79,8 @@ check_deb() {
     test_dpkg --install "$1"
     check_files "$usr" vnode-host
     check_program "$usr/bin/host"
+    [ -f "$usr/lib/systemd/system/vnode-host.service" ] || fail "the package has no systemd unit"
+    "$usr/bin/host" config check "$work/root/etc/vnode-host/config.toml" >/dev/null
     test_dpkg --remove vnode-host
     [ ! -L "$usr/bin/host" ] || fail "removing the package left /usr/bin/host behind"
 

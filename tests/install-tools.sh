@@ -6,6 +6,9 @@ missing=()
 for pair in redis-cli:redis-tools redis-server:redis-server curl:curl ip:iproute2 unshare:util-linux shellcheck:shellcheck; do
   command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
 done
+# For the tests of host/deploy.
+command -v systemd-analyze >/dev/null || missing+=(systemd)
+/usr/bin/python3 -c 'import yaml' 2>/dev/null || missing+=(python3-yaml)
 [ "${#missing[@]}" -gt 0 ] || exit 0
 
 apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq)

@@ -31,6 +31,7 @@ tarball() {
     local name
     name=vnode-host-$version-$(uname -m)-linux
     stage "$work/$name" host site-functions
+    cp -r host/deploy "$work/$name/share/doc/vnode-host/"
     tar -czf "$out/$name.tar.gz" -C "$work" --sort=name --owner=0 --group=0 --numeric-owner "$name"
     echo "== built $out/$name.tar.gz"
 }
@@ -50,8 +51,12 @@ deb() {
     stage "$root/usr" vnode-host vendor-completions
     gzip -9n "$root"/usr/share/man/man1/*.1
     mv "$root/usr/share/doc/vnode-host/LICENSE" "$root/usr/share/doc/vnode-host/copyright"
+    install -D -m 644 -t "$root/usr/lib/systemd/system" host/deploy/systemd/vnode-host.service
+    install -D -m 644 host/deploy/systemd/sysusers.conf "$root/usr/lib/sysusers.d/vnode-host.conf"
+    install -D -m 644 -t "$root/etc/vnode-host" host/deploy/systemd/config.toml
     install -D host/dist/postinst.sh "$root/DEBIAN/postinst"
     install -D host/dist/prerm.sh "$root/DEBIAN/prerm"
+    echo /etc/vnode-host/config.toml >"$root/DEBIAN/conffiles"
     depends=$(library_dependencies)
     cat >"$root/DEBIAN/control" <<CONTROL
 Package: vnode-host

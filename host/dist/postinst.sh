@@ -9,3 +9,9 @@ if [ ! -e "$link" ] && [ ! -L "$link" ]; then
 elif [ "$(readlink "$link")" != vnode-host ]; then
     echo "/usr/bin/host is another program and stays as it is; run vnode-host instead."
 fi
+
+# The unit's user. The unit is neither enabled nor restarted: a cluster upgrades one node at a time.
+if [ -z "$DPKG_ROOT" ] && command -v systemd-sysusers >/dev/null; then
+    systemd-sysusers vnode-host.conf
+    [ ! -d /run/systemd/system ] || systemctl daemon-reload || true
+fi

@@ -17,6 +17,7 @@ mod cluster;
 mod config;
 mod counter;
 mod coverage;
+mod deployment;
 mod dev;
 mod disk_full;
 mod disk_space;

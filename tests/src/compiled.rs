@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 use crate::{Starter, arg};
 
 /// Gives a data directory that is not there yet the compiled guests.
-pub(crate) fn bring(data: &Path) {
+pub fn bring(data: &Path) {
     if data.exists() {
         return;
     }

@@ -36,7 +36,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 pub use cluster::{Cluster, agree, up};
-pub use compiled::bring_guest;
+pub use compiled::{bring as bring_compiled, bring_guest};
 pub use network::Network;
 pub use node::{Ended, Node, Starter};
 pub use redis_server::RedisServer;
