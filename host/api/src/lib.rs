@@ -13,6 +13,7 @@ mod encoding;
 pub mod changes;
 pub mod cluster;
 pub mod command;
+pub mod differences;
 pub mod node;
 pub mod plan;
 pub mod problem;

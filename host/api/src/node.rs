@@ -137,6 +137,34 @@ pub struct Stats {
     pub interval_seconds: u64,
     /// The samples, oldest first.
     pub samples: Vec<Sample>,
+    /// The upper bounds of the latency buckets, in microseconds. One more bucket has no bound.
+    pub latency_bounds_us: Vec<u64>,
+    /// The length of the period that `commands` covers, up to a minute. `since` does not affect it.
+    pub commands_seconds: u64,
+    /// The commands that were used in that period.
+    pub commands: Vec<CommandStats>,
+}
+
+/// The recent use of one command. Outcomes count the replies to this node's clients.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct CommandStats {
+    /// The service.
+    pub service: String,
+    /// The name of the command.
+    pub command: String,
+    /// Calls that succeeded.
+    pub ok: u64,
+    /// Calls that were refused, or failed for a reason not listed here.
+    pub error: u64,
+    /// Calls in which the guest trapped.
+    pub trap: u64,
+    /// Calls that timed out.
+    pub timeout: u64,
+    /// Calls that were rejected because of overload.
+    pub busy: u64,
+    /// Calls that this node's vnodes ran, by latency bucket. Trailing zeros are omitted.
+    pub latency_counts: Vec<u64>,
 }
 
 /// One interval of a node.
@@ -167,6 +195,8 @@ pub struct ServiceSample {
     pub latency_p50_us: Option<u64>,
     /// The 99th percentile, measured in the same way.
     pub latency_p99_us: Option<u64>,
+    /// Commands that this node's vnodes ran, by latency bucket. Trailing zeros are omitted.
+    pub latency_counts: Vec<u64>,
 }
 
 /// The `data` of a server-sent event.

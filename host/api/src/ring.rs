@@ -26,6 +26,19 @@ pub struct Ring {
     pub letters: BTreeMap<String, String>,
     /// The position of each partition on the 160-bit ring, in decimal.
     pub indexes: Vec<String>,
+    /// The partitions whose owner is not up.
+    pub fallbacks: Vec<Fallback>,
+}
+
+/// A partition whose owner is not up. Causal services use other nodes in its place.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Fallback {
+    /// The partition.
+    pub partition: u16,
+    /// The nodes that stand in for the owner, each for some of the keys. They are listed only for
+    /// rings of up to 256 partitions.
+    pub nodes: Vec<String>,
 }
 
 string_enum! {

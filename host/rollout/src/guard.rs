@@ -22,7 +22,12 @@ impl RolloutManager {
     }
 
     /// The findings of all nodes that are up, and whether each of them has answered.
-    async fn findings(&self, view: &View, service: &str, rollout: u64) -> (Findings, bool) {
+    pub(crate) async fn findings(
+        &self,
+        view: &View,
+        service: &str,
+        rollout: u64,
+    ) -> (Findings, bool) {
         let up = view.nodes().iter().filter(|node| view.is_up(node));
         let asked = up.map(|node| self.findings_of(view, node, service, rollout));
         let answers = join_all(asked.collect()).await;

@@ -9,6 +9,7 @@
 pub mod adopt;
 mod components;
 pub mod deploy;
+mod differences;
 pub mod driver;
 mod guard;
 pub mod schemas;

@@ -11,8 +11,10 @@ mod body;
 mod changes;
 mod cluster;
 mod command;
+mod dashboard;
 mod dead_letters;
 mod deploys;
+mod differences;
 mod events;
 mod guard;
 pub(crate) mod loading;
@@ -25,6 +27,7 @@ mod rollouts;
 mod serve;
 mod services;
 mod shadow;
+mod stats;
 mod subscribe;
 mod transfers;
 mod transport;
@@ -87,12 +90,13 @@ pub fn router(shared: Arc<Shared>) -> Router {
 fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
     let component_limit = DefaultBodyLimit::max(component_bytes_max);
     OpenApiRouter::default()
-        .routes(routes!(monitoring::dashboard))
+        .routes(routes!(dashboard::dashboard))
+        .routes(routes!(dashboard::dashboard_file))
         .routes(routes!(monitoring::liveness))
         .routes(routes!(monitoring::readiness))
         .routes(routes!(monitoring::metrics))
         .routes(routes!(monitoring::status))
-        .routes(routes!(monitoring::stats))
+        .routes(routes!(stats::stats))
         .routes(routes!(events::events))
         .routes(routes!(cluster::cluster))
         .routes(routes!(cluster::drain))
@@ -120,6 +124,7 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(rollouts::start_rollout).layer(component_limit))
         .routes(routes!(rollouts::current_rollout))
         .routes(routes!(rollouts::list_writes))
+        .routes(routes!(differences::list_differences))
         .routes(routes!(rollouts::control_rollout))
         .routes(routes!(shadow::start_shadow).layer(component_limit))
         .routes(routes!(shadow::shadow_report, shadow::stop_shadow))

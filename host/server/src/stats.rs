@@ -2,7 +2,7 @@
 //!
 //! Each second the counters of commands are read, and what they have grown by since the second before is one sample.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,8 @@ use crate::metrics::CommandTotals;
 pub const EVERY: Duration = Duration::from_secs(1);
 /// Samples that are kept: 15 minutes.
 const KEPT: usize = 900;
+/// Samples for which the figures of each command are kept: one minute.
+const COMMANDS_KEPT: usize = 60;
 
 /// One second of a node.
 #[derive(Clone, Debug)]
@@ -45,19 +47,48 @@ pub struct ServiceSample {
 }
 
 impl ServiceSample {
-    fn between(before: &CommandTotals, after: &CommandTotals) -> ServiceSample {
-        let commands = after.calls().saturating_sub(before.calls());
-        let counts = after.durations.iter().zip(&before.durations);
-        let counts: Vec<u64> = counts
-            .map(|(after, before)| after.saturating_sub(*before))
-            .collect();
+    fn of(totals: &CommandTotals) -> ServiceSample {
         ServiceSample {
-            commands,
-            failed: commands.saturating_sub(after.ok.saturating_sub(before.ok)),
-            p50_us: percentile(&counts, 50),
-            p99_us: percentile(&counts, 99),
+            commands: totals.calls(),
+            failed: totals.calls() - totals.ok,
+            p50_us: percentile(&totals.durations, 50),
+            p99_us: percentile(&totals.durations, 99),
         }
     }
+}
+
+/// What each command did between two readings. Idle commands are left out.
+fn growth(before: &ByCommand, after: &ByCommand) -> ByCommand {
+    let none = CommandTotals::default();
+    let grown = after.iter().map(|(command, after)| {
+        let before = before.get(command).unwrap_or(&none);
+        let mut durations = after.durations;
+        for (count, before) in durations.iter_mut().zip(before.durations) {
+            *count = count.saturating_sub(before);
+        }
+        let grown = CommandTotals {
+            ok: after.ok.saturating_sub(before.ok),
+            error: after.error.saturating_sub(before.error),
+            trap: after.trap.saturating_sub(before.trap),
+            timeout: after.timeout.saturating_sub(before.timeout),
+            busy: after.busy.saturating_sub(before.busy),
+            durations,
+            duration_us: after.duration_us.saturating_sub(before.duration_us),
+        };
+        (*command, grown)
+    });
+    grown.filter(|(_, grown)| *grown != none).collect()
+}
+
+/// The sums for each of the first `count` services.
+fn by_service(commands: &ByCommand, count: usize) -> Vec<CommandTotals> {
+    let mut services = vec![CommandTotals::default(); count];
+    for ((service, _), totals) in commands {
+        if let Some(sum) = services.get_mut(*service) {
+            sum.add(totals);
+        }
+    }
+    services
 }
 
 /// The bound below which so many of a hundred are.
@@ -72,37 +103,84 @@ fn percentile(counts: &[u64], percent: u64) -> Option<u64> {
     DURATION_BUCKETS_US.get(bucket).copied()
 }
 
+/// Bucket counts without their trailing zeros, so that an idle second takes no room.
+pub(crate) fn trimmed(counts: &[u64]) -> Vec<u64> {
+    let last = counts.iter().rposition(|count| *count > 0);
+    let length = last.map_or(0, |last| last + 1);
+    counts.iter().take(length).copied().collect()
+}
+
+/// A sample, with the latency histogram of each of its services.
+#[derive(Clone, Debug)]
+pub(crate) struct Record {
+    pub(crate) sample: Sample,
+    pub(crate) latencies: Vec<Vec<u64>>,
+}
+
+/// Totals by service index and command number.
+type ByCommand = BTreeMap<(usize, u16), CommandTotals>;
+
+/// What each command did in the last minute, or since the node started.
+#[derive(Debug, Default)]
+pub(crate) struct RecentCommands {
+    pub(crate) seconds: u64,
+    pub(crate) totals: ByCommand,
+}
+
+#[derive(Debug, Default)]
+struct History {
+    records: VecDeque<Record>,
+    /// The commands that were used in each of the last samples.
+    commands: VecDeque<ByCommand>,
+}
+
 /// The samples that are kept.
 #[derive(Debug, Default)]
-pub struct Stats(Mutex<VecDeque<Sample>>);
+pub struct Stats(Mutex<History>);
 
 impl Stats {
     /// The samples that ended after that time, milliseconds since 1970; oldest first.
     pub fn since(&self, time_ms: u64) -> Vec<Sample> {
-        self.0
-            .lock()
-            .iter()
-            .filter(|sample| sample.at_ms > time_ms)
-            .cloned()
-            .collect()
+        let records = self.records_since(time_ms).into_iter();
+        records.map(|record| record.sample).collect()
+    }
+
+    pub(crate) fn records_since(&self, time_ms: u64) -> Vec<Record> {
+        let history = self.0.lock();
+        let records = history.records.iter();
+        let newer = records.filter(|record| record.sample.at_ms > time_ms);
+        newer.cloned().collect()
+    }
+
+    pub(crate) fn recent_commands(&self) -> RecentCommands {
+        let mut recent = RecentCommands::default();
+        for commands in &self.0.lock().commands {
+            recent.seconds += EVERY.as_secs();
+            for (command, totals) in commands {
+                recent.totals.entry(*command).or_default().add(totals);
+            }
+        }
+        recent
     }
 
     /// Commands of the last second, over all services.
     pub fn last_commands(&self) -> u64 {
-        let samples = self.0.lock();
-        let last = samples.back().map(|sample| sample.services.iter());
-        last.into_iter()
-            .flatten()
-            .map(|service| service.commands)
-            .sum()
+        let history = self.0.lock();
+        let services = history.records.back().map(|last| &last.sample.services);
+        let services = services.into_iter().flatten();
+        services.map(|service| service.commands).sum()
     }
 
-    fn add(&self, sample: Sample) {
-        let mut samples = self.0.lock();
-        if samples.len() >= KEPT {
-            samples.pop_front();
+    fn add(&self, record: Record, commands: ByCommand) {
+        let mut history = self.0.lock();
+        if history.records.len() >= KEPT {
+            history.records.pop_front();
         }
-        samples.push_back(sample);
+        history.records.push_back(record);
+        if history.commands.len() >= COMMANDS_KEPT {
+            history.commands.pop_front();
+        }
+        history.commands.push_back(commands);
     }
 }
 
@@ -118,45 +196,37 @@ pub async fn keep(stats: Arc<Stats>, coordinator: Arc<Coordinator>) {
         let ran = totals(&coordinator, CommandTotals::of);
         // So that it is known since when there are problems, though nobody asks.
         drop(coordinator.health.problems());
-        for (service, (before, after)) in coordinator
-            .runtime
-            .registry
-            .all()
-            .zip(ran_before.iter().zip(&ran))
-        {
+        let services: Vec<_> = coordinator.runtime.registry.all().collect();
+        let ran_since = by_service(&growth(&ran_before, &ran), services.len());
+        for (service, totals) in services.iter().zip(&ran_since) {
             coordinator
                 .health
-                .tell_of_traps(service.name(), after.trap.saturating_sub(before.trap));
+                .tell_of_traps(service.name(), totals.trap);
         }
-        before.resize_with(after.len(), CommandTotals::default);
-        let services = before.iter().zip(&after);
-        stats.add(Sample {
+        let commands = growth(&before, &after);
+        let answered = by_service(&commands, services.len());
+        let inboxes = coordinator.runtime.scheduler.inboxes();
+        let sample = Sample {
             at_ms: now_ms(),
-            clients: coordinator
-                .runtime
-                .scheduler
-                .inboxes()
-                .iter()
-                .map(|inbox| inbox.connected())
-                .sum(),
-            services: services
-                .map(|(before, after)| ServiceSample::between(before, after))
-                .collect(),
-        });
+            clients: inboxes.iter().map(|inbox| inbox.connected()).sum(),
+            services: answered.iter().map(ServiceSample::of).collect(),
+        };
+        let latencies = answered.iter().map(|totals| trimmed(&totals.durations));
+        let latencies = latencies.collect();
+        stats.add(Record { sample, latencies }, commands);
         (before, ran_before) = (after, ran);
     }
 }
 
-/// What each service has done since the node began.
-fn totals(coordinator: &Coordinator, of: fn(&Service, u16) -> CommandTotals) -> Vec<CommandTotals> {
-    let all = coordinator.runtime.registry.all().map(|service| {
-        let mut sum = CommandTotals::default();
+/// What each command has done since the node began.
+fn totals(coordinator: &Coordinator, of: fn(&Service, u16) -> CommandTotals) -> ByCommand {
+    let mut all = ByCommand::new();
+    for (index, service) in coordinator.runtime.registry.all().enumerate() {
         for command in 0..service.command_count() {
-            sum.add(&of(service, command));
+            all.insert((index, command), of(service, command));
         }
-        sum
-    });
-    all.collect()
+    }
+    all
 }
 
 #[cfg(test)]
@@ -193,7 +263,13 @@ mod tests {
         };
         after.durations[0] = 6;
         after.durations[2] = 4;
-        let sample = ServiceSample::between(&before, &after);
+        let idle = ((0, 0), before.clone());
+        let before = ByCommand::from([idle.clone(), ((1, 3), before)]);
+        let grown = growth(&before, &ByCommand::from([idle, ((1, 3), after)]));
+        assert_eq!(Vec::from_iter(grown.keys()), [&(1, 3)]);
+        let totals = &by_service(&grown, 2)[1];
+        assert_eq!(trimmed(&totals.durations), [0, 0, 4]);
+        let sample = ServiceSample::of(totals);
         assert_eq!((sample.commands, sample.failed), (4, 1));
         assert_eq!((sample.p50_us, sample.p99_us), (Some(250), Some(250)));
     }
@@ -203,12 +279,20 @@ mod tests {
         let stats = Stats::default();
         for second in 1..=1_000 {
             let (clients, services) = (0, Vec::new());
-            stats.add(Sample {
+            let sample = Sample {
                 at_ms: second * 1_000,
                 clients,
                 services,
-            });
+            };
+            let one_call = CommandTotals {
+                ok: 1,
+                ..CommandTotals::default()
+            };
+            let latencies = Vec::new();
+            stats.add(Record { sample, latencies }, [((0, 0), one_call)].into());
         }
+        let recent = stats.recent_commands();
+        assert_eq!((recent.seconds, recent.totals[&(0, 0)].ok), (60, 60));
         assert_eq!(stats.since(0).len(), KEPT);
         let last: Vec<_> = stats
             .since(998_000)

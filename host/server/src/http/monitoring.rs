@@ -1,15 +1,12 @@
-//! The dashboard, health checks, metrics and statistics of one node.
+//! The health checks and metrics of one node.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{Html, IntoResponse, Response};
-use vnode_api::node::{
-    HealthProblem, ReadinessQuery, Sample, ServiceSample, Stats, StatsQuery, Status, Storage,
-    StorageBackend, SyncMode,
-};
+use axum::response::{IntoResponse, Response};
+use vnode_api::node::{HealthProblem, ReadinessQuery, Status, Storage, StorageBackend, SyncMode};
 use vnode_config::{Config, StorageKind};
 use vnode_store::MemoryBudget;
 
@@ -17,18 +14,6 @@ use super::Node;
 use super::problem::Problem;
 use crate::health::{self, verdict};
 use crate::metrics::classic;
-use crate::shared::Shared;
-
-/// Open the dashboard
-#[utoipa::path(
-    get,
-    path = "/",
-    tag = "monitoring",
-    responses((status = 200, description = "The page", body = String, content_type = "text/html")),
-)]
-pub(super) async fn dashboard() -> Html<&'static str> {
-    Html(include_str!("../../ui/index.html"))
-}
 
 /// Check liveness
 #[utoipa::path(
@@ -154,58 +139,6 @@ pub(super) fn storage(config: &Config) -> Storage {
             }),
             sync_interval_milliseconds: Some(milliseconds(config.sync_interval)),
         },
-    }
-}
-
-/// Get the node's last 15 minutes, second by second
-#[utoipa::path(
-    get,
-    path = "/v1/stats",
-    tag = "monitoring",
-    params(StatsQuery),
-    responses((status = 200, description = "The samples", body = Stats)),
-)]
-pub(super) async fn stats(
-    State(node): Node,
-    Query(query): Query<StatsQuery>,
-) -> Result<Json<Stats>, Problem> {
-    let since_ms = query.since.as_deref().map_or(Ok(0), parse_since)?;
-    let samples = node.stats.since(since_ms);
-    Ok(Json(Stats {
-        node: node.name.to_string(),
-        interval_seconds: crate::stats::EVERY.as_secs(),
-        samples: samples.iter().map(|taken| sample(&node, taken)).collect(),
-    }))
-}
-
-/// An RFC 3339 time as milliseconds since 1970.
-fn parse_since(text: &str) -> Result<u64, Problem> {
-    let time = humantime::parse_rfc3339_weak(text).map_err(|_| {
-        let detail = format!("since: {text:?} is not a time");
-        Problem::new(StatusCode::BAD_REQUEST, detail)
-            .hint("write it as 2026-01-31T12:00:00Z, or omit it to get all samples")
-    })?;
-    Ok(milliseconds(
-        time.duration_since(UNIX_EPOCH).unwrap_or_default(),
-    ))
-}
-
-fn sample(node: &Shared, taken: &crate::stats::Sample) -> Sample {
-    let services = node.runtime().registry.all().zip(&taken.services);
-    let services = services.filter(|(service, _)| !service.is_retired());
-    let services = services.map(|(service, counts)| {
-        let counts = ServiceSample {
-            commands: counts.commands,
-            failed: counts.failed,
-            latency_p50_us: counts.p50_us,
-            latency_p99_us: counts.p99_us,
-        };
-        (service.name().to_owned(), counts)
-    });
-    Sample {
-        time: rfc3339(UNIX_EPOCH + Duration::from_millis(taken.at_ms)),
-        clients: taken.clients,
-        services: services.collect(),
     }
 }
 

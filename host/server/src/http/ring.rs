@@ -1,14 +1,20 @@
 //! The ring and the preference list of a key.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use vnode_api::ring::{PendingMove, Preflist, PreflistQuery, Replica, ReplicaKind, Ring};
+use vnode_api::ring::{Fallback, PendingMove, Preflist, PreflistQuery, Replica, ReplicaKind, Ring};
+use vnode_ring::{NodeName, View};
 
 use super::cluster::names;
 use super::problem::Problem;
 use super::{Node, services, transfers};
+
+/// Finding all fallbacks takes time in the square of the ring size.
+const FALLBACK_RING_SIZE_MAX: u16 = 256;
 
 /// Get the ring
 #[utoipa::path(
@@ -39,7 +45,31 @@ pub(super) async fn ring(State(node): Node) -> Json<Ring> {
         pending: pending.collect(),
         letters: letters.map(|(name, label)| (name.into(), label)).collect(),
         indexes: size.partitions().map(|p| size.index_decimal(p)).collect(),
+        fallbacks: fallbacks(&view),
     })
+}
+
+fn fallbacks(view: &View) -> Vec<Fallback> {
+    let (ring, is_up) = (view.ring(), |node: &NodeName| view.is_up(node));
+    let partitions = ring.size().partitions();
+    let mut found: BTreeMap<_, BTreeSet<NodeName>> = partitions
+        .filter(|partition| !is_up(ring.owner(*partition)))
+        .map(|partition| (partition, BTreeSet::new()))
+        .collect();
+    if !found.is_empty() && ring.size().get() <= FALLBACK_RING_SIZE_MAX {
+        for first in ring.size().partitions() {
+            for replica in vnode_ring::preflist_from(ring, &is_up, first, view.map().n()) {
+                if let Some(nodes) = found.get_mut(&replica.partition) {
+                    nodes.insert(replica.node);
+                }
+            }
+        }
+    }
+    let found = found.into_iter().map(|(partition, nodes)| Fallback {
+        partition: partition.number(),
+        nodes: names(&nodes),
+    });
+    found.collect()
 }
 
 /// Find the replicas of a key

@@ -340,7 +340,7 @@ async fn happen(node: &Shared, service: &Service, event: RolloutEvent) -> Result
     Ok(())
 }
 
-fn rollout_of<'a>(view: &'a View, service: &Service) -> Result<&'a Rollout, Problem> {
+pub(super) fn rollout_of<'a>(view: &'a View, service: &Service) -> Result<&'a Rollout, Problem> {
     let versions = view.map().versions().get(service.name());
     versions.and_then(Versions::rollout).ok_or_else(|| {
         let detail = format!("{} has had no rollout", service.name());

@@ -1,0 +1,28 @@
+//! How the two versions of a rollout compare.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::shadow::{Difference, Tally};
+
+/// The commands that both versions of a rollout have run, on the nodes that are up.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Differences {
+    /// The id of the rollout.
+    pub rollout: u64,
+    /// The commands, by name.
+    pub commands: Vec<CommandDifferences>,
+}
+
+/// How the versions compare on one command.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct CommandDifferences {
+    /// The name of the command.
+    pub command: String,
+    /// The counts.
+    pub tally: Tally,
+    /// The first call that differed, if any. `running` is the new version, `shadow` the old one.
+    pub example: Option<Difference>,
+}

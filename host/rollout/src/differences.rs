@@ -1,0 +1,25 @@
+//! How the two versions of a rollout compare, command by command.
+
+use std::collections::BTreeMap;
+
+use vnode_ring::rollout::shadow::Compared;
+use vnode_ring::service::Guarding;
+use vnode_ring::{Rollout, View};
+
+use crate::RolloutManager;
+
+impl RolloutManager {
+    /// What the nodes that are up have recorded, by command. `running` is the new version.
+    pub async fn differences(
+        &self,
+        view: &View,
+        service: &str,
+        rollout: &Rollout,
+    ) -> BTreeMap<String, Compared> {
+        if view.map().guarding(service) == Guarding::Off {
+            return self.compared(view, service, rollout).await;
+        }
+        let (findings, _) = self.findings(view, service, rollout.id).await;
+        findings.commands
+    }
+}

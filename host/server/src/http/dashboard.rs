@@ -1,0 +1,74 @@
+//! The dashboard's files, embedded from `server/ui/`.
+
+use axum::extract::Path;
+use axum::http::{StatusCode, header};
+use axum::response::{Html, IntoResponse, Response};
+
+use super::problem::Problem;
+
+/// Allows only this node's own files and API. Trusted Types makes `innerHTML` throw.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+    img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
+    frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+
+macro_rules! embed {
+    ($($path:literal),* $(,)?) => { &[$(($path, include_str!(concat!("../../ui/", $path)))),*] };
+}
+
+/// Each file's path below `server/ui/`, and its text. It is served under its name alone.
+const FILES: &[(&str, &str)] = embed![
+    "vendor/uPlot.LICENSE",
+    "vendor/uPlot.iife.min.js",
+    "vendor/uPlot.min.css",
+];
+
+/// Open the dashboard
+#[utoipa::path(
+    get,
+    path = "/",
+    tag = "monitoring",
+    responses((status = 200, description = "The page", body = String, content_type = "text/html")),
+)]
+pub(super) async fn dashboard() -> Html<&'static str> {
+    Html(include_str!("../../ui/index.html"))
+}
+
+/// Get a file of the dashboard
+#[utoipa::path(
+    get,
+    path = "/ui/{file}",
+    tag = "monitoring",
+    params(("file" = String, Path, description = "The name of the file")),
+    responses(
+        (status = 200, description = "A script, style sheet or image", body = String),
+        (status = 404, description = "The file does not exist"),
+    ),
+)]
+pub(super) async fn dashboard_file(Path(file): Path<String>) -> Result<Response, Problem> {
+    let has_name = |path: &str| path.rsplit('/').next() == Some(file.as_str());
+    match FILES.iter().find(|(path, _)| has_name(path)) {
+        Some((path, text)) => Ok(respond(path, text)),
+        None => Err(
+            Problem::new(StatusCode::NOT_FOUND, "the dashboard has no such file")
+                .hint("reload the dashboard at /"),
+        ),
+    }
+}
+
+fn respond(path: &str, text: &'static str) -> Response {
+    let media_type = match path.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/plain; charset=utf-8",
+    };
+    let headers = [
+        (header::CONTENT_TYPE, media_type),
+        (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        // After an upgrade, a browser must not mix files of two versions.
+        (header::CACHE_CONTROL, "no-cache"),
+    ];
+    (headers, text).into_response()
+}

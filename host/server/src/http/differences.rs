@@ -1,0 +1,40 @@
+//! How the two versions of a rollout compare.
+
+use axum::Json;
+use axum::extract::{Path, State};
+use vnode_api::differences::{CommandDifferences, Differences};
+
+use super::problem::Problem;
+use super::{Node, rollouts, services};
+
+/// Compare the versions of the current or last rollout
+///
+/// Nodes keep these records in memory.
+#[utoipa::path(
+    get,
+    path = "/v1/services/{service}/rollouts/current/differences",
+    tag = "rollouts",
+    params(("service" = String, Path, description = "The name of the service")),
+    responses(
+        (status = 200, description = "Counts and an example for each command", body = Differences),
+        (status = 404, description = "The service does not exist or has had no rollout"),
+    ),
+)]
+pub(super) async fn list_differences(
+    State(node): Node,
+    Path(service): Path<String>,
+) -> Result<Json<Differences>, Problem> {
+    let (service, view) = (services::find(&node, &service)?, node.runtime().view());
+    let rollout = rollouts::rollout_of(&view, &service)?;
+    let found = node.rollouts().differences(&view, service.name(), rollout);
+    let commands = found.await.into_iter();
+    let commands = commands.map(|(command, compared)| CommandDifferences {
+        command,
+        tally: (&compared.tally).into(),
+        example: compared.example.as_ref().map(Into::into),
+    });
+    Ok(Json(Differences {
+        rollout: rollout.id,
+        commands: commands.collect(),
+    }))
+}
