@@ -2,7 +2,7 @@
 
 use axum::extract::Path;
 use axum::http::{StatusCode, header};
-use axum::response::{Html, IntoResponse, Response};
+use axum::response::{IntoResponse, Response};
 
 use super::problem::Problem;
 
@@ -17,6 +17,31 @@ macro_rules! embed {
 
 /// Each file's path below `server/ui/`, and its text. It is served under its name alone.
 const FILES: &[(&str, &str)] = embed![
+    "api.js",
+    "base.css",
+    "chart.js",
+    "commands.js",
+    "console.js",
+    "dom.js",
+    "donut.js",
+    "format.js",
+    "guests.js",
+    "histogram.js",
+    "icon.svg",
+    "login.js",
+    "main.js",
+    "nodes.js",
+    "overview.js",
+    "pages.css",
+    "ring.js",
+    "rollout.js",
+    "route.js",
+    "services.js",
+    "store.js",
+    "transfers.js",
+    "upload.js",
+    "widgets.css",
+    "widgets.js",
     "vendor/uPlot.LICENSE",
     "vendor/uPlot.iife.min.js",
     "vendor/uPlot.min.css",
@@ -29,8 +54,8 @@ const FILES: &[(&str, &str)] = embed![
     tag = "monitoring",
     responses((status = 200, description = "The page", body = String, content_type = "text/html")),
 )]
-pub(super) async fn dashboard() -> Html<&'static str> {
-    Html(include_str!("../../ui/index.html"))
+pub(super) async fn dashboard() -> Response {
+    respond("index.html", include_str!("../../ui/index.html"))
 }
 
 /// Get a file of the dashboard
