@@ -63,7 +63,7 @@ lint: guests tools
 	@$(CARGO) clippy $(TESTED) --all-targets --features nodes -- -D warnings
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) -- -D warnings
 	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
-	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,deploy.sh languages.sh ranges.sh strong.sh timers.sh valkey.sh))
+	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,deploy.sh languages.sh ranges.sh strong.sh timers.sh valkey.sh))
 
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets
@@ -86,6 +86,7 @@ conformance-guests: guests
 sdks: conformance-guests
 	@echo "== lints and native tests in Python and TypeScript"
 	@tests/check-sdks.sh
+	@tests/dashboard/lint.sh
 
 # The host with failpoints.
 faults: host

@@ -6,6 +6,8 @@ missing=()
 for pair in redis-cli:redis-tools redis-server:redis-server curl:curl ip:iproute2 unshare:util-linux shellcheck:shellcheck; do
   command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
 done
+# For the tests of the dashboard.
+command -v chromium >/dev/null || missing+=(chromium)
 # For the tests of host/deploy.
 command -v systemd-analyze >/dev/null || missing+=(systemd)
 /usr/bin/python3 -c 'import yaml' 2>/dev/null || missing+=(python3-yaml)

@@ -17,6 +17,7 @@ mod cluster;
 mod config;
 mod counter;
 mod coverage;
+mod dashboard;
 mod deployment;
 mod dev;
 mod disk_full;

@@ -1,0 +1,23 @@
+#!/usr/bin/env bash
+# Checks the dashboard's format, types and lints, and that the vendored uPlot is the published one.
+# `lint.sh --write` formats the files.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+ui=host/server/ui tests=tests/dashboard
+PATH=$PWD/$tests/node_modules/.bin:$PATH
+
+if ! command -v npm >/dev/null && [ "${CI:-}" != true ]; then
+  echo "*** SKIPPED: the dashboard's lints need npm ***" >&2
+  exit
+fi
+"$tests/install.sh"
+
+uplot=$tests/node_modules/uplot
+cmp "$uplot/dist/uPlot.iife.min.js" "$ui/vendor/uPlot.iife.min.js"
+cmp "$uplot/dist/uPlot.min.css" "$ui/vendor/uPlot.min.css"
+cmp "$uplot/LICENSE" "$ui/vendor/uPlot.LICENSE"
+
+prettier "${1:---check}" --log-level warn --config "$tests/package.json" \
+  "$ui"/*.{css,html,js,ts} "$tests"/*.js
+tsc --project "$tests"
+eslint --config "$tests/eslint.config.js" "$ui"/*.js "$tests"/*.js

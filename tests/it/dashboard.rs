@@ -1,0 +1,104 @@
+//! The dashboard: its files, the figures that it reads, and the scenarios of `tests/dashboard/`,
+//! which drive it in Chromium.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tests::{Cluster, Node, Starter, eventually, finish, root, text, tool};
+
+const SMALL: &[&str] = &["--storage", "memory", "--ring-size", "16"];
+
+/// The command that runs a scenario against a node, unless a tool is missing.
+fn scenario(name: &str, node: &Node) -> Option<Command> {
+    tool("chromium")?;
+    tool("npm")?;
+    let scripts = root().join("tests/dashboard");
+    succeeds(&mut Command::new(scripts.join("install.sh")));
+    let mut command = tool("node")?;
+    command.arg(scripts.join(name).with_extension("js"));
+    command.arg(format!("http://{}", node.http));
+    Some(command)
+}
+
+fn succeeds(command: &mut Command) {
+    let output = finish(command);
+    assert!(output.status.success(), "{}", text(&output));
+}
+
+#[test]
+fn an_operator_grows_a_cluster_and_sees_a_node_fail() {
+    let cluster = Cluster::apart(3, SMALL);
+    cluster.join(2);
+    cluster.join(3);
+    if let Some(mut command) = scenario("cluster", cluster.node(1)) {
+        for node in cluster.nodes() {
+            command.arg(&node.name).arg(node.pid().to_string());
+        }
+        succeeds(&mut command);
+    }
+}
+
+#[test]
+fn an_operator_deploys_and_rolls_back_and_hostile_text_stays_text() {
+    let any_pace = ["--rollout-time-percent", "1000000"];
+    let node = Starter::three(&[SMALL, &any_pace].concat()).start();
+    if let Some(mut command) = scenario("guests", &node) {
+        succeeds(command.arg(root().join("target/guests")));
+    }
+}
+
+#[test]
+fn every_file_of_the_dashboard_is_served() {
+    let node = Node::in_memory();
+    let sources = root().join("host/server/ui");
+    let mut served = 0;
+    for (path, _) in tests::tree(&sources) {
+        let kind = match path.extension().and_then(|extension| extension.to_str()) {
+            Some("js") => "text/javascript",
+            Some("css") => "text/css",
+            Some("svg") => "image/svg+xml",
+            _ => continue,
+        };
+        let name = path.file_name().unwrap().to_str().unwrap();
+        let answer = node.request("GET", &format!("/ui/{name}"), None);
+        assert_eq!(answer.status, 200, "add {name} to http/dashboard.rs");
+        assert!(answer.kind.starts_with(kind), "{name}: {}", answer.kind);
+        served += 1;
+    }
+    assert!(served > 20, "{served}");
+    assert_eq!(node.get("/ui/absent.js").0, 404);
+    assert_eq!(node.get("/ui/..%2FCargo.toml").0, 404);
+}
+
+#[test]
+fn statistics_have_each_command_s_outcomes_and_latencies() {
+    let node = Node::in_memory();
+    let mut client = node.client();
+    for line in ["SET a 1", "SET b 2", "EXPIRE a never"] {
+        client.run(line);
+    }
+    let total = |counts: &Value| -> u64 {
+        let counts = counts.as_array().unwrap().iter();
+        counts.map(|count| count.as_u64().unwrap()).sum()
+    };
+    eventually("three commands in the statistics", || {
+        let stats = node.json("/v1/stats");
+        let commands = stats["commands"].as_array().unwrap().iter();
+        let commands = commands.map(|one| {
+            let timed = total(&one["latency_counts"]);
+            json!([one["command"], one["ok"], one["error"], timed])
+        });
+        let samples = stats["samples"].as_array().unwrap().iter();
+        let timed = samples.map(|sample| total(&sample["services"]["kv"]["latency_counts"]));
+        let expected = [json!(["SET", 2, 0, 2]), json!(["EXPIRE", 0, 1, 1])];
+        (commands.eq(expected) && timed.sum::<u64>() == 3).then_some(())
+    });
+}
+
+#[test]
+fn users_log_in_and_out() {
+    let node = Starter::three(SMALL).start();
+    if let Some(mut command) = scenario("login", &node) {
+        succeeds(command.arg(tests::host()));
+    }
+}
