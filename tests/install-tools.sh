@@ -2,6 +2,9 @@
 # Installs the programs that tests and lints run, where apt can do so without a password.
 set -euo pipefail
 
+"$(dirname "$0")/install-promtool.sh" ||
+  echo "cannot install promtool with apt; install it with your package manager" >&2
+
 missing=()
 for pair in redis-cli:redis-tools redis-server:redis-server curl:curl ip:iproute2 unshare:util-linux shellcheck:shellcheck; do
   command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")

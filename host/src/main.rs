@@ -4,9 +4,12 @@ use std::io::{self, IsTerminal, Stdout, Write};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::ParseError;
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{EnvFilter, reload};
 use vnode_config::{Config, LogFormat, expand_log_targets};
 use vnode_host::cli::{self, Exit, Invocation, JsonError};
+use vnode_server::node::LogLevel;
 
 /// Buffers are freed on other threads than they were made on, which the system's allocator is slow at.
 #[global_allocator]
@@ -62,41 +65,50 @@ fn run(invocation: &Invocation, output: &mut Output) -> anyhow::Result<Exit> {
         output.flush()?;
         return Ok(exit);
     };
-    start_logging(&config, invocation)?;
+    let log_level = start_logging(&config, invocation)?;
     for warning in config.warnings() {
         tracing::warn!("{warning}");
     }
-    vnode_server::node::run(*config)?;
+    vnode_server::node::run_with(*config, Some(log_level))?;
     Ok(Exit::Ok)
 }
 
 /// Only here, and only for a node: tests run many nodes in one process and choose their own subscriber.
-fn start_logging(config: &Config, invocation: &Invocation) -> anyhow::Result<()> {
-    // The consensus tells a lot of itself, and warns of what is usual when nodes come and go; whom it cannot reach, others tell. What
-    // is in the setting stands after it and wins.
-    // A setting that only names modules must not hide the warnings of all others.
-    let filter = format!(
-        "warn,openraft=error,openraft::replication=off,openraft::core::raft_core=off,{}",
-        expand_log_targets(&config.log)
-    );
-    let filter = EnvFilter::try_new(filter).context("log: not a filter of log lines")?;
+fn start_logging(config: &Config, invocation: &Invocation) -> anyhow::Result<LogLevel> {
+    let filter = log_filter(&config.log).context("log: not a filter of log lines")?;
+    let (filter, handle) = reload::Layer::new(filter);
     // Standard output carries the banner; lines of the log go beside it.
-    let lines = tracing_subscriber::fmt()
+    let lines = tracing_subscriber::fmt::layer()
         .with_writer(io::stderr)
         // That would be said on standard error as well, and the node would end when its disk is full.
-        .log_internal_errors(false)
-        .with_env_filter(filter);
+        .log_internal_errors(false);
     let json = match config.log_format {
         LogFormat::Json => true,
         LogFormat::Text => false,
         LogFormat::Auto => !io::stderr().is_terminal(),
     };
-    let started = if json {
-        lines.json().flatten_event(true).try_init()
-    } else {
-        lines.with_ansi(invocation.colours()).try_init()
+    let lines = match json {
+        true => lines.json().flatten_event(true).boxed(),
+        false => lines.with_ansi(invocation.colours()).boxed(),
     };
-    started.map_err(|error| anyhow::anyhow!("cannot start logging: {error}"))
+    let subscriber = tracing_subscriber::registry().with(lines).with(filter);
+    let started = subscriber.try_init();
+    started.map_err(|error| anyhow::anyhow!("cannot start logging: {error}"))?;
+    Ok(LogLevel::new(&config.log, move |setting| {
+        let filter = log_filter(setting).map_err(|error| error.to_string())?;
+        handle.reload(filter).map_err(|error| error.to_string())
+    }))
+}
+
+/// The filter for a value of the `log` setting, which comes last and so wins.
+///
+/// A setting that only names modules must not hide the warnings of all others. Raft warns of what
+/// is normal when nodes come and go, and other modules report the peers that it cannot reach.
+fn log_filter(setting: &str) -> Result<EnvFilter, ParseError> {
+    EnvFilter::try_new(format!(
+        "warn,openraft=error,openraft::replication=off,openraft::core::raft_core=off,{}",
+        expand_log_targets(setting)
+    ))
 }
 
 /// Standard output, which remembers when its reader went away, as in `host ring | head -1`. An error alone does not tell: a node that

@@ -392,7 +392,9 @@ fn metrics_are_prometheus_text_and_count_what_happened() {
         assert_eq!(kinds.get(name).map(String::as_str), Some(kind), "{name}");
     }
     assert!(
-        kinds.keys().all(|name| name.starts_with("vnode_")),
+        kinds
+            .keys()
+            .all(|name| name.starts_with("vnode_") || name.starts_with("process_")),
         "{kinds:?}"
     );
     let set = |outcome| {

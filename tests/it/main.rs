@@ -36,6 +36,7 @@ mod json_errors;
 mod kv;
 mod manual;
 mod memory_max;
+mod observability;
 mod openapi;
 mod ping;
 mod pipeline;

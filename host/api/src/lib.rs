@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod command;
 pub mod differences;
 pub mod node;
+pub mod observe;
 pub mod plan;
 pub mod problem;
 pub mod ring;

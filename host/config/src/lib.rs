@@ -33,6 +33,7 @@ pub use self::deployment::{Consistency, Placement};
 pub use allow_list::AllowList;
 pub use codec::Kind;
 pub use file::Contents as FileContents;
+pub use log_filter::parse_log_filter;
 pub use log_targets::expand_log_targets;
 pub use settings::{SETTINGS, Setting, find as setting};
 
@@ -110,6 +111,12 @@ pub struct Config {
     pub log: String,
     /// Look of log lines. Default `auto`.
     pub log_format: LogFormat,
+    /// Commands that take at least this long enter the slow log. Default 10 ms.
+    pub slowlog_threshold: Duration,
+    /// Entries of the slow log; 0 turns it off. Default 128.
+    pub slowlog_entries_max: usize,
+    /// Whether there are metrics with a `partition` label. Default off.
+    pub metrics_per_vnode: bool,
     /// Everything that is bounded.
     pub limits: Limits,
     /// Where each setting came from, by key; a key that is missing has its default.
@@ -639,6 +646,9 @@ impl Default for Config {
             location: None,
             log: "info".into(),
             log_format: LogFormat::Auto,
+            slowlog_threshold: Duration::from_millis(10),
+            slowlog_entries_max: 128,
+            metrics_per_vnode: false,
             limits: Limits::default(),
             origins: BTreeMap::new(),
             http_name: None,

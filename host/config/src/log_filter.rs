@@ -38,6 +38,11 @@ impl Codec for LogFilter {
     }
 }
 
+/// Checks and normalizes a filter as the `log` setting does.
+pub fn parse_log_filter(text: &str) -> Result<String, String> {
+    LogFilter::parse(text)
+}
+
 fn normalize(directive: &str) -> String {
     match directive.rsplit_once('=') {
         Some((target, name)) => format!("{}={}", target.trim(), level(name.trim())),

@@ -384,6 +384,7 @@ impl Task {
                     break;
                 }
                 Err(error) => {
+                    self.runtime.observations.refusals.count_protocol_error();
                     broken = Some(error);
                     break;
                 }

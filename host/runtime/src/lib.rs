@@ -18,6 +18,7 @@ mod compat;
 pub mod expiry;
 pub mod keyspace;
 mod limits;
+pub mod observe;
 pub mod peer;
 pub mod pubsub;
 pub mod registry;
@@ -82,6 +83,8 @@ pub struct Runtime {
     pub pubsub: pubsub::PubSub,
     /// The key counts of `INFO`.
     pub keyspace: keyspace::Keyspace,
+    /// Slow commands, hot keys and counters for operators.
+    pub observations: observe::Observations,
     /// Limits and timeouts.
     pub limits: Limits,
     /// Decides when a commit may be acknowledged.
@@ -119,6 +122,7 @@ impl Runtime {
             repairs: RepairMetrics::default(),
             pubsub: pubsub::PubSub::default(),
             keyspace: keyspace::Keyspace::default(),
+            observations: observe::Observations::new(executors),
             strong: strong::Controller::default(),
             replica_state: Arc::new(replica_state),
             limits,

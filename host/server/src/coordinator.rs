@@ -16,6 +16,7 @@ use vnode_store::{Acknowledge, Engine};
 use vnode_wasm::component_store::ComponentStore;
 
 use crate::health::HealthReport;
+use crate::observe::Observer;
 
 /// The parts that act on a node's vnodes. It has no state of its own: it passes new views and the
 /// RPCs of other nodes on to them.
@@ -25,6 +26,7 @@ pub struct Coordinator {
     pub(crate) resizer: Arc<Resizer>,
     pub(crate) rollouts: Arc<RolloutManager>,
     pub(crate) health: Arc<HealthReport>,
+    pub(crate) observer: Observer,
 }
 
 impl Coordinator {
@@ -54,6 +56,7 @@ impl Coordinator {
                 Arc::clone(&handoff),
                 Arc::clone(&rollouts),
             )),
+            observer: Observer::default(),
             rollouts,
             handoff,
             runtime,

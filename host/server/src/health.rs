@@ -1,5 +1,6 @@
 //! What is wrong with a node and its cluster, in words for operators. Every door tells the same.
 
+pub(crate) mod clocks;
 pub mod gossip;
 pub(crate) mod readiness;
 mod strong;
@@ -81,6 +82,7 @@ pub struct HealthReport {
     pub(crate) supervisor: Supervisor,
     /// Set while the node starts; a simulated node has none.
     pub(crate) certificates: OnceLock<Arc<Certificates>>,
+    pub(crate) clocks: clocks::PeerClocks,
     first_seen: Mutex<Known>,
 }
 
@@ -96,6 +98,7 @@ impl HealthReport {
             rollouts,
             supervisor: Supervisor::default(),
             certificates: OnceLock::new(),
+            clocks: clocks::PeerClocks::default(),
             first_seen: Mutex::default(),
         }
     }
@@ -133,6 +136,7 @@ impl HealthReport {
             ));
         }
         problems.extend(strong::problems(&view));
+        problems.extend(self.clocks.problems(&view));
         problems.extend(paused_rollouts(&view));
         let moving = view.map().transfers().len();
         if let Some(why) = self.handoff.transfers().paused()

@@ -19,6 +19,7 @@ mod events;
 mod guard;
 pub(crate) mod loading;
 mod monitoring;
+mod observe;
 mod openapi;
 mod plan;
 mod problem;
@@ -97,6 +98,10 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(monitoring::metrics))
         .routes(routes!(monitoring::status))
         .routes(routes!(stats::stats))
+        .routes(routes!(observe::read_logs))
+        .routes(routes!(observe::hot_keys))
+        .routes(routes!(observe::slow_log))
+        .routes(routes!(observe::log_level, observe::set_log_level))
         .routes(routes!(events::events))
         .routes(routes!(cluster::cluster))
         .routes(routes!(cluster::drain))

@@ -10,6 +10,7 @@ pub mod health;
 pub mod http;
 pub mod metrics;
 pub mod node;
+mod observe;
 mod open_files;
 mod peer_address;
 mod rpc;

@@ -1,12 +1,17 @@
-//! The node's metrics in Prometheus' text format, prefix `vnode_`.
+//! The node's metrics in Prometheus' text format, with the prefixes `vnode_` and `process_`.
 //!
 //! Counters live where they are counted, one set for each executor and service, and are added up here when somebody
 //! asks. Nothing here waits for an executor, so metrics come even while every guest loops.
 
 mod certificates;
+mod cluster;
+mod disk;
 mod effects;
+mod family;
+mod process;
 mod ranges;
 mod strong;
+mod vnodes;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,6 +30,7 @@ use vnode::guest_version::{Counters, GuestVersion};
 use vnode::service::{DURATION_BUCKETS_US, Ended, Service};
 use vnode_handoff::transfers::Totals;
 use vnode_rollout::swap::PAUSE_BUCKETS_US;
+use vnode_runtime::Runtime;
 use vnode_runtime::clock::now_ms;
 use vnode_runtime::replication::transfer::Kind;
 use vnode_store::{Engine, Health, MemoryBudget};
@@ -136,13 +142,27 @@ pub struct Metrics {
 impl Metrics {
     /// Metrics of the node that these belong to.
     pub fn new(coordinator: Arc<Coordinator>, engine: Arc<Engine>, started: Instant) -> Metrics {
-        let mut registry = Registry::with_prefix("vnode");
-        registry.register_collector(Box::new(NodeCollector {
+        let mut registry = Registry::default();
+        let uptime_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(0);
+        let started_ms = coordinator.runtime.clock.now_ms().saturating_sub(uptime_ms);
+        let process = registry.sub_registry_with_prefix("process");
+        process.register_collector(Box::new(process::Process { started_ms }));
+        let node = registry.sub_registry_with_prefix("vnode");
+        node.register_collector(Box::new(NodeCollector {
             coordinator,
             engine,
             started,
         }));
         Metrics { registry }
+    }
+
+    /// Adds series for each vnode of `runtime`, if it is given.
+    pub(crate) fn per_vnode(mut self, runtime: Option<&Arc<Runtime>>) -> Metrics {
+        if let Some(runtime) = runtime {
+            let node = self.registry.sub_registry_with_prefix("vnode");
+            node.register_collector(Box::new(vnodes::PerVnode(Arc::clone(runtime))));
+        }
+        self
     }
 
     /// The whole text.
@@ -174,6 +194,10 @@ impl Collector for NodeCollector {
         certificates::encode(&self.coordinator.health, &mut encoder)?;
         effects::encode(&self.coordinator.runtime, &mut encoder)?;
         ranges::encode(&self.coordinator.runtime, &mut encoder)?;
+        cluster::encode(&self.coordinator, &mut encoder)?;
+        vnodes::encode(&self.coordinator.runtime, &mut encoder)?;
+        disk::encode(&self.engine, &mut encoder)?;
+        self.clients(&mut encoder)?;
         self.node(&mut encoder)
     }
 }
@@ -237,6 +261,20 @@ impl NodeCollector {
         let name = "version_command_duration";
         let mut family = encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?;
         self.each_command_of_versions(|labels, totals| duration(&mut family, labels, totals))
+    }
+
+    fn clients(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let observations = &self.coordinator.runtime.observations;
+        let help = "RESP requests that were malformed or beyond a size limit";
+        let errors = observations.refusals.protocol_errors();
+        family::counter(encoder, "resp_protocol_errors", help, errors)?;
+        let help = "Commands that have entered the slow log";
+        family::counter(
+            encoder,
+            "slow_commands",
+            help,
+            observations.slow_log.total(),
+        )
     }
 
     fn transfers(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {

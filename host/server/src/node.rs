@@ -57,6 +57,7 @@ use crate::coordinator::Coordinator;
 use crate::metrics::Metrics;
 use crate::open_files;
 
+pub use crate::observe::log_level::LogLevel;
 pub use crate::shared::{Addresses, Shared};
 pub use guests::{BUILT_IN, GuestError, component, inspect, lacks_guests};
 
@@ -274,6 +275,7 @@ impl Node {
         )?;
         startup.enter_cluster(membership, &shared, &data_dir)?;
         control.block_on(async { tasks::start_statistics(&shared) });
+        control.block_on(async { tasks::start_monitoring(&shared) });
         frontends.serve(Arc::clone(&shared), about);
         Ok(Node {
             shared,
@@ -373,6 +375,11 @@ async fn await_idle(runtime: &Runtime) {
 
 /// Runs a node until a signal or a front door ends it. Prints the banner to stdout.
 pub fn run(config: Config) -> Result<(), NodeError> {
+    run_with(config, None)
+}
+
+/// The same for a process whose log level operators may change.
+pub fn run_with(config: Config, log_level: Option<LogLevel>) -> Result<(), NodeError> {
     use std::io::Write;
     if config.storage == StorageKind::Disk {
         use_small_pages();
@@ -381,6 +388,13 @@ pub fn run(config: Config) -> Result<(), NodeError> {
         Err(error) if startup::was_terminated(&error) => return Ok(()),
         started => started?,
     };
+    if let Some(log_level) = log_level {
+        node.shared
+            .coordinator
+            .observer
+            .log_level
+            .get_or_init(|| log_level);
+    }
     // Nobody may be reading; that is no reason not to serve.
     drop(std::io::stdout().write_all(banner::banner(&node).as_bytes()));
     drop(std::io::stdout().flush());
@@ -485,7 +499,8 @@ impl Parts {
                 Arc::clone(&coordinator),
                 Arc::clone(&self.engine),
                 self.started,
-            ),
+            )
+            .per_vnode(config.metrics_per_vnode.then_some(&coordinator.runtime)),
             coordinator,
             cluster: Arc::clone(membership.cluster()),
             shown_plan: std::sync::Mutex::default(),

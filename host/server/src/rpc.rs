@@ -56,6 +56,7 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
             understood(())
         }
         Rpc::KeyCounts(queries) => understood(keyspace::local::answer(runtime, &queries).await),
+        Rpc::Observe(question) => crate::observe::answer(runtime, &question),
     }
 }
 

@@ -9,6 +9,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use super::bench_args::Bench;
 use super::import::Import;
 use super::language::Language;
+use super::observe::{Limit, LogsArgs};
 use super::run_args::RunArgs;
 use super::service_args::Service;
 use super::templates::Template;
@@ -194,6 +195,10 @@ pub enum Command {
     },
     /// Copy the keys of a running Redis or Valkey into a service
     Import(Import),
+    /// Print the log lines and traps of a service's guest, from all nodes
+    Logs(LogsArgs),
+    /// List the keys that clients use most, across the cluster
+    HotKeys(Limit),
 }
 
 /// A command of a guest.
@@ -480,6 +485,13 @@ fn percent(text: &str) -> Result<u8, String> {
 pub enum Node {
     /// Finish the commands in flight and stop the node; it keeps its partitions
     Drain,
+    /// List the latest slow commands of the node's clients
+    Slowlog(Limit),
+    /// Show the node's log level, or change it until the node restarts
+    LogLevel {
+        /// A level such as debug, or a filter such as info,guest=debug
+        filter: Option<String>,
+    },
 }
 
 /// Commands about certificates.

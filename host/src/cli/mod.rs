@@ -20,6 +20,7 @@ mod import;
 mod json_error;
 mod language;
 mod new;
+mod observe;
 mod output;
 mod plan;
 mod progress;
@@ -176,6 +177,12 @@ impl Invocation {
                 Some(command) => transfers::say(session, command),
             },
             Some(Command::Node(args::Node::Drain)) => status::drain(session),
+            Some(Command::Node(args::Node::Slowlog(limit))) => observe::slow_log(session, limit),
+            Some(Command::Node(args::Node::LogLevel { filter })) => {
+                observe::log_level(session, filter.as_deref())
+            }
+            Some(Command::Logs(args)) => observe::logs(session, args),
+            Some(Command::HotKeys(limit)) => observe::hot_keys(session, limit),
             Some(Command::Ring { command }) => match command {
                 None | Some(args::Ring::Show) => ring::show(session),
                 Some(args::Ring::Preflist(preflist)) => ring::preflist(session, preflist),

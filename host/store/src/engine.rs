@@ -289,6 +289,14 @@ impl Engine {
         }
     }
 
+    /// How long the syncs of the journal took; `None` without a disk.
+    pub fn sync_times(&self) -> Option<super::Histogram> {
+        match &self.backend {
+            Backend::Disk(disk) => Some(disk.shared.journal.sync_times.lock().clone()),
+            _ => None,
+        }
+    }
+
     /// Bytes on disk, journal and tables.
     pub fn disk_bytes(&self) -> u64 {
         match &self.backend {

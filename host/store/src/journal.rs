@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use super::catalog::Place;
 use super::engine::{Durability, Durable, Health};
 use super::sealed::checksum;
-use super::{BATCH_BYTES_MAX, Batch, Commit, StoreError};
+use super::{BATCH_BYTES_MAX, Batch, Commit, Histogram, StoreError};
 
 pub(super) const MAGIC: u64 = u64::from_be_bytes(*b"vnjrnl\x00\x02");
 pub(super) const MARK: [u8; 4] = [0xa7, b'v', b'n', b'r'];
@@ -61,6 +61,8 @@ pub(super) struct Journal {
     pub(super) salt: u64,
     /// Bytes in all segments.
     pub(super) file_bytes: AtomicU64,
+    /// How long its syncs took.
+    pub(super) sync_times: Mutex<Histogram>,
     state: Mutex<State>,
     /// Tells the sync thread that there is something to do.
     pub(super) wake: Condvar,
@@ -110,6 +112,7 @@ impl Journal {
             durability,
             salt,
             file_bytes: AtomicU64::new(file_bytes),
+            sync_times: Mutex::default(),
             state: Mutex::new(State {
                 buffer: Vec::new(),
                 last,

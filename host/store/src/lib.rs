@@ -21,6 +21,7 @@ mod disk;
 mod engine;
 mod error;
 mod flush;
+mod histogram;
 mod journal;
 mod layers;
 mod manifest;
@@ -45,6 +46,7 @@ pub use budget::MemoryBudget;
 pub use budget::MemoryLimits;
 pub use engine::{DiskSettings, Durability, Durable, Engine, Health};
 pub use error::StoreError;
+pub use histogram::Histogram;
 pub use prefetch::prefetch;
 #[cfg(feature = "sim")]
 pub use simulated::Simulated;

@@ -241,7 +241,9 @@ impl Writer {
 
     fn sync(&mut self, journal: &Journal) -> Result<(), Trouble> {
         if self.unsynced {
+            let begun = Instant::now();
             self.file.sync_data().map_err(sync_failed)?;
+            journal.sync_times.lock().record(begun.elapsed());
         }
         self.unsynced = false;
         let mut state = journal.lock();

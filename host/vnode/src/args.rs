@@ -30,6 +30,26 @@ impl CommandArgs {
         self.ranges.push(short(&range));
     }
 
+    /// No words, in the same buffer.
+    #[inline]
+    #[must_use]
+    pub fn without_words(&self) -> CommandArgs {
+        CommandArgs::new(self.buffer.clone(), &[])
+    }
+
+    /// Whether the words of both lie in one buffer.
+    #[inline]
+    pub fn shares_buffer(&self, other: &CommandArgs) -> bool {
+        std::ptr::eq(&*self.buffer, &*other.buffer)
+    }
+
+    /// Adds up to `count` words of a command that [shares its buffer](Self::shares_buffer).
+    #[inline]
+    pub fn append(&mut self, other: &CommandArgs, count: usize) {
+        debug_assert!(self.shares_buffer(other), "ranges of another buffer");
+        self.ranges.extend(other.ranges.iter().take(count).cloned());
+    }
+
     /// A single word.
     pub fn one(word: Bytes) -> CommandArgs {
         let ranges = std::iter::once(short(&(0..word.len()))).collect();

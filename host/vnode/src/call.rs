@@ -154,8 +154,15 @@ impl Vnode {
             }
         };
         instance.state().set_shared(call.parts.len() > 1);
+        let begun = self.sampler.is_due().then(Instant::now);
         let answers = instance.handle_batch((call.frames.bytes(), call.staged.len()), budget);
         instance.state().set_shared(false);
+        if let Some(begun) = begun {
+            let commands = call.staged.iter().map(|request| request.command);
+            self.service
+                .guest_stats
+                .record_call(commands, begun.elapsed());
+        }
         if is_own && answers.is_err() {
             // It is of no use any more, whoever's command that was.
             self.end();

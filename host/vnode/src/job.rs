@@ -124,9 +124,17 @@ impl Vnode {
         job: &Job<'_>,
         budget: Duration,
     ) -> Result<Done<CoveragePage>, Stopped> {
+        let is_timed = self.sampler.is_due();
         let instance = self.instance()?;
-        let prepared = job.prepare(instance, budget)?;
-        Ok(instance.commit(prepared))
+        let begun = is_timed.then(tokio::time::Instant::now);
+        let prepared = job.prepare(instance, budget);
+        let took = begun.map(|begun| begun.elapsed());
+        let done = prepared.map(|prepared| instance.commit(prepared));
+        if let Some(took) = took {
+            let command = std::iter::once(job.number);
+            self.service.guest_stats.record_call(command, took);
+        }
+        Ok(done?)
     }
 
     /// Whether a call was stopped short of the command's own budget, so that a thread of the

@@ -69,7 +69,7 @@ use self::guest_version::GuestVersion;
 use self::job::{Job, Stopped};
 use self::origin::Origin;
 use self::request::{Consistency, HeldReplies, Replies, ReplyTo, Request, Work, Written};
-use self::service::{CommandStats, Ended, Service};
+use self::service::{CallSampler, CommandStats, Ended, Service};
 use self::shadow::Shadow;
 use self::strong::{Strong, Terms};
 use self::transaction::Transaction;
@@ -134,6 +134,7 @@ pub struct Vnode {
     traps: u64,
     restarts: u64,
     overruns: u64,
+    sampler: CallSampler,
 }
 
 /// What a run left undone.
@@ -171,6 +172,7 @@ impl Vnode {
         state.replica_mut().count_ranges_in(ranges);
         let agenda = Arc::clone(&service.agenda);
         state.replica_mut().report_tasks_to(agenda);
+        state.keep_lines_in(Arc::clone(&service.log));
         Vnode {
             service,
             guest_version,
@@ -187,6 +189,7 @@ impl Vnode {
             traps: 0,
             restarts: 0,
             overruns: 0,
+            sampler: CallSampler::default(),
         }
     }
 

@@ -178,7 +178,11 @@ impl Vnode {
     pub(super) fn instance(&mut self) -> Result<&mut Instance, Failure> {
         if self.needs_start() {
             self.restarts += u64::from(!self.resting);
+            if !self.resting {
+                self.service.guest_stats.count_restart();
+            }
             if let Err(error) = self.start_assigned() {
+                self.report_failure(&self.guest_version, &error);
                 tracing::error!(
                     service = self.service.name(),
                     partition = %self.partition,
@@ -207,6 +211,7 @@ impl Vnode {
             return self.end();
         }
         self.traps += 1;
+        self.report_failure(self.serving(), error);
         tracing::warn!(
             service = self.service.name(),
             partition = %self.partition,
@@ -216,6 +221,13 @@ impl Vnode {
             "guest failed; its instance is made again"
         );
         self.end();
+    }
+
+    /// Counts a failure of a guest for the metrics, and keeps it for `host logs`.
+    pub(super) fn report_failure(&self, version: &GuestVersion, error: &GuestError) {
+        self.service.guest_stats.count_failure(error);
+        let partition = self.partition.number();
+        self.service.log.trap(partition, version.version(), error);
     }
 
     /// Ends the instance and keeps its state.

@@ -3,6 +3,7 @@
 //! A service outlives the versions of its guest. Its commands have numbers that never change: those of a later version that an
 //! earlier one did not have get the next ones. So a command that waits somewhere means the same whatever version runs it.
 
+mod guest_stats;
 pub mod settings;
 mod stats;
 pub mod traffic;
@@ -19,10 +20,12 @@ use vnode_replica::tasks::Agenda;
 use vnode_replica::{ExpirySchedule, Gaps, RangeCounters};
 use vnode_ring::HashId;
 use vnode_ring::service::{Entry, Mode, Settings, storage_name};
-use vnode_wasm::{Guest, Placement, Schemas};
+use vnode_wasm::{Guest, GuestLog, Placement, Schemas};
 
 pub use vnode_replica::{RangeOperation, RangeTotals};
 
+pub(crate) use self::guest_stats::CallSampler;
+pub use self::guest_stats::GuestStats;
 pub use self::stats::{CommandStats, DURATION_BUCKETS_US, Ended, TaskCounters, TaskOutcome};
 use self::traffic::Traffic;
 use super::guard::Guard;
@@ -54,6 +57,10 @@ pub struct Service {
     pub tasks: TaskCounters,
     /// Used while it is strong.
     pub coordination: Coordination,
+    /// The recent log lines and traps of its guest on this node.
+    pub log: Arc<GuestLog>,
+    /// The failures and call times of its guest on this node.
+    pub guest_stats: GuestStats,
     generation: u32,
     storage_name: String,
     flags: Option<Settings>,
@@ -152,6 +159,8 @@ impl Service {
             agenda: Arc::default(),
             tasks: TaskCounters::default(),
             coordination: Coordination::default(),
+            log: Arc::default(),
+            guest_stats: GuestStats::default(),
             mode: AtomicU8::new(known.settings.mode as u8),
             traffic: Traffic::new(first.guest.limits().value_bytes_max),
             generation: spec.generation,

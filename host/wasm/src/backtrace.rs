@@ -42,6 +42,10 @@ impl GuestBacktrace {
         GuestBacktrace(calls.take(FRAMES_MAX).collect())
     }
 
+    pub(super) fn frames(&self) -> &[String] {
+        &self.0
+    }
+
     /// None when there is nothing to show.
     pub fn shown(&self) -> Option<&GuestBacktrace> {
         (!self.0.is_empty()).then_some(self)
@@ -185,5 +189,16 @@ mod tests {
         assert_eq!(names[1].len(), NAME_CHARS_MAX);
         let deep = of_names(std::iter::repeat_n("f", 100));
         assert_eq!(deep.0.len(), FRAMES_MAX);
+    }
+
+    #[test]
+    fn the_log_of_a_service_has_a_line_for_each_frame() {
+        let frames = GuestBacktrace(vec!["inner (lib.rs:7)".into(), "outer".into()]);
+        let (log, why) = (crate::GuestLog::default(), "panicked".into());
+        log.trap(3, "1.0", &crate::GuestError::Trap { why, frames });
+        assert_eq!(
+            log.page(None, 1).entries[0].message,
+            "version 1.0 failed: panicked\n  at inner (lib.rs:7)\n  at outer"
+        );
     }
 }

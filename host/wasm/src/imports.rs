@@ -148,6 +148,8 @@ impl VnodeState {
                 false => self.scope().range.to_string(),
             },
             version: self.guest().descriptor().version.clone(),
+            log: self.log.clone(),
+            number: (!self.is_shared()).then(|| self.scope().range.number()),
         })
     }
 }

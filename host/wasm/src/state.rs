@@ -24,6 +24,7 @@ use vnode_store::{Commit, Mark, RowKey, Store, StoreError};
 
 use super::engine::Limits;
 use super::guest::Guest;
+use super::guest_log::GuestLog;
 use super::imports::{Allowance, Said};
 use super::random::Random;
 use super::refusal::Refusal;
@@ -107,6 +108,8 @@ pub struct VnodeState {
     savepoint: Option<Savepoint>,
     pub(super) memory: Allowance,
     pub(super) said: Said,
+    /// Where the guest's lines are kept, besides the node's log.
+    pub(super) log: Option<Arc<GuestLog>>,
 }
 
 impl VnodeState {
@@ -142,6 +145,7 @@ impl VnodeState {
             deferrals: Deferrals::default(),
             savepoint: None,
             said: Said::new(),
+            log: None,
         })
     }
 
@@ -217,6 +221,11 @@ impl VnodeState {
     #[inline]
     pub fn set_shared(&mut self, shared: bool) {
         self.shared = shared;
+    }
+
+    /// Keeps the guest's lines in `log`, and those of the states that derive from this one.
+    pub fn keep_lines_in(&mut self, log: Arc<GuestLog>) {
+        self.log = Some(log);
     }
 
     /// Sets whether the guest's log lines are dropped.

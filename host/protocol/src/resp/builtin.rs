@@ -9,6 +9,7 @@ mod command;
 mod config;
 mod connection;
 mod info;
+mod slowlog;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -87,6 +88,8 @@ pub enum NodeCommand {
     Publish,
     /// `WATCH key...`
     Watch,
+    /// `SLOWLOG GET [count]`, `SLOWLOG LEN`, `SLOWLOG RESET`
+    SlowLog,
 }
 
 impl NodeCommand {
@@ -94,7 +97,11 @@ impl NodeCommand {
     pub fn asks_vnodes(self) -> bool {
         matches!(
             self,
-            NodeCommand::Wished | NodeCommand::Replicas | NodeCommand::Publish | NodeCommand::Watch
+            NodeCommand::Wished
+                | NodeCommand::Replicas
+                | NodeCommand::Publish
+                | NodeCommand::Watch
+                | NodeCommand::SlowLog
         )
     }
 }

@@ -97,6 +97,7 @@ impl Catalog {
         // Guests of release 0.1.0 may have commands with these names, and keep them.
         let yields = |builtin: &&Builtin| {
             matches!(builtin.group, "pubsub" | "transactions") && builtin.name != "multi"
+                || builtin.name == "slowlog"
         };
         for builtin in builtin::TABLE.iter().filter(|builtin| !yields(builtin)) {
             catalog.claim(builtin.name, Target::Builtin(builtin));

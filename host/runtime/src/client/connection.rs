@@ -7,6 +7,7 @@
 mod pipeline;
 mod state;
 mod tally;
+mod timings;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -204,6 +205,7 @@ impl Connections {
             return;
         };
         self.tally.count(service, target.command, ended);
+        self.runtime.observations.refusals.count_reply(reply);
         service.traffic.saw_value(reply.len());
         // Only many replies that are each larger than any value get here; a single one always fits.
         let held = state.buffered();
@@ -240,6 +242,7 @@ impl Connections {
 
     /// Writes to every connection that got something, unless that is better held back.
     pub(crate) fn flush(&mut self, now: Instant) {
+        self.log_slow_commands();
         self.dirty.retain(|connection| {
             if !connection.wants_to_know() && connection.state.borrow_mut().holds(now) {
                 return true;
@@ -254,6 +257,23 @@ impl Connections {
                 .set(state.pipeline.is_held() && !state.dead);
             connection.dirty.get()
         });
+    }
+
+    /// Passes the slow ones of the commands that were answered in this pass to the slow log.
+    fn log_slow_commands(&self) {
+        if self.dirty.is_empty() {
+            return;
+        }
+        let log = &self.runtime.observations.slow_log;
+        let (now, threshold) = (Instant::now(), log.threshold());
+        for connection in &self.dirty {
+            let state = &mut *connection.state.borrow_mut();
+            let client = &state.session.client;
+            state.timings.check(now, threshold, |took, words| {
+                let time = (self.runtime.clock.now_ms(), took);
+                log.record(time, words, (&client.addr, &client.name));
+            });
+        }
     }
 
     /// Ends connections whose client neither finishes its request nor takes its replies.

@@ -19,6 +19,8 @@ use crate::client::connection::Pending;
 use crate::client::info_details::is_info;
 use crate::client::transaction::Taken;
 use crate::client::{Found, Parsed, Place, Task, Time, node_commands, shows_clients};
+use crate::observe::hot_keys;
+use crate::observe::slow_log::SlowTimer;
 use crate::registry::command_table::CommandTable;
 use crate::router::call;
 use crate::router::once::Token;
@@ -206,13 +208,14 @@ impl Task {
                 held.map_or_else(Reply::from, Reply::Whole)
             }
             Waits::Vnodes(NodeCommand::Watch) => self.watch(&words).await,
-            Waits::Vnodes(command @ NodeCommand::Publish) => Reply::Whole(node_commands::run(
-                &self.runtime,
-                &*self.info,
-                command,
-                &words,
-            )),
-            Waits::Transaction => return Box::pin(self.exec(silent)).await,
+            Waits::Vnodes(command @ (NodeCommand::Publish | NodeCommand::SlowLog)) => Reply::Whole(
+                node_commands::run(&self.runtime, &*self.info, command, &words),
+            ),
+            Waits::Transaction => {
+                let timer = Box::new(SlowTimer::of_transaction(words));
+                Box::pin(self.exec(silent)).await;
+                return self.stop_timer(*timer);
+            }
             Waits::Vnodes(_) => match options::parse_with_token(&self.runtime, &words) {
                 Ok((command, token)) => return self.call(command, token, silent).await,
                 Err(failure) => failure.into(),
@@ -248,8 +251,15 @@ impl Task {
         let form = command_table
             .details(command.target)
             .resp2_form(command.words.len());
+        // Boxed, or the task of every connection would have to be as large.
+        let timer = Box::new(SlowTimer::start(
+            &self.runtime,
+            command.target,
+            &command.words,
+        ));
         let call = call::execute_for(&self.runtime, command, token, || self.has_left());
         let (reply, steps) = self.meanwhile(call).await;
+        self.stop_timer(*timer);
         if writes {
             let pipeline = &mut self.connection.state.borrow_mut().pipeline;
             pipeline.write_answered(reply.error().unwrap_or_default());
@@ -265,6 +275,11 @@ impl Task {
             }
             reply => self.answer(reply, silent),
         }
+    }
+
+    fn stop_timer(&self, timer: SlowTimer) {
+        let client = &self.connection.state.borrow().session.client;
+        timer.stop(&self.runtime, &client.addr, &client.name);
     }
 
     /// Puts a reply that is at hand into its turn.
@@ -399,9 +414,15 @@ impl Task {
             silent,
             form: command_table.details(target).resp2_form(words.len()),
         });
+        self.connection
+            .state
+            .borrow_mut()
+            .timings
+            .sent(seq, &words, time.arrived);
         let mut executor = self.executor.borrow_mut();
         let index = u16::try_from(executor.connections.index).unwrap_or(u16::MAX);
         let id = executor.next_id();
+        hot_keys::offer(&self.runtime, command_table, (target, &words), id);
         executor.submit(Box::new(Request {
             service: u16::try_from(target.service).unwrap_or(u16::MAX),
             command: u16::try_from(target.command).unwrap_or(u16::MAX),

@@ -76,6 +76,7 @@ pub(crate) fn run(
             Ok(Value::Int(i64::try_from(receivers).unwrap_or(i64::MAX)))
         }
         NodeCommand::Ring => Ok(ring(runtime)),
+        NodeCommand::SlowLog => runtime.observations.slow_log.run(words),
         NodeCommand::Status => Ok(info.status()),
     };
     match value {

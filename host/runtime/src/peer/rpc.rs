@@ -1,6 +1,7 @@
 //! RPCs between nodes on the control link. The server dispatches them to their handlers.
 
 pub mod messages;
+pub mod observe;
 
 use std::time::Duration;
 
@@ -71,6 +72,8 @@ pub enum Rpc {
     Notices(Vec<Notice>),
     /// How many keys these replicas have.
     KeyCounts(Vec<Query>),
+    /// For its clock, hot keys or guest logs.
+    Observe(observe::Observe),
 }
 
 /// Asks another node for something that it knows. `None` when it does not answer soon, or does not understand.

@@ -60,6 +60,7 @@ use self::read_repair::PendingReadRepair;
 use self::rejoin_window::RejoinWindow;
 use self::request::{Purpose, QuorumRequest, ReplicaAnswer};
 pub(crate) use self::split::wait_for_parts;
+use crate::observe::counters::ReplicaRequests;
 
 /// The usual number of replicas. Lists of up to this length are not allocated.
 const REPLICAS: usize = 3;
@@ -79,6 +80,7 @@ pub(crate) struct Replicator {
     detours: Detours,
     /// Whether the local store refused writes when it was last checked.
     read_only: bool,
+    counters: Arc<ReplicaRequests>,
 }
 
 impl Replicator {
@@ -94,7 +96,13 @@ impl Replicator {
             duty: Duty::default(),
             detours: Detours::default(),
             read_only: false,
+            counters: Arc::default(),
         }
+    }
+
+    /// Counts the answers of replicas where metrics can read them.
+    pub(crate) fn count_in(&mut self, counters: Arc<ReplicaRequests>) {
+        self.counters = counters;
     }
 
     /// The local store refused a command's write, so the command had no effect. Forwards it to the

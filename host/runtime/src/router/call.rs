@@ -14,6 +14,7 @@ use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::wire;
 use vnode_ring::PartitionId;
 
+use crate::observe::hot_keys;
 use crate::registry::command_table::CommandTable;
 use crate::router::aggregation::Aggregation;
 use crate::router::once::{self, Token};
@@ -91,6 +92,8 @@ pub(crate) async fn execute_for(
     };
     let reply = dispatch(runtime, command.target, command.words, &call, has_left).await;
     let reply = reply.unwrap_or_else(Reply::from);
+    let refusals = &runtime.observations.refusals;
+    refusals.count_reply(reply.error().unwrap_or_default());
     runtime
         .registry
         .count_answer(command.target, reply.error().map_or(Ended::Ok, outcome_of));
@@ -155,6 +158,7 @@ async fn dispatch(
         call,
     };
     let route = route::locate(runtime, &command_table, target, &words)?;
+    hot_keys::offer_call(runtime, &command_table, (target, &words));
     if let Some(token) = call.token {
         Token::check(service, spec)?;
         if spec.writes() {

@@ -19,6 +19,7 @@ use super::reply::{self, Reply};
 use super::retry;
 use super::route;
 use super::submit::{Submission, submit};
+use crate::observe::hot_keys;
 use crate::registry::command_table::CommandTable;
 use crate::{Runtime, join_all};
 
@@ -154,6 +155,9 @@ pub(crate) async fn execute(
     }
     let table = runtime.registry.command_table();
     let plan = plan(runtime, &table, commands, watches)?;
+    for (target, words) in commands {
+        hot_keys::offer_call(runtime, &table, (*target, words));
+    }
     // The service was deployed after some key was watched, which therefore has no stamp in it.
     let is_stamped = |watch: &Watch| {
         watches

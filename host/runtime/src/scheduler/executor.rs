@@ -132,6 +132,9 @@ impl Executor {
         let command_table_source = runtime.registry.command_table();
         let mut replicator = Replicator::new(index, &runtime.view());
         replicator.set_duty(runtime.handover.first_duty());
+        if let Some(counters) = runtime.observations.replica_requests.get(index) {
+            replicator.count_in(Arc::clone(counters));
+        }
         let executor = Executor {
             index,
             view: runtime.view(),
@@ -231,6 +234,7 @@ impl Executor {
     }
 
     pub(super) fn refuse(&mut self, request: Box<Request>, queued: usize) {
+        self.runtime.observations.refusals.count_full_mailbox();
         let failure = Failure::Busy {
             partition: request.partition,
             queued,

@@ -158,6 +158,7 @@ impl Executor {
             let at = queue.partition_point(|earlier| earlier.id <= request.id);
             return queue.insert(at, request);
         }
+        self.runtime.observations.refusals.count_full_mailbox();
         let failure = Failure::Busy {
             partition: request.range,
             queued: max,

@@ -23,6 +23,7 @@ use vnode_protocol::resp::catalog::{GuestCommand, Target};
 use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
+use vnode_runtime::observe::slow_log::SlowTimer;
 use vnode_runtime::router::once::Token;
 use vnode_runtime::router::options::{RequestOptions, WithOptions};
 use vnode_runtime::router::reply::{Items, Reply};
@@ -96,7 +97,10 @@ pub(super) async fn run_command(
         }
         return stream(node, target, words);
     }
-    let (reply, replicas) = answer(&node, target, words, (&call, token)).await?;
+    let timer = SlowTimer::start(node.runtime(), target, &words);
+    let answered = answer(&node, target, words, (&call, token)).await;
+    timer.stop(node.runtime(), "http", "");
+    let (reply, replicas) = answered?;
     let reply = match reply {
         Reply::Whole(reply) => reply,
         Reply::Array(pieces) => return Ok(long_array(pieces, replicas)),

@@ -63,7 +63,7 @@ pub(super) async fn readiness(State(node): Node, Query(query): Query<ReadinessQu
 
 /// Scrape metrics
 ///
-/// All names begin with `vnode_`. The format is OpenMetrics if the `Accept` header asks for it.
+/// Names begin with `vnode_` or `process_`. The format is OpenMetrics if the `Accept` header asks for it.
 #[utoipa::path(
     get,
     path = "/metrics",

@@ -14,7 +14,8 @@ use vnode_runtime::scheduler::{idle, restart};
 use vnode_runtime::{expiry, keyspace, pubsub, strong, tasks};
 
 use super::Shared;
-use crate::health::gossip;
+use crate::health::{clocks, gossip};
+use crate::observe;
 use crate::stats;
 
 /// How long a start waits for its services to be in the map.
@@ -69,6 +70,19 @@ pub(super) async fn start_adoption(node: &Shared) {
     }
     let supervisor = &node.health().supervisor;
     supervisor.spawn("service adoption", node.rollouts(), adopt::run);
+}
+
+/// Starts what only operators look at, which simulated nodes leave out. Needs a tokio runtime.
+pub(super) fn start_monitoring(node: &Shared) {
+    let (config, supervisor) = (&node.config, &node.health().supervisor);
+    let slow_log = &node.runtime().observations.slow_log;
+    slow_log.configure(config.slowlog_threshold, config.slowlog_entries_max);
+    supervisor.spawn("peer clocks", node.health(), clocks::compare);
+    supervisor.spawn(
+        "ring changes",
+        &node.coordinator,
+        observe::count_ring_changes,
+    );
 }
 
 /// Starts sampling for `/v1/stats`. Needs a tokio runtime.

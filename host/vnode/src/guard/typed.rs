@@ -66,6 +66,10 @@ impl Vnode {
             Err(error) if self.needs_more_time(&error, budget) => Err(error.into()),
             Err(error) => {
                 guard.failed(job.number, &error);
+                if !alone {
+                    // Otherwise the caller reports it.
+                    self.report_failure(&self.guest_version, &error);
+                }
                 let done = match alone {
                     true => Err(error.into()),
                     false => self.execute_serving(job, budget),
@@ -114,7 +118,10 @@ impl Vnode {
         match new {
             // The old version would hardly have kept the shortened limit either.
             Err(GuestError::Deadline) if limit < budget && old.took > limit / 2 => {}
-            Err(error) => guard.failed(job.number, &error),
+            Err(error) => {
+                guard.failed(job.number, &error);
+                self.report_failure(&self.guest_version, &error);
+            }
             Ok(new) => self.compare_attempts(guard, (job, key), (old, new), (limit, budget))?,
         }
         let done = self.instance()?.commit(prepared);

@@ -4,7 +4,9 @@
 //! the best explanation there is and becomes the error instead.
 
 use std::mem::take;
+use std::sync::Arc;
 
+use crate::GuestLog;
 use crate::bindings::vnode::host::log::Level;
 use crate::wasi::Stream;
 
@@ -19,6 +21,9 @@ pub(super) struct Origin {
     pub(super) service: String,
     pub(super) partition: String,
     pub(super) version: String,
+    /// The buffer of `host logs`, and the partition as it is noted there.
+    pub(super) log: Option<Arc<GuestLog>>,
+    pub(super) number: Option<u16>,
 }
 
 /// The output of the running call.
@@ -131,13 +136,30 @@ fn log(level: Level, origin: &Origin, message: &str) {
         service,
         partition,
         version,
+        log,
+        number,
     } = origin;
+    if let Some((log, level)) = log.as_ref().zip(kept_level(level)) {
+        log.line(*number, level, message);
+    }
     match level {
         Level::Error => tracing::error!(target: "guest", service, partition, version, "{message}"),
         Level::Warn => tracing::warn!(target: "guest", service, partition, version, "{message}"),
         Level::Info => tracing::info!(target: "guest", service, partition, version, "{message}"),
         Level::Debug => tracing::debug!(target: "guest", service, partition, version, "{message}"),
         Level::Trace => tracing::trace!(target: "guest", service, partition, version, "{message}"),
+    }
+}
+
+/// Verbose lines are kept only while the node logs them, or they would push out all others.
+fn kept_level(level: Level) -> Option<tracing::Level> {
+    use tracing::{Level as Kept, enabled};
+    match level {
+        Level::Error => Some(Kept::ERROR),
+        Level::Warn => Some(Kept::WARN),
+        Level::Info => Some(Kept::INFO),
+        Level::Debug => enabled!(target: "guest", Kept::DEBUG).then_some(Kept::DEBUG),
+        Level::Trace => enabled!(target: "guest", Kept::TRACE).then_some(Kept::TRACE),
     }
 }
 

@@ -28,13 +28,15 @@ impl VnodeState {
     /// A state with an empty store, for an instance that gets its values in batch frames.
     pub fn without_rows(&self, guest: Arc<Guest>) -> Result<VnodeState, StoreError> {
         let empty = Engine::memory().open(&self.placement.service, self.partition().number())?;
-        VnodeState::new(
+        let mut state = VnodeState::new(
             self.values.dry_run(guest),
             self.placement.clone(),
             (self.ring_size(), self.partition()),
             Arc::clone(&self.node),
             empty,
-        )
+        )?;
+        state.log.clone_from(&self.log);
+        Ok(state)
     }
 
     /// Exchanges rows with `other`; see [`Replica::swap_rows`](vnode_replica::Replica::swap_rows).

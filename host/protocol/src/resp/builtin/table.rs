@@ -1,6 +1,6 @@
 //! The built-in commands in one table: what COMMAND lists is what `dispatch` runs.
 
-use super::{Builtin, Gate, NodeCommand, Run, client, command, config, connection, info};
+use super::{Builtin, Gate, NodeCommand, Run, client, command, config, connection, info, slowlog};
 
 const BASE: Builtin = Builtin {
     name: "",
@@ -55,6 +55,7 @@ pub static TABLE: &[Builtin] = &[
     Builtin { name: "info", arity: -1, syntax: "[section [section ...]]", summary: "Get information and statistics about the node", run: Run::Here(info::info), ..SERVER },
     Builtin { name: "time", arity: 1, summary: "Return the node's time", run: Run::Here(connection::time), ..SERVER },
     Builtin { name: "config", arity: -2, summary: "Look at the node's settings", subcommands: CONFIG, ..SERVER },
+    Builtin { name: "slowlog", arity: -2, summary: "Look at the node's slow commands", subcommands: SLOWLOG, ..SERVER },
     Builtin { name: "wait", arity: 3, group: "generic", syntax: "numreplicas timeout", summary: "Wait until replicas have this connection's writes, and count them", run: Run::Here(connection::wait), ..BASE },
     Builtin { name: "subscribe", arity: -2, syntax: "channel [channel ...]", summary: "Receive what is published to these channels", ..PUBSUB },
     Builtin { name: "psubscribe", arity: -2, syntax: "pattern [pattern ...]", summary: "Receive what is published to matching channels", ..PUBSUB },
@@ -108,6 +109,14 @@ static CONFIG: &[Builtin] = &[
     Builtin { name: "config|resetstat", arity: 2, summary: "Refused: counters only grow", run: Run::Here(config::refuse), ..SERVER },
     Builtin { name: "config|rewrite", arity: 2, summary: "Refused: the node writes no configuration", run: Run::Here(config::refuse), ..SERVER },
     Builtin { name: "config|help", arity: 2, summary: "Show the subcommands", run: Run::Here(config::help), ..SERVER },
+];
+
+#[rustfmt::skip]
+static SLOWLOG: &[Builtin] = &[
+    Builtin { name: "slowlog|get", arity: -2, syntax: "[count]", summary: "The newest slow commands", run: Run::Node(NodeCommand::SlowLog), ..SERVER },
+    Builtin { name: "slowlog|len", arity: 2, summary: "The number of entries", run: Run::Node(NodeCommand::SlowLog), ..SERVER },
+    Builtin { name: "slowlog|reset", arity: 2, summary: "Remove all entries", run: Run::Node(NodeCommand::SlowLog), ..SERVER },
+    Builtin { name: "slowlog|help", arity: 2, summary: "Show the subcommands", run: Run::Here(slowlog::help), ..SERVER },
 ];
 
 #[rustfmt::skip]

@@ -15,6 +15,7 @@ use vnode_protocol::resp::{Protocol, wire, write};
 use crate::Limits;
 use crate::client::connection::HOLD;
 use crate::client::connection::pipeline::{Pipeline, UNSAFE_TO_RESEND, Verdict};
+use crate::client::connection::timings::Timings;
 use crate::client::key_order::KeyOrder;
 use crate::client::outbox::Outbox;
 use crate::replication::wait::WriteSet;
@@ -65,6 +66,7 @@ pub(crate) struct State {
     pub(crate) session: Session,
     pub(crate) writes: WriteSet,
     pub(crate) pipeline: Pipeline,
+    pub(crate) timings: Timings,
     pub(crate) out: Outbox,
     pub(crate) slots: VecDeque<Slot>,
     /// Number of the first slot.
@@ -97,6 +99,7 @@ impl State {
             session,
             writes: WriteSet::default(),
             pipeline: Pipeline::default(),
+            timings: Timings::default(),
             out: Outbox::default(),
             slots: VecDeque::new(),
             first: 0,
@@ -229,6 +232,7 @@ impl State {
         };
         self.in_flight_bytes -= command.request_bytes;
         self.reserved_bytes -= command.reserved_bytes;
+        self.timings.answered(seq);
         let corrected = retry::correct(command.kind, reply);
         let reply = corrected.as_deref().unwrap_or(reply);
         if command.writes {

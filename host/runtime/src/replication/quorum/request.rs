@@ -23,6 +23,7 @@ use super::in_flight::RequestId;
 use super::read::Read;
 use super::read_repair::Repair;
 use super::trace::Traced;
+use crate::observe::counters::{ReplicaOutcome, ReplicaRequests};
 
 /// A replica's answer. Most are a few bytes: an acknowledgement, or "same as yours".
 pub(super) type AnswerBytes = SmallVec<[u8; 16]>;
@@ -267,6 +268,26 @@ impl QuorumRequest {
     pub(super) fn successes(&self) -> usize {
         let is_ok = |one: &&Replica| matches!(&one.answered, Some((_, status)) if status == "ok");
         self.replicas.iter().filter(is_ok).count()
+    }
+
+    /// Counts how each replica of a read or write that has ended has answered.
+    pub(super) fn count_replicas(&self, counters: &ReplicaRequests) {
+        if !matches!(
+            self.purpose,
+            Purpose::Write(_) | Purpose::Read(_) | Purpose::Each(_)
+        ) {
+            return;
+        }
+        for (position, replica) in self.replicas.iter().enumerate() {
+            let outcome = match (self.collector.answer_of(position), &replica.answered) {
+                // The request has ended early.
+                (None, _) => continue,
+                (Some(Answer::Failed), None) => ReplicaOutcome::Timeout,
+                (Some(Answer::Failed), Some(_)) => ReplicaOutcome::Error,
+                (Some(_), _) => ReplicaOutcome::Ok,
+            };
+            counters.count(replica.holder.role, outcome);
+        }
     }
 
     /// The read and its replicas, if this request is one.

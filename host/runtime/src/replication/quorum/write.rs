@@ -303,6 +303,9 @@ impl Replicator {
     /// Ends a request. A read goes on to repair the replicas that differ.
     pub(super) fn finish(port: &mut impl Port, id: RequestId) {
         let request = in_flight(port).remove(id);
+        if let Some(request) = &request {
+            request.count_replicas(&port.replicator().counters);
+        }
         if let Some((read, holders)) = request.and_then(QuorumRequest::into_read) {
             read_repair::after_read(port, read, &holders);
         }

@@ -1,0 +1,19 @@
+//! `SLOWLOG HELP`. The node answers the other subcommands.
+
+use super::{After, Call};
+
+pub(super) fn help(call: &mut Call<'_>) -> After {
+    call.help(
+        "SLOWLOG",
+        &[
+            "GET [<count>]",
+            "    List this node's newest <count> slow commands: 10 by default, all for -1.",
+            "    Each has an id, a timestamp, its duration in microseconds, its arguments,",
+            "    and the address and name of its client.",
+            "LEN",
+            "    Count the entries.",
+            "RESET",
+            "    Remove all entries.",
+        ],
+    )
+}

@@ -1,0 +1,34 @@
+//! What the data plane records for operators: slow commands, hot keys and counters.
+
+pub mod counters;
+pub mod hot_keys;
+pub mod slow_log;
+
+use std::sync::Arc;
+
+use self::counters::{Refusals, ReplicaRequests};
+use self::hot_keys::HotKeys;
+use self::slow_log::SlowLog;
+
+/// Nothing in here affects how a command runs.
+pub struct Observations {
+    /// The commands that took longest.
+    pub slow_log: SlowLog,
+    /// The keys that this node's clients use most.
+    pub hot_keys: HotKeys,
+    /// Requests that were malformed, or failed for lack of room or replicas.
+    pub refusals: Refusals,
+    /// By executor, so that they share no counter.
+    pub replica_requests: Vec<Arc<ReplicaRequests>>,
+}
+
+impl Observations {
+    pub(crate) fn new(executors: usize) -> Observations {
+        Observations {
+            slow_log: SlowLog::default(),
+            hot_keys: HotKeys::default(),
+            refusals: Refusals::default(),
+            replica_requests: (0..executors).map(|_| Arc::default()).collect(),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Counters of the data plane that only metrics read.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use vnode_ring::Role;
+
+/// Requests that were malformed, or failed for lack of room or replicas.
+#[derive(Default)]
+pub struct Refusals {
+    full_mailbox: AtomicU64,
+    no_replicas: AtomicU64,
+    protocol_errors: AtomicU64,
+}
+
+impl Refusals {
+    pub(crate) fn count_protocol_error(&self) {
+        self.protocol_errors.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_full_mailbox(&self) {
+        self.full_mailbox.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Counts a client's reply if it reports a missed quorum.
+    #[inline]
+    pub(crate) fn count_reply(&self, reply: &[u8]) {
+        if reply.starts_with(b"-NOREPLICAS") {
+            self.no_replicas.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// RESP requests that could not be parsed.
+    pub fn protocol_errors(&self) -> u64 {
+        self.protocol_errors.load(Ordering::Relaxed)
+    }
+
+    /// Requests that found their vnode's mailbox full.
+    pub fn full_mailbox(&self) -> u64 {
+        self.full_mailbox.load(Ordering::Relaxed)
+    }
+
+    /// Commands that were answered with `NOREPLICAS`.
+    pub fn no_replicas(&self) -> u64 {
+        self.no_replicas.load(Ordering::Relaxed)
+    }
+}
+
+/// How a replica has answered a quorum read or write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicaOutcome {
+    /// It has answered, if only that it lacks the key.
+    Ok,
+    /// It has failed or cannot be reached.
+    Error,
+    /// It was silent until the deadline.
+    Timeout,
+}
+
+impl ReplicaOutcome {
+    /// All outcomes, with their labels.
+    pub const ALL: [(ReplicaOutcome, &str); 3] = [
+        (ReplicaOutcome::Ok, "ok"),
+        (ReplicaOutcome::Error, "error"),
+        (ReplicaOutcome::Timeout, "timeout"),
+    ];
+}
+
+/// One executor's requests to replicas, by role and outcome. On a cache line of its own.
+#[derive(Default)]
+#[repr(align(64))]
+pub struct ReplicaRequests([[AtomicU64; 3]; 2]);
+
+impl ReplicaRequests {
+    /// Only the executor calls this, so it needs no atomic addition.
+    pub(crate) fn count(&self, role: Role, outcome: ReplicaOutcome) {
+        if let Some(counter) = self.of(role, outcome) {
+            counter.store(counter.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        }
+    }
+
+    /// The requests so far.
+    pub fn get(&self, role: Role, outcome: ReplicaOutcome) -> u64 {
+        let counter = self.of(role, outcome);
+        counter.map_or(0, |counter| counter.load(Ordering::Relaxed))
+    }
+
+    fn of(&self, role: Role, outcome: ReplicaOutcome) -> Option<&AtomicU64> {
+        self.0.get(role as usize)?.get(outcome as usize)
+    }
+}

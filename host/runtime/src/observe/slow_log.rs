@@ -1,0 +1,238 @@
+//! The commands of this node's clients that took longest, and `SLOWLOG`.
+//!
+//! Only commands of guests and `EXEC` are timed. Built-ins, `AUTH` and `HELLO` among them, never
+//! get here.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_protocol::resp::value::Value;
+
+use crate::Runtime;
+
+/// The limits of an entry, as in Redis.
+pub(crate) const WORDS_MAX: usize = 32;
+const WORD_BYTES_MAX: usize = 128;
+/// Entries of `SLOWLOG GET` without a count.
+const GET_DEFAULT: usize = 10;
+
+/// One slow command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SlowEntry {
+    /// Counts up from 0, also across resets.
+    pub id: u64,
+    /// When it was answered, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// The time from its arrival to its reply.
+    pub took: Duration,
+    /// Its name and arguments, shortened.
+    pub words: Vec<Vec<u8>>,
+    /// The client's address.
+    pub address: String,
+    /// The name that the client has given itself, if any.
+    pub client_name: String,
+}
+
+/// The latest slow commands. It keeps none until it is configured.
+pub struct SlowLog {
+    threshold_us: AtomicU64,
+    kept: Mutex<Kept>,
+}
+
+#[derive(Default)]
+struct Kept {
+    /// Newest first.
+    entries: VecDeque<SlowEntry>,
+    entries_max: usize,
+    next_id: u64,
+}
+
+impl Default for SlowLog {
+    fn default() -> SlowLog {
+        SlowLog {
+            threshold_us: AtomicU64::new(u64::MAX),
+            kept: Mutex::default(),
+        }
+    }
+}
+
+impl SlowLog {
+    /// Keeps the last `entries_max` commands that take at least `threshold`.
+    pub fn configure(&self, threshold: Duration, entries_max: usize) {
+        let us = u64::try_from(threshold.as_micros()).ok();
+        let us = us.filter(|_| entries_max > 0).unwrap_or(u64::MAX);
+        self.kept.lock().entries_max = entries_max;
+        self.threshold_us.store(us, Ordering::Relaxed);
+    }
+
+    pub(crate) fn threshold(&self) -> Duration {
+        Duration::from_micros(self.threshold_us.load(Ordering::Relaxed))
+    }
+
+    /// Adds a command that has reached the threshold.
+    pub(crate) fn record(
+        &self,
+        (time_ms, took): (u64, Duration),
+        words: Vec<Vec<u8>>,
+        (address, client_name): (&str, &str),
+    ) {
+        let kept = &mut *self.kept.lock();
+        kept.entries.push_front(SlowEntry {
+            id: kept.next_id,
+            time_ms,
+            took,
+            words,
+            address: address.to_owned(),
+            client_name: client_name.to_owned(),
+        });
+        kept.entries.truncate(kept.entries_max);
+        kept.next_id += 1;
+    }
+
+    /// The newest `count` entries, newest first.
+    pub fn newest(&self, count: usize) -> Vec<SlowEntry> {
+        let kept = self.kept.lock();
+        kept.entries.iter().take(count).cloned().collect()
+    }
+
+    /// The number of commands recorded since the node started.
+    pub fn total(&self) -> u64 {
+        self.kept.lock().next_id
+    }
+
+    /// Runs `SLOWLOG GET`, `LEN` or `RESET`.
+    pub(crate) fn run(&self, words: &CommandArgs) -> Result<Value, Failure> {
+        if words.get(1).eq_ignore_ascii_case(b"len") {
+            return Ok(int(self.kept.lock().entries.len()));
+        }
+        if words.get(1).eq_ignore_ascii_case(b"reset") {
+            self.kept.lock().entries.clear();
+            return Ok(Value::ok());
+        }
+        let usage = |text: &str| Err(Failure::Usage(text.into()));
+        let count = std::str::from_utf8(words.get(2)).ok();
+        let count = match (words.len(), count.and_then(|text| text.parse::<i64>().ok())) {
+            (2, _) => GET_DEFAULT,
+            (3, Some(count @ -1..)) => usize::try_from(count).unwrap_or(usize::MAX),
+            (3, _) => return usage("count should be greater than or equal to -1"),
+            _ => return usage("wrong number of arguments for 'slowlog|get' command"),
+        };
+        let entries = self.newest(count).into_iter().map(|entry| {
+            Value::Array(vec![
+                int(entry.id),
+                int(entry.time_ms / 1000),
+                int(entry.took.as_micros()),
+                Value::Array(entry.words.into_iter().map(Value::Bulk).collect()),
+                Value::bulk(entry.address),
+                Value::bulk(entry.client_name),
+            ])
+        });
+        Ok(Value::Array(entries.collect()))
+    }
+}
+
+fn int(number: impl TryInto<i64>) -> Value {
+    Value::Int(number.try_into().unwrap_or(i64::MAX))
+}
+
+/// Times a command that runs as a task.
+pub struct SlowTimer {
+    begun: Instant,
+    /// `None` for a command that may wait for a key, as `BLPOP` does: waiting is not slowness.
+    words: Option<CommandArgs>,
+}
+
+impl SlowTimer {
+    /// Starts timing a guest's command.
+    pub fn start(runtime: &Runtime, target: GuestCommand, words: &CommandArgs) -> SlowTimer {
+        let may_wait = runtime.registry.command_table().may_wait(target);
+        SlowTimer {
+            begun: Instant::now(),
+            words: (!may_wait).then(|| words.clone()),
+        }
+    }
+
+    /// Starts timing `EXEC`.
+    pub(crate) fn of_transaction(words: CommandArgs) -> SlowTimer {
+        SlowTimer {
+            begun: Instant::now(),
+            words: Some(words),
+        }
+    }
+
+    /// Records the command if it was slow.
+    pub fn stop(self, runtime: &Runtime, address: &str, client_name: &str) {
+        let (log, took) = (&runtime.observations.slow_log, self.begun.elapsed());
+        if let Some(words) = self.words.filter(|_| took >= log.threshold()) {
+            let words = shorten(words.iter(), words.len());
+            let time = (runtime.clock.now_ms(), took);
+            log.record(time, words, (address, client_name));
+        }
+    }
+}
+
+/// Copies what an entry keeps of a command that has `count` words.
+pub(crate) fn shorten<'a>(mut words: impl Iterator<Item = &'a [u8]>, count: usize) -> Vec<Vec<u8>> {
+    let name = words.next().unwrap_or_default();
+    let mut kept = vec![shorten_word(name)];
+    if count > 1 && takes_credentials(name) {
+        kept.push(b"(redacted)".to_vec());
+        return kept;
+    }
+    let room = WORDS_MAX - usize::from(count > WORDS_MAX);
+    kept.extend(words.take(room - 1).map(shorten_word));
+    if count > room {
+        kept.push(format!("... ({} more arguments)", count - room).into_bytes());
+    }
+    kept
+}
+
+/// A guest may have an `AUTH` of its own.
+fn takes_credentials(name: &[u8]) -> bool {
+    let name = name.rsplit(|byte| *byte == b'.').next().unwrap_or(name);
+    name.eq_ignore_ascii_case(b"auth") || name.eq_ignore_ascii_case(b"hello")
+}
+
+fn shorten_word(word: &[u8]) -> Vec<u8> {
+    match word.split_at_checked(WORD_BYTES_MAX) {
+        Some((head, rest @ [_, ..])) => {
+            [head, format!("... ({} more bytes)", rest.len()).as_bytes()].concat()
+        }
+        _ => word.to_vec(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shortened(words: &[&str]) -> Vec<String> {
+        let kept = shorten(words.iter().map(|word| word.as_bytes()), words.len());
+        let text = |word| String::from_utf8(word).unwrap();
+        kept.into_iter().map(text).collect()
+    }
+
+    #[test]
+    fn long_commands_and_arguments_are_shortened_as_in_redis() {
+        assert_eq!(shortened(&["x"; 32]), ["x"; 32]);
+        assert_eq!(shortened(&["x"; 33])[30..], ["x", "... (2 more arguments)"]);
+        let fits = "v".repeat(128);
+        assert_eq!(
+            shortened(&[&fits, &"v".repeat(130)]),
+            [fits.clone(), format!("{fits}... (2 more bytes)")]
+        );
+    }
+
+    #[test]
+    fn credentials_are_never_kept() {
+        for name in ["AUTH", "hello", "shop.Auth"] {
+            assert_eq!(shortened(&[name, "ann", "secret"]), [name, "(redacted)"]);
+        }
+    }
+}

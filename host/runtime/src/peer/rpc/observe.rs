@@ -1,0 +1,58 @@
+//! The RPCs of monitoring. Variant and field order are wire format.
+
+use serde::{Deserialize, Serialize};
+
+/// What one node asks another on behalf of an operator.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Observe {
+    /// Its wall clock, in milliseconds since 1970.
+    Clock,
+    /// Its [`KeyRate`]s.
+    HotKeys,
+    /// A [`LogLines`].
+    Logs {
+        /// The name of the service.
+        service: String,
+        /// The id of the last line that the reader has; without it, the newest lines.
+        after: Option<u64>,
+        /// The most lines.
+        limit: u32,
+    },
+}
+
+/// How often the clients of one node use a key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct KeyRate {
+    /// The name of the service.
+    pub service: String,
+    /// The key, or its beginning.
+    pub key: Vec<u8>,
+    /// Commands per second.
+    pub per_second: f64,
+}
+
+/// Consecutive lines of a service's log on one node.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct LogLines {
+    /// The id before that of the first line.
+    pub after: u64,
+    /// How many of the wanted lines had already been dropped.
+    pub missed: u64,
+    /// Oldest first.
+    pub lines: Vec<LogLine>,
+}
+
+/// A guest's log line or trap.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct LogLine {
+    /// Milliseconds since 1970.
+    pub time_ms: u64,
+    /// `None` if the call had commands of several vnodes.
+    pub partition: Option<u16>,
+    /// `error`, `warn`, `info`, `debug` or `trace`.
+    pub level: String,
+    /// Whether it reports a failure of the guest.
+    pub is_trap: bool,
+    /// The text.
+    pub message: String,
+}

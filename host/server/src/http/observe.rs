@@ -1,0 +1,140 @@
+//! Guest logs, hot keys, the slow log and the log level.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use vnode_api::observe::{
+    HotKeys, LimitQuery, LogLevel, Logs, LogsQuery, SetLogLevel, SlowCommand, SlowLog,
+};
+
+use super::Node;
+use super::body::Sent;
+use super::monitoring::rfc3339;
+use super::problem::Problem;
+use super::services::find;
+use crate::observe::logs::Cursor;
+use crate::observe::{self, text};
+use crate::shared::Shared;
+
+const LIMIT_DEFAULT: u32 = 100;
+const LIMIT_MAX: u32 = 1000;
+const FILTER_BYTES_MAX: usize = 1024;
+
+/// Read the log lines and traps of a service's guest on all nodes
+#[utoipa::path(
+    get,
+    path = "/v1/services/{service}/logs",
+    tag = "monitoring",
+    params(("service" = String, Path, description = "Name of the service"), LogsQuery),
+    responses(
+        (status = 200, description = "A page of the log", body = Logs),
+        (status = 404, description = "The service does not exist"),
+    ),
+)]
+pub(super) async fn read_logs(
+    State(node): Node,
+    Path(service): Path<String>,
+    Query(query): Query<LogsQuery>,
+) -> Result<Json<Logs>, Problem> {
+    let service = find(&node, &service)?;
+    let cursor = query.after.as_deref().map(parse_cursor).transpose()?;
+    let limit = limit(query.limit);
+    let logs = observe::logs::of_cluster(node.runtime(), service.name(), cursor, limit);
+    Ok(Json(logs.await))
+}
+
+fn parse_cursor(text: &str) -> Result<Cursor, Problem> {
+    Cursor::parse(text).ok_or_else(|| {
+        Problem::new(StatusCode::BAD_REQUEST, "after: this is not a log position")
+            .hint("send the `next` of an earlier response, or omit it to get the newest entries")
+    })
+}
+
+fn limit(asked: Option<u32>) -> u32 {
+    asked.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX)
+}
+
+/// List the most used keys of the cluster
+#[utoipa::path(
+    get,
+    path = "/v1/hot-keys",
+    tag = "monitoring",
+    params(LimitQuery),
+    responses((status = 200, description = "The keys with their rates", body = HotKeys)),
+)]
+pub(super) async fn hot_keys(State(node): Node, Query(query): Query<LimitQuery>) -> Json<HotKeys> {
+    Json(observe::hot_keys::of_cluster(node.runtime(), limit(query.limit)).await)
+}
+
+/// List the node's latest slow commands
+#[utoipa::path(
+    get,
+    path = "/v1/slowlog",
+    tag = "monitoring",
+    params(LimitQuery),
+    responses((status = 200, description = "The entries of `SLOWLOG GET`", body = SlowLog)),
+)]
+pub(super) async fn slow_log(State(node): Node, Query(query): Query<LimitQuery>) -> Json<SlowLog> {
+    let log = &node.runtime().observations.slow_log;
+    let entries = log.newest(limit(query.limit) as usize).into_iter();
+    let entries = entries.map(|entry| SlowCommand {
+        id: entry.id,
+        time: rfc3339(UNIX_EPOCH + Duration::from_millis(entry.time_ms)),
+        duration_us: u64::try_from(entry.took.as_micros()).unwrap_or(u64::MAX),
+        arguments: entry.words.iter().map(|word| text(word)).collect(),
+        client: entry.address,
+    });
+    Json(SlowLog {
+        entries: entries.collect(),
+    })
+}
+
+/// Get the node's log level
+#[utoipa::path(
+    get,
+    path = "/v1/log-level",
+    tag = "monitoring",
+    responses((status = 200, description = "The filter in effect", body = LogLevel)),
+)]
+pub(super) async fn log_level(State(node): Node) -> Json<LogLevel> {
+    Json(describe(&node))
+}
+
+/// Change the node's log level until it restarts
+#[utoipa::path(
+    put,
+    path = "/v1/log-level",
+    tag = "monitoring",
+    request_body = SetLogLevel,
+    responses(
+        (status = 200, description = "The filter in effect", body = LogLevel),
+        (status = 409, description = "The node does not control the logging of its process"),
+        (status = 422, description = "The filter is invalid; nothing has changed"),
+    ),
+)]
+pub(super) async fn set_log_level(
+    State(node): Node,
+    body: Result<Sent<SetLogLevel, FILTER_BYTES_MAX>, Problem>,
+) -> Result<Json<LogLevel>, Problem> {
+    let Sent(wanted) = body.map_err(|problem| problem.hint(r#"send {"level": "debug"}"#))?;
+    let control = node.coordinator.observer.log_level.get().ok_or_else(|| {
+        let detail = "this node does not control the logging of its process";
+        Problem::new(StatusCode::CONFLICT, detail)
+            .hint("retry if it has just started; if it is embedded, configure the host program")
+    })?;
+    control.set(&wanted.level).map_err(|why| {
+        Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("level: {why}"))
+            .hint(format!("the log level is still {}", control.get()))
+    })?;
+    Ok(Json(describe(&node)))
+}
+
+fn describe(node: &Shared) -> LogLevel {
+    let control = node.coordinator.observer.log_level.get();
+    LogLevel {
+        level: control.map_or_else(|| node.config.log.clone(), |control| control.get()),
+        configured: node.config.log.clone(),
+    }
+}

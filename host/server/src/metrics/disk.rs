@@ -1,0 +1,26 @@
+//! The metrics of the disk. A node that stores its rows in memory has none.
+
+use std::fmt;
+
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
+use vnode_store::Engine;
+
+use super::family::{gauge, histogram, int};
+
+pub(super) fn encode(engine: &Engine, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    if let Some(times) = engine.sync_times() {
+        let help = "Time of one sync of the journal";
+        let name = "storage_sync_duration_seconds";
+        let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        histogram(&mut metric, &times)?;
+    }
+    if let Some(Ok(disk)) = engine.directory().map(rustix::fs::statvfs) {
+        let bytes = |blocks: u64| int(blocks.saturating_mul(disk.f_frsize));
+        let help = "Space that the node can still use on the file system of its store";
+        gauge(encoder, "disk_free_bytes", help, bytes(disk.f_bavail))?;
+        let help = "Size of the file system of the store";
+        gauge(encoder, "disk_size_bytes", help, bytes(disk.f_blocks))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,54 @@
+//! The standard `process_` metrics of Prometheus clients. Those that need `/proc` are left out
+//! where there is none.
+
+use std::fmt;
+use std::fs;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType;
+use rustix::time::{ClockId, clock_gettime};
+
+use super::family::{gauge, int};
+
+/// Lines of `/proc/self/status`, with the factor to the metric's unit, its name and help text.
+const STATUS: [(&str, i64, &str, &str); 3] = [
+    ("VmRSS:", 1024, "resident_memory_bytes", "Resident memory"),
+    ("VmSize:", 1024, "virtual_memory_bytes", "Virtual memory"),
+    ("Threads:", 1, "threads", "Threads of the operating system"),
+];
+
+#[derive(Debug)]
+pub(super) struct Process {
+    /// Milliseconds since 1970.
+    pub(super) started_ms: u64,
+}
+
+impl Collector for Process {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let encoder = &mut encoder;
+        let cpu = clock_gettime(ClockId::ProcessCPUTime);
+        let seconds = cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9;
+        let help = "User and system CPU time";
+        encoder
+            .encode_descriptor("cpu_seconds", help, None, MetricType::Counter)?
+            .encode_counter::<NoLabelSet, _, u64>(&seconds, None)?;
+        let (help, seconds) = ("Start of the node since 1970", self.started_ms / 1000);
+        gauge(encoder, "start_time_seconds", help, int(seconds))?;
+        if let Ok((soft, _)) = rlimit::Resource::NOFILE.get() {
+            gauge(encoder, "max_fds", "Limit of open files", int(soft))?;
+        }
+        if let Ok(files) = fs::read_dir("/proc/self/fd") {
+            gauge(encoder, "open_fds", "Open files", int(files.count()))?;
+        }
+        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        for (label, factor, name, help) in STATUS {
+            let line = status.lines().find_map(|line| line.strip_prefix(label));
+            let number = line.and_then(|line| line.split_whitespace().next());
+            if let Some(Ok(number)) = number.map(str::parse::<i64>) {
+                gauge(encoder, name, help, number.saturating_mul(factor))?;
+            }
+        }
+        Ok(())
+    }
+}

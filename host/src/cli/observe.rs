@@ -1,0 +1,221 @@
+//! `host logs`, `host hot-keys`, `host node slowlog` and `host node log-level`.
+
+use std::time::Duration;
+
+use clap::Args;
+use vnode_api::observe::{
+    HotKeys, LimitQuery, LogEntry, LogLevel, Logs, LogsQuery, SetLogLevel, SlowLog,
+};
+
+use super::output::{Session, warn};
+use super::report::{Exit, Failure};
+use super::table::Table;
+
+/// How often `--follow` asks for new lines.
+const POLL: Duration = Duration::from_millis(300);
+/// The largest page that a node serves.
+const PAGE_MAX: u32 = 1000;
+/// The part of a command that a table shows. JSON has more.
+const COMMAND_CHARS_MAX: usize = 100;
+
+/// The arguments of `host logs`.
+#[derive(Args, Debug)]
+pub struct LogsArgs {
+    /// Name of the service
+    service: String,
+    /// Keep printing new lines until interrupted; with --format json, one object per line
+    #[arg(short, long)]
+    follow: bool,
+    /// How many of the newest lines to print first
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = limits())]
+    limit: u32,
+}
+
+/// The length of a list.
+#[derive(Args, Debug)]
+pub struct Limit {
+    /// The most rows to print
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = limits())]
+    limit: u32,
+}
+
+fn limits() -> clap::builder::RangedI64ValueParser<u32> {
+    clap::value_parser!(u32).range(..=i64::from(PAGE_MAX))
+}
+
+impl Limit {
+    fn query(&self) -> LimitQuery {
+        let limit = Some(self.limit);
+        LimitQuery { limit }
+    }
+}
+
+pub(super) fn logs(session: &mut Session<'_>, args: &LogsArgs) -> anyhow::Result<Exit> {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+    if args.service.is_empty() || !args.service.chars().all(is_plain) {
+        let failure = Failure::usage(format!("{:?} is not the name of a service", args.service));
+        return Err(failure
+            .next("`host service list` shows the services")
+            .into());
+    }
+    let client = session.client()?;
+    let path = format!("/v1/services/{}/logs", args.service);
+    let mut query = LogsQuery {
+        limit: Some(args.limit),
+        after: None,
+    };
+    let (mut silent, mut is_cut_off) = (Vec::new(), false);
+    loop {
+        let body = match client.get_with(&path, &query) {
+            Err(error) if query.after.is_some() && error.is_passing() => {
+                if !std::mem::replace(&mut is_cut_off, true) {
+                    warn(&format!("{} does not answer; retrying", client.endpoint()));
+                }
+                std::thread::sleep(POLL);
+                continue;
+            }
+            answer => answer?,
+        };
+        is_cut_off = false;
+        let page: Logs = client.view(&body)?;
+        warn_of_silent(page.silent.iter().filter(|node| !silent.contains(*node)));
+        if page.missed > 0 {
+            let missed = page.missed;
+            warn(&format!(
+                "{missed} lines were dropped before they were read"
+            ));
+        }
+        if session.wants_json() && !args.follow {
+            session.print_json(&body)?;
+            return Ok(Exit::Ok);
+        }
+        for entry in &page.entries {
+            let line = match session.wants_json() {
+                true => serde_json::to_string(entry)?,
+                false => describe(entry),
+            };
+            session.print(&format!("{line}\n"))?;
+        }
+        if !args.follow {
+            return Ok(Exit::Ok);
+        }
+        session.out.flush()?;
+        if page.entries.len() < PAGE_MAX as usize {
+            std::thread::sleep(POLL);
+        }
+        (query.limit, query.after, silent) = (Some(PAGE_MAX), Some(page.next), page.silent);
+    }
+}
+
+/// Further lines of a message are indented, so that none can pass for an entry of its own.
+fn describe(entry: &LogEntry) -> String {
+    let LogEntry { time, node, .. } = entry;
+    let partition = entry
+        .partition
+        .map_or("-".into(), |number| format!("p{number}"));
+    let level = match entry.kind.as_str() {
+        "trap" => "TRAP".into(),
+        _ => entry.level.to_uppercase(),
+    };
+    let lines: Vec<_> = entry.message.lines().map(printable).collect();
+    let message = lines.join("\n  ");
+    format!("{time} {node} {partition:4} {level:5} {message}")
+}
+
+/// Escapes what a terminal would act on.
+fn printable(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter.is_control() {
+            true => shown.extend(letter.escape_default()),
+            false => shown.push(letter),
+        }
+    }
+    shown
+}
+
+fn warn_of_silent<'a>(nodes: impl IntoIterator<Item = &'a String>) {
+    for node in nodes {
+        warn(&format!("{node} does not answer, so its part is missing"));
+    }
+}
+
+pub(super) fn hot_keys(session: &mut Session<'_>, limit: &Limit) -> anyhow::Result<Exit> {
+    let client = session.client()?;
+    let body = client.get_with("/v1/hot-keys", &limit.query())?;
+    let hot: HotKeys = client.view(&body)?;
+    warn_of_silent(&hot.silent);
+    if session.wants_json() {
+        session.print_json(&body)?;
+    } else if hot.keys.is_empty() {
+        session.print("no key stands out\n")?;
+    } else {
+        let mut table = Table::new(&[">PER SECOND", "SERVICE", "KEY"]);
+        for one in hot.keys {
+            let rate = format!("{:.0}", one.per_second);
+            table.row([rate, one.service, printable(&one.key)]);
+        }
+        session.print(&table.to_string())?;
+    }
+    Ok(Exit::Ok)
+}
+
+pub(super) fn slow_log(session: &mut Session<'_>, limit: &Limit) -> anyhow::Result<Exit> {
+    let client = session.client()?;
+    let body = client.get_with("/v1/slowlog", &limit.query())?;
+    let log: SlowLog = client.view(&body)?;
+    if session.wants_json() {
+        session.print_json(&body)?;
+    } else if log.entries.is_empty() {
+        session.print("no slow commands\n")?;
+    } else {
+        let mut table = Table::new(&[">ID", "TIME", ">DURATION", "CLIENT", "COMMAND"]);
+        for one in log.entries {
+            let took = format!("{:.1} ms", one.duration_us as f64 / 1000.0);
+            let mut command = printable(&one.arguments.join(" "));
+            if let Some((end, _)) = command.char_indices().nth(COMMAND_CHARS_MAX) {
+                command.replace_range(end.., "…");
+            }
+            table.row([one.id.to_string(), one.time, took, one.client, command]);
+        }
+        session.print(&table.to_string())?;
+    }
+    Ok(Exit::Ok)
+}
+
+pub(super) fn log_level(session: &mut Session<'_>, wanted: Option<&str>) -> anyhow::Result<Exit> {
+    const PATH: &str = "/v1/log-level";
+    let client = session.client()?;
+    let body = match wanted.map(str::to_owned) {
+        None => client.get(PATH)?,
+        Some(level) => client.put_bytes(PATH, &(), &serde_json::to_vec(&SetLogLevel { level })?)?,
+    };
+    let LogLevel { level, configured } = client.view(&body)?;
+    if session.wants_json() {
+        session.print_json(&body)?;
+    } else if level == configured {
+        session.print(&format!("{level}\n"))?;
+    } else {
+        session.print(&format!("{level} ({configured} after a restart)\n"))?;
+    }
+    Ok(Exit::Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_guest_can_neither_forge_an_entry_nor_control_the_terminal() {
+        let entry = LogEntry {
+            time: "T".into(),
+            node: "a".into(),
+            partition: Some(7),
+            level: "info".into(),
+            kind: "log".into(),
+            message: "é\x1b[2J\rx\nT b p1 TRAP".into(),
+        };
+        let shown = "T a p7   INFO  é\\u{1b}[2J\\rx\n  T b p1 TRAP";
+        assert_eq!(describe(&entry), shown);
+    }
+}

@@ -1,0 +1,76 @@
+//! The failures and call times of a service's guest instances on this node.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use vnode_store::Histogram;
+use vnode_wasm::GuestError;
+
+/// Counters that outlast vnodes and guest versions.
+#[derive(Default)]
+pub struct GuestStats {
+    traps: AtomicU64,
+    deadlines: AtomicU64,
+    oversized: AtomicU64,
+    breaches: AtomicU64,
+    restarts: AtomicU64,
+    call_times: Mutex<BTreeMap<u16, Histogram>>,
+}
+
+impl GuestStats {
+    pub(crate) fn count_failure(&self, error: &GuestError) {
+        let counter = match error {
+            GuestError::Trap { .. } => &self.traps,
+            GuestError::Deadline => &self.deadlines,
+            GuestError::TooBig(_) => &self.oversized,
+            GuestError::Contract(_) => &self.breaches,
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_restart(&self) {
+        self.restarts.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Records one call. Each of its commands gets an equal share of the time.
+    pub(crate) fn record_call(&self, commands: impl ExactSizeIterator<Item = u16>, took: Duration) {
+        let share = took / u32::try_from(commands.len().max(1)).unwrap_or(u32::MAX);
+        let mut times = self.call_times.lock();
+        commands.for_each(|command| times.entry(command).or_default().record(share));
+    }
+
+    /// The failed calls, by reason.
+    pub fn failures(&self) -> [(&'static str, u64); 4] {
+        [
+            ("trap", &self.traps),
+            ("deadline", &self.deadlines),
+            ("too_big", &self.oversized),
+            ("contract", &self.breaches),
+        ]
+        .map(|(reason, counter)| (reason, counter.load(Ordering::Relaxed)))
+    }
+
+    /// Starts of instances that had not stopped in good order.
+    pub fn restarts(&self) -> u64 {
+        self.restarts.load(Ordering::Relaxed)
+    }
+
+    /// The time in the guest by command number, for the calls that were sampled.
+    pub fn call_times(&self) -> BTreeMap<u16, Histogram> {
+        self.call_times.lock().clone()
+    }
+}
+
+/// Picks the calls of one vnode that are timed: the first, and then one in 32 at random, so that
+/// the others read no clock and take no lock.
+#[derive(Default)]
+pub(crate) struct CallSampler(u64);
+
+impl CallSampler {
+    pub(crate) fn is_due(&mut self) -> bool {
+        self.0 += 1;
+        self.0 == 1 || crate::seed(self.0).is_multiple_of(32)
+    }
+}

@@ -1,0 +1,181 @@
+//! The recent log lines and traps of one service on this node, for `host logs`.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use tracing::Level;
+
+use crate::GuestError;
+
+/// The oldest entries are dropped beyond either limit.
+const ENTRIES_MAX: usize = 1000;
+const MESSAGES_BYTES_MAX: usize = 512 * 1024;
+/// Enough for a line of stderr and a backtrace.
+const MESSAGE_BYTES_MAX: usize = 8 * 1024;
+
+/// A log line or a trap.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogEntry {
+    /// Consecutive within one run of the node, and higher than the ids of earlier runs.
+    pub id: u64,
+    /// Milliseconds since 1970.
+    pub time_ms: u64,
+    /// `None` if the call had commands of several vnodes.
+    pub partition: Option<u16>,
+    /// Its severity.
+    pub level: Level,
+    /// Whether the host wrote it about a failure of the guest.
+    pub is_trap: bool,
+    /// The text. That of a trap has a further line for each stack frame.
+    pub message: String,
+}
+
+/// Some consecutive entries of a [`GuestLog`].
+#[derive(Debug)]
+pub struct LogPage {
+    /// Oldest first.
+    pub entries: Vec<LogEntry>,
+    /// The id before that of the first entry.
+    pub after: u64,
+    /// How many of the wanted entries had already been dropped.
+    pub missed: u64,
+}
+
+/// A ring buffer of entries.
+#[derive(Debug)]
+pub struct GuestLog(Mutex<Buffer>);
+
+#[derive(Debug)]
+struct Buffer {
+    entries: VecDeque<LogEntry>,
+    bytes: usize,
+    /// The id before the first of this run.
+    origin: u64,
+    last_id: u64,
+}
+
+impl Default for GuestLog {
+    fn default() -> GuestLog {
+        // No guest logs a million lines a second for long, so a restart does not reuse ids.
+        let origin = now_ms().saturating_mul(1000);
+        GuestLog(Mutex::new(Buffer {
+            entries: VecDeque::new(),
+            bytes: 0,
+            origin,
+            last_id: origin,
+        }))
+    }
+}
+
+impl GuestLog {
+    /// Adds a line that the guest has logged or printed.
+    pub fn line(&self, partition: Option<u16>, level: Level, message: &str) {
+        self.push(partition, level, false, message);
+    }
+
+    /// Adds a failure of the guest, with its backtrace.
+    pub fn trap(&self, partition: u16, version: &str, error: &GuestError) {
+        let mut message = format!("version {version} failed: {error}");
+        for frame in error.backtrace().into_iter().flat_map(|all| all.frames()) {
+            message.push_str("\n  at ");
+            message.push_str(frame);
+        }
+        self.push(Some(partition), Level::ERROR, true, &message);
+    }
+
+    fn push(&self, partition: Option<u16>, level: Level, is_trap: bool, message: &str) {
+        let end = message.floor_char_boundary(MESSAGE_BYTES_MAX);
+        let message = message.get(..end).unwrap_or_default().to_owned();
+        let mut buffer = self.lock();
+        buffer.last_id += 1;
+        buffer.bytes += message.len();
+        let id = buffer.last_id;
+        buffer.entries.push_back(LogEntry {
+            id,
+            time_ms: now_ms(),
+            partition,
+            level,
+            is_trap,
+            message,
+        });
+        while (buffer.entries.len() > ENTRIES_MAX || buffer.bytes > MESSAGES_BYTES_MAX)
+            && let Some(oldest) = buffer.entries.pop_front()
+        {
+            buffer.bytes -= oldest.message.len();
+        }
+    }
+
+    /// The first `limit` entries after the one with the id `after`, or else the last `limit`. An
+    /// id from another run of the node means all of this run.
+    pub fn page(&self, after: Option<u64>, limit: usize) -> LogPage {
+        let buffer = self.lock();
+        let dropped_to = buffer.last_id - buffer.entries.len() as u64;
+        let wanted = match after {
+            None => buffer.last_id.saturating_sub(limit as u64).max(dropped_to),
+            Some(id) if (buffer.origin..=buffer.last_id).contains(&id) => id,
+            Some(_) => buffer.origin,
+        };
+        let entries = buffer.entries.iter().skip_while(|one| one.id <= wanted);
+        LogPage {
+            entries: entries.take(limit).cloned().collect(),
+            after: wanted.max(dropped_to),
+            missed: dropped_to.saturating_sub(wanted),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Buffer> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "only shown to operators")]
+fn now_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(log: &GuestLog, numbers: std::ops::Range<usize>) {
+        numbers.for_each(|number| log.line(None, Level::INFO, &number.to_string()));
+    }
+
+    fn messages(page: &LogPage) -> Vec<&str> {
+        page.entries.iter().map(|one| &*one.message).collect()
+    }
+
+    #[test]
+    fn a_reader_continues_where_it_stopped_and_learns_what_it_missed() {
+        let log = GuestLog::default();
+        write(&log, 0..5);
+        let tail = log.page(None, 2);
+        assert_eq!(messages(&tail), ["3", "4"]);
+        assert_eq!(messages(&log.page(Some(tail.after), 1)), ["3"]);
+        write(&log, 5..ENTRIES_MAX + 10);
+        let next = log.page(Some(tail.after + 2), 2);
+        assert_eq!((messages(&next), next.missed), (vec!["10", "11"], 5));
+    }
+
+    #[test]
+    fn an_id_of_another_run_reads_from_the_start() {
+        let log = GuestLog::default();
+        write(&log, 0..2);
+        for id in [0, u64::MAX] {
+            let page = log.page(Some(id), 10);
+            assert_eq!((messages(&page), page.missed), (vec!["0", "1"], 0));
+        }
+    }
+
+    #[test]
+    fn long_messages_are_cut_and_their_total_size_is_bounded() {
+        let log = GuestLog::default();
+        for _ in 0..100 {
+            log.line(None, Level::INFO, &"€".repeat(MESSAGE_BYTES_MAX));
+        }
+        let entries = log.page(None, usize::MAX).entries;
+        assert_eq!(entries.len(), MESSAGES_BYTES_MAX / MESSAGE_BYTES_MAX);
+    }
+}
