@@ -5,9 +5,9 @@ use std::io::{BufRead, BufReader, PipeReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -187,7 +187,8 @@ impl Starter {
         let [resp, http, peer] = addresses_in(&command);
         // The command holds our end of the pipe, which would never close.
         drop(command);
-        let (banner_lines, rest) = read_output(output);
+        let log = Arc::default();
+        let (banner_lines, rest) = read_output(output, Arc::clone(&log));
         Node {
             name: self.name,
             resp,
@@ -198,6 +199,7 @@ impl Starter {
             child,
             banner: String::new(),
             banner_lines: Mutex::new(banner_lines),
+            log,
             rest: Some(rest),
             _folder: folder,
         }
@@ -220,7 +222,10 @@ fn addresses_in(command: &Command) -> [SocketAddr; 3] {
 }
 
 /// Reads what a node prints until it is ready, and goes on reading: a pipe that nobody reads would stop the node once it is full.
-fn read_output(output: PipeReader) -> (Receiver<String>, JoinHandle<String>) {
+fn read_output(
+    output: PipeReader,
+    log: Arc<Mutex<String>>,
+) -> (Receiver<String>, JoinHandle<String>) {
     let (lines, heard) = mpsc::channel();
     let rest = std::thread::spawn(move || {
         let mut output = BufReader::new(output);
@@ -235,9 +240,16 @@ fn read_output(output: PipeReader) -> (Receiver<String>, JoinHandle<String>) {
             }
         }
         drop(lines);
-        let mut rest = String::new();
-        drop(output.read_to_string(&mut rest));
-        rest
+        let mut line = Vec::new();
+        while output
+            .read_until(b'\n', &mut line)
+            .is_ok_and(|read| read > 0)
+        {
+            let mut log = log.lock().expect("no panic");
+            log.push_str(&String::from_utf8_lossy(&line));
+            line.clear();
+        }
+        log.lock().expect("no panic").clone()
     });
     (heard, rest)
 }
@@ -270,6 +282,7 @@ pub struct Node {
     banner_lines: Mutex<Receiver<String>>,
     killed: bool,
     child: Process,
+    log: Arc<Mutex<String>>,
     rest: Option<JoinHandle<String>>,
     _folder: tempfile::TempDir,
 }
@@ -484,6 +497,14 @@ impl Node {
     /// Whether it has ended.
     pub fn has_ended(&mut self) -> bool {
         self.child.0.try_wait().expect("a child").is_some()
+    }
+
+    /// Waits until it has printed `text` at least `times` times after its banner.
+    pub fn await_printed(&self, text: &str, times: usize) {
+        eventually(&format!("{text:?} to be printed {times} times"), || {
+            let log = self.log.lock().expect("no panic");
+            (log.matches(text).count() >= times).then_some(())
+        });
     }
 
     /// Waits until it ended.

@@ -133,6 +133,7 @@ async fn hand_back_one(
             cell.keep_until(Instant::now());
         }
     } else if count > 0 && hint.kept_until.is_some() {
+        hooks::finish_handoff(&handoff.runtime, hint.seat).await;
         drop(hooks::tell_guest(&handoff.runtime, hint.seat, &Hook::Deleted).await);
         handoff
             .runtime

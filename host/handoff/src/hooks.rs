@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use vnode_ring::{NodeName, PartitionId};
 use vnode_runtime::Runtime;
 use vnode_runtime::blocking::run_blocking;
@@ -55,6 +55,34 @@ pub(crate) async fn tell_guests(runtime: &Arc<Runtime>, partition: PartitionId, 
                 .cell(usize::from(service.index), partition);
             drop(tell_guest(runtime, number, hook).await);
         }
+    }
+}
+
+/// Tells a guest of its partition's new owner: at once if its vnode is free, and otherwise in the
+/// background.
+pub(crate) fn finish_handoff_soon(runtime: &Arc<Runtime>, number: usize) {
+    if !runtime.scheduler.cells().finish_handoff(number, BUDGET)
+        && let Ok(tasks) = tokio::runtime::Handle::try_current()
+    {
+        let runtime = Arc::clone(runtime);
+        tasks.spawn(async move { finish_handoff(&runtime, number).await });
+    }
+}
+
+/// Tells a guest of its partition's new owner if that is still due, waiting for its vnode.
+pub(crate) async fn finish_handoff(runtime: &Arc<Runtime>, number: usize) {
+    loop {
+        let here = Arc::clone(runtime);
+        let finished = run_blocking(move || {
+            let finished = here.scheduler.cells().finish_handoff(number, BUDGET);
+            here.scheduler.wake(number);
+            finished
+        });
+        // A draining node takes its vnodes away for good.
+        if finished.await.unwrap_or(true) || runtime.router.is_draining() {
+            return;
+        }
+        drop(timeout(WAIT_MAX, runtime.scheduler.vnode_returned(number)).await);
     }
 }
 

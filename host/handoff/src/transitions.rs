@@ -4,7 +4,6 @@
 //! so a request that is turned away always finds a newer view.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode_cluster::failpoint;
@@ -12,12 +11,9 @@ use vnode_ring::{NodeName, PartitionId, RingSize, View};
 use vnode_runtime::registry;
 use vnode_runtime::replication::transfer::Which;
 
-use crate::HandoffManager;
 use crate::resize::placement;
 use crate::transfers::Phase;
-
-/// Time for a guest to be told that its partition is served elsewhere.
-const TERMINATE_WITHIN: Duration = Duration::from_millis(100);
+use crate::{HandoffManager, hooks};
 
 /// The ring has flipped: whoever has commands for the old partitions finds the cells of the new ones, where they wait.
 pub fn flip(handoff: &HandoffManager, old: RingSize, view: Arc<View>) {
@@ -76,16 +72,13 @@ pub fn give_up(handoff: &HandoffManager, partition: PartitionId, owner: &NodeNam
             continue;
         };
         let elsewhere = cell.disown();
+        cell.set_new_owner(owner);
         if carried {
             cell.keep_until(Instant::now() + handoff.runtime.limits.retention);
         }
         drop(cell);
         handoff.runtime.scheduler.send_all(number, elsewhere);
-        handoff
-            .runtime
-            .scheduler
-            .cells()
-            .rest(number, owner, TERMINATE_WITHIN);
+        hooks::finish_handoff_soon(&handoff.runtime, number);
         handoff.runtime.scheduler.wake(number);
     }
     failpoint("given-up");

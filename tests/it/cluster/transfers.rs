@@ -241,6 +241,9 @@ fn guests_hear_that_their_partition_goes_and_may_refuse_for_now() {
         let bag = insist(&mut client, &format!("UNPACK bag-{n}"));
         assert_eq!(bag, "things".into());
     }
+    // A guest whose vnode is in use when its transfer ends is told later.
+    cluster.node(1).await_printed("handoff finished", 32);
+    cluster.node(1).await_printed("deleted", 1);
     let ended = cluster.take(1).terminate();
     for line in [
         "starting handoff to node2@test",
@@ -289,9 +292,8 @@ fn guests_hear_that_their_partition_stays_after_all() {
         let bag = insist(&mut client, &format!("UNPACK bag-{n}"));
         assert_eq!(bag, "things ".repeat(100).as_str().into());
     }
-    let ended = cluster.take(1).terminate();
     let line = "handoff cancelled: not to node2@test";
-    assert!(ended.printed.contains(line), "{}", ended.printed);
+    cluster.node(1).await_printed(line, 1);
 }
 
 /// Ends the writers, also when the test fails meanwhile.

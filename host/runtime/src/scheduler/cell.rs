@@ -16,7 +16,7 @@ use vnode::guard::{Assignment, GuardState};
 use vnode::request::{Request, Work as Todo};
 use vnode::strong::Status;
 use vnode::{Figures, Vnode};
-use vnode_ring::Role;
+use vnode_ring::{NodeName, Role};
 use vnode_store::Ahead;
 
 use crate::scheduler::blocking_pool::{PageRequest, Work};
@@ -52,6 +52,8 @@ pub struct VnodeCell {
     held: bool,
     /// Its rows were handed over to another owner, which has them all; until then they stay here in case of need.
     kept_until: Option<Instant>,
+    /// The partition's new owner, until the guest has been told of it.
+    unannounced_owner: Option<NodeName>,
     /// Nobody gets the vnode in turn: what it is to hold is not all there yet.
     filling: bool,
     /// The ring has other partitions now: nothing is taken in any more.
@@ -145,6 +147,7 @@ impl VnodeCell {
         self.owned = true;
         self.frozen = false;
         self.kept_until = None;
+        self.unannounced_owner = None;
         self.mailbox.retain(|request| request.work != Todo::Forget);
     }
 
@@ -158,6 +161,16 @@ impl VnodeCell {
         self.shut();
         self.kept_until = None;
         primaries(&mut self.mailbox)
+    }
+
+    /// Records the partition's new owner for [`VnodeTable::finish_handoff`].
+    pub fn set_new_owner(&mut self, owner: &NodeName) {
+        self.unannounced_owner = self.placed.then(|| owner.clone());
+    }
+
+    /// Whether the guest is still to be told of the partition's new owner.
+    fn has_unannounced_owner(&self) -> bool {
+        self.placed && self.unannounced_owner.is_some()
     }
 
     /// No page is served here any more, and no command that only an owner may run.

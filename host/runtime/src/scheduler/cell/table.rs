@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use vnode::{Figures, Vnode};
 use vnode_ring::index::GENERATIONS;
-use vnode_ring::{NodeName, PartitionId, RingSize};
+use vnode_ring::{PartitionId, RingSize};
 use vnode_wasm::Hook;
 
 use crate::scheduler::cell::VnodeCell;
@@ -275,18 +275,30 @@ impl VnodeTable {
         })
     }
 
-    /// Ends the guest of a vnode that is here and not owned any more, after it was told who serves the partition now. The vnode
-    /// stays, and would start it again if there were a command.
-    pub fn rest(&self, number: usize, owner: &NodeName, budget: Duration) {
-        self.with(number, |vnode| {
-            if vnode.service().is_strong() {
+    /// Tells a guest of the [new owner](VnodeCell::set_new_owner) of its partition, once, and stops
+    /// it. A later command would start it again. Returns false if the vnode is in use, in which
+    /// case the caller has to try again.
+    #[must_use = "the guest may not have been told"]
+    pub fn finish_handoff(&self, number: usize, budget: Duration) -> bool {
+        let cell = self.lock(number);
+        let Some(mut cell) = cell.filter(|cell| cell.has_unannounced_owner()) else {
+            return true;
+        };
+        let Some(vnode) = cell.take_away() else {
+            return false;
+        };
+        let owner = cell.unannounced_owner.take();
+        drop(cell);
+        self.lend(number, vnode, |vnode| {
+            let Some(owner) = owner.filter(|_| !vnode.service().is_strong()) else {
                 return;
-            }
+            };
             // It owns nothing now, whatever it says.
             drop(vnode.hear(&Hook::HandoffFinished(owner.to_string()), budget));
             vnode.terminate("another node serves the partition", budget);
             vnode.rest();
         });
+        true
     }
 
     /// Does something with a vnode out of turn, if it is here. Whoever asks has the cell looked at afterwards.
@@ -337,6 +349,24 @@ impl VnodeTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_handoff_stays_unfinished_while_the_vnode_is_in_use_unless_the_partition_returns() {
+        let size = RingSize::new(16).unwrap();
+        let cells = VnodeTable::new(1, size);
+        let number = cells.number(0, size.at(3));
+        let owner = "b@test".parse().unwrap();
+        let finish = || cells.finish_handoff(number, Duration::ZERO);
+        cells.lock(number).unwrap().set_new_owner(&owner);
+        assert!(finish(), "a vacant cell has no guest to tell");
+        // A cell that is placed and empty has its vnode on some thread.
+        cells.lock(number).unwrap().placed = true;
+        cells.lock(number).unwrap().set_new_owner(&owner);
+        assert!(!finish());
+        assert!(!finish(), "a failed attempt keeps the new owner");
+        cells.lock(number).unwrap().own();
+        assert!(finish());
+    }
 
     #[test]
     fn no_two_seats_of_any_two_rings_have_one_number() {
