@@ -21,6 +21,7 @@ mod cluster;
 mod compiled;
 pub mod dice;
 pub mod distortion;
+mod gate;
 pub mod nemesis;
 mod network;
 mod node;
@@ -37,6 +38,7 @@ use std::time::{Duration, Instant};
 
 pub use cluster::{Cluster, agree, up};
 pub use compiled::{bring as bring_compiled, bring_guest};
+pub use gate::Gate;
 pub use network::Network;
 pub use node::{Ended, Node, Starter};
 pub use redis_server::RedisServer;

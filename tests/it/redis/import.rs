@@ -4,13 +4,13 @@ use std::process::{Child, Output, Stdio};
 
 use serde_json::{Value, json};
 use tests::resp::{Client, Reply, encode};
-use tests::{Node, RedisServer, eventually, text};
+use tests::{Gate, Node, RedisServer, eventually, text};
 
 use super::{primary, run, sharded, single};
 use crate::strong::retry;
 
-/// Long enough that a test can act while the list is being copied.
-const LONG: i64 = 60_000;
+/// The items that an import reads from a list at once.
+const PAGE: i64 = 1000;
 
 fn start(node: &Node, url: &str, flags: &[&str]) -> Child {
     let endpoint = format!("http://{}", node.http);
@@ -96,31 +96,55 @@ fn assert_same(source: &RedisServer, node: &Node) {
     }
 }
 
-/// A source with one long list that expires, and an import that has copied a part of it.
-fn begin_long_list(node: &Node) -> Option<(RedisServer, Child)> {
-    let source = RedisServer::start(&[])?;
-    let mut client = source.client();
-    fill(
-        &mut client,
-        "RPUSH",
-        "long",
-        (0..LONG).map(|n| n.to_string()),
-    );
-    assert_eq!(run(&mut client, "EXPIRE long 9999"), "1");
-    let import = start(node, &source.url(), &[]);
-    let mut to = node.client();
-    eventually("the first items", || {
-        (to.run("LLEN long").int() > 0).then_some(())
-    });
-    // It stays there until the test has acted, however busy the machine is.
-    tests::signal("STOP", &import.id().to_string());
-    assert!(to.run("LLEN long").int() < LONG);
-    Some((source, import))
+/// An import of one list with an expiry, which is held after its first page.
+struct Held {
+    source: RedisServer,
+    gate: Gate,
+    import: Child,
 }
 
-fn resume(import: Child, exit_code: i32) -> Value {
-    tests::signal("CONT", &import.id().to_string());
-    summary(&import.wait_with_output().unwrap(), exit_code)
+impl Held {
+    fn begin(node: &Node) -> Option<Held> {
+        let source = RedisServer::start(&[])?;
+        let mut client = source.client();
+        (0..3).for_each(|page| append_page(&mut client, page));
+        assert_eq!(run(&mut client, "EXPIRE long 9999"), "1");
+        let gate = Gate::before("LRANGE", source.address);
+        gate.allow(1);
+        let url = format!("redis://{}", gate.address);
+        let import = start(node, &url, &["--timeout", "180s"]);
+        // The import asks for a page once it has written the previous one.
+        gate.await_held();
+        assert_eq!(retry(node, "LLEN long"), Reply::Int(PAGE));
+        Some(Held {
+            source,
+            gate,
+            import,
+        })
+    }
+
+    /// Sends SIGINT and waits for the import to exit. It handles the signal on another thread at
+    /// some later time, so the list grows by a page for each one that it may read.
+    fn interrupt(&mut self) {
+        tests::signal("INT", &self.import.id().to_string());
+        let mut client = self.source.client();
+        eventually("the import to exit", || {
+            append_page(&mut client, 0);
+            self.gate.allow(1);
+            self.import.try_wait().unwrap()
+        });
+    }
+
+    fn finish(self, exit_code: i32) -> (Value, RedisServer) {
+        self.gate.open();
+        let output = self.import.wait_with_output().unwrap();
+        (summary(&output, exit_code), self.source)
+    }
+}
+
+fn append_page(client: &mut Client, page: i64) {
+    let items = (page * PAGE..(page + 1) * PAGE).map(|n| n.to_string());
+    fill(client, "RPUSH", "long", items);
 }
 
 #[test]
@@ -233,11 +257,12 @@ fn what_is_skipped_is_named_and_only_replace_overwrites() {
 fn a_list_is_copied_exactly_when_its_primary_and_the_connection_die() {
     let mut cluster = single(3);
     let victim = primary(&cluster, "long");
-    let Some((source, import)) = begin_long_list(cluster.node(victim)) else {
+    let Some(held) = Held::begin(cluster.node(victim)) else {
         return;
     };
     cluster.kill(victim);
-    assert_eq!(resume(import, 0)["copied"], 1);
+    let (summary, source) = held.finish(0);
+    assert_eq!(summary["copied"], 1);
     assert_same(&source, cluster.node(victim % 3 + 1));
 }
 
@@ -245,11 +270,12 @@ fn a_list_is_copied_exactly_when_its_primary_and_the_connection_die() {
 fn the_next_import_redoes_the_key_that_a_killed_one_left() {
     let cluster = single(1);
     let node = cluster.node(1);
-    let Some((source, mut first)) = begin_long_list(node) else {
+    let Some(mut first) = Held::begin(node) else {
         return;
     };
-    first.kill().unwrap();
-    first.wait().unwrap();
+    first.import.kill().unwrap();
+    first.import.wait().unwrap();
+    let source = first.source;
     run(&mut node.client(), "SET vnode-import:lease other");
     let refusal = import(node, &source.url(), &[], 5);
     assert!(refusal["detail"].to_string().contains("another import"));
@@ -270,14 +296,14 @@ fn a_key_that_cannot_be_finished_is_removed() {
         ("CONFIG SET requirepass x; CLIENT KILL TYPE normal", 1, None),
         ("interrupt", 1, None),
     ] {
-        let Some((source, import)) = begin_long_list(node) else {
+        let Some(mut held) = Held::begin(node) else {
             return;
         };
         match action {
-            "interrupt" => tests::signal("INT", &import.id().to_string()),
-            _ => drop(run(&mut source.client(), action)),
+            "interrupt" => held.interrupt(),
+            _ => drop(run(&mut held.source.client(), action)),
         }
-        let summary = resume(import, exit_code);
+        let (summary, _) = held.finish(exit_code);
         assert_eq!(summary["finished"], reason.is_some(), "{action}");
         if let Some(reason) = reason {
             assert_eq!(names(&summary["skipped"][reason]), ["long"]);
@@ -289,13 +315,13 @@ fn a_key_that_cannot_be_finished_is_removed() {
 #[test]
 fn a_half_copied_key_is_reported_when_the_target_is_gone() {
     let mut cluster = single(1);
-    let Some((_source, import)) = begin_long_list(cluster.node(1)) else {
+    let Some(mut held) = Held::begin(cluster.node(1)) else {
         return;
     };
     cluster.kill(1);
-    // Otherwise it would retry for a minute.
-    tests::signal("INT", &import.id().to_string());
-    assert_eq!(names(&resume(import, 1)["incomplete"]), ["long"]);
+    // Otherwise it would retry for minutes.
+    held.interrupt();
+    assert_eq!(names(&held.finish(1).0["incomplete"]), ["long"]);
 }
 
 #[test]
