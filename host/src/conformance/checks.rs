@@ -19,6 +19,8 @@ const READ_ONLY: &[u8] = b"declared as one that does not write";
 const MANY: usize = 2500;
 /// Rows of the check with large ones.
 const LARGE: usize = 12;
+/// Most reads that the handoff check compares, over all writes.
+const HANDOFF_READS_MAX: usize = 6000;
 /// Orders of hash maps that are tried. A map of two entries has the same order in half of them.
 const HASH_SEEDS: u64 = 4;
 
@@ -103,19 +105,24 @@ impl<'a> Run<'a> {
         let commands = Commands::new(self.guest.descriptor(), self.guest.limits(), &self.nothing);
         let mut broken: BTreeMap<u16, String> = BTreeMap::new();
         let (mut calls, mut refused, mut largest) = (0, 0, 0);
-        // Once on nothing, once on what writes before each call have left.
-        for steps in [commands.shapes(), commands.pairs()] {
+        // On nothing, on what writes before each call have left, and at the size limits.
+        let scripts: [&mut dyn Iterator<Item = Step>; 3] = [
+            &mut commands.shapes().into_iter(),
+            &mut commands.pairs().into_iter(),
+            &mut commands.huge(),
+        ];
+        for steps in scripts {
             let mut rig = Rig::new(self.guest, Plan::USUAL)?;
-            for step in steps.iter() {
+            for step in steps {
                 if broken.contains_key(&step.command) {
                     continue;
                 }
-                let heard = rig.play(step);
+                let heard = rig.play(&step);
                 calls += 1;
                 refused += usize::from(heard.reply.starts_with(b"-"));
                 largest = largest.max(heard.reply.len());
                 if let Some(trouble) = heard.trouble {
-                    let told = format!("{}: {trouble}", commands.show(step));
+                    let told = format!("{}: {trouble}", commands.show(&step));
                     broken.insert(step.command, told);
                 }
             }
@@ -300,9 +307,11 @@ impl<'a> Run<'a> {
             }
             let (mut rows, mut compared) = (0, 0);
             // By each writing command on its own, since another may take its rows away.
-            for write in commands.writes() {
+            let writes = commands.writes();
+            let every = (writes.len() * reads.len()).div_ceil(HANDOFF_READS_MAX);
+            for (nth, write) in writes.iter().enumerate() {
                 *from = Rig::new(self.guest, Plan::USUAL)?;
-                from.play(&write);
+                from.play(write);
                 let written = from.values()?.len();
                 if written == 0 {
                     continue;
@@ -313,6 +322,9 @@ impl<'a> Run<'a> {
                     ..Plan::USUAL
                 };
                 let mut to = from.handed_over(other)?;
+                // With many commands, each write is followed by another share of the reads.
+                let share = reads.iter().skip(nth % every).step_by(every);
+                let reads: Vec<Step> = share.cloned().collect();
                 let here: Vec<Heard> = reads.iter().map(|step| from.play(step)).collect();
                 let there: Vec<Heard> = reads.iter().map(|step| to.play(step)).collect();
                 same_replies(commands, &reads, &here, &there, ["before", "after"])?;

@@ -9,6 +9,10 @@ use super::rig::number;
 
 /// Most steps of one script. A guest with very many commands has only some of its pairs played.
 const STEPS_MAX: usize = 6000;
+/// Most calls with words of the largest size in one script. Each holds megabytes.
+const HUGE_CALLS_MAX: usize = 24;
+/// Most commands that write each row of [`Commands::rows`].
+const ROW_WRITERS_MAX: usize = 4;
 
 /// One call.
 #[derive(Clone)]
@@ -72,12 +76,18 @@ impl<'a> Commands<'a> {
     }
 
     /// Each command with the fewest words and with more, of every kind, and with the keywords of its syntax.
+    /// Of the calls with huge words, a guest with many commands gets a sample.
     pub(super) fn shapes(&self) -> Vec<Step> {
+        let huge_calls: usize = self.iter().map(|(_, spec)| counts(spec).count()).sum();
+        let every = huge_calls.div_ceil(HUGE_CALLS_MAX).max(1);
+        let mut is_sampled = (0..every).cycle().map(|nth| nth == 0);
         let mut calls = Vec::new();
         for (command, spec) in self.iter() {
             for words in ALL {
                 for count in counts(spec) {
-                    calls.push((command, self.args(spec, count, words)));
+                    if words != Words::Huge || is_sampled.next() == Some(true) {
+                        calls.push((command, self.args(spec, count, words)));
+                    }
                 }
             }
             calls.extend(
@@ -89,25 +99,40 @@ impl<'a> Commands<'a> {
         numbered(calls)
     }
 
+    /// The shortest call of every command with huge words, made one at a time.
+    pub(super) fn huge(&self) -> impl Iterator<Item = Step> {
+        (1..)
+            .zip(self.iter())
+            .filter_map(|(number, (command, spec))| {
+                Some(Step {
+                    command,
+                    args: self.args(spec, counts(spec).next()?, Words::Huge),
+                    number,
+                })
+            })
+    }
+
     /// Every command after every command that writes, on the same key, and then every shape.
     pub(super) fn pairs(&self) -> Vec<Step> {
-        let mut pairs = Vec::new();
+        let (mut firsts, mut seconds) = (Vec::new(), Vec::new());
+        for (command, spec) in self.iter() {
+            let calls = || counts(spec).map(|count| (command, spec, count));
+            firsts.extend(calls().take(usize::from(spec.writes())));
+            seconds.extend(calls().take(2));
+        }
+        let pairs = USUAL.len() * firsts.len() * seconds.len();
+        let every = (2 * pairs).div_ceil(STEPS_MAX).max(1);
+        let mut is_sampled = (0..every).cycle().map(|nth| nth == 0);
+        let mut calls = Vec::new();
         for words in USUAL {
-            for (writer, spec) in self.iter().filter(|(_, spec)| spec.writes()) {
-                let Some(least) = counts(spec).next() else {
-                    continue;
-                };
-                let write = (writer, self.args(spec, least, words));
-                for (command, spec) in self.iter() {
-                    for count in counts(spec).take(2) {
-                        let call = (command, self.args(spec, count, words));
-                        pairs.push([write.clone(), call]);
+            for first in &firsts {
+                for second in seconds.iter().filter(|_| is_sampled.next() == Some(true)) {
+                    for &(command, spec, count) in [first, second] {
+                        calls.push((command, self.args(spec, count, words)));
                     }
                 }
             }
         }
-        let every = (2 * pairs.len()).div_ceil(STEPS_MAX).max(1);
-        let mut calls: Vec<_> = pairs.into_iter().step_by(every).flatten().collect();
         calls.extend(
             self.shapes()
                 .into_iter()
@@ -157,8 +182,9 @@ impl<'a> Commands<'a> {
     }
 
     /// Writes of `count` rows with values of `bytes`, by each command that takes a key and a value.
+    /// If there are many such commands, they share the rows.
     pub(super) fn rows(&self, count: usize, bytes: usize) -> Vec<Step> {
-        let mut calls = Vec::new();
+        let mut writers = Vec::new();
         for (command, spec) in self
             .iter()
             .filter(|(_, spec)| spec.kind == CommandKind::Write)
@@ -167,10 +193,14 @@ impl<'a> Commands<'a> {
                 continue;
             };
             let keys: Vec<usize> = spec.key_positions(least).collect();
-            if keys.len() != 1 || least < 3 {
-                continue;
+            if keys.len() == 1 && least >= 3 {
+                writers.push((command, least, keys));
             }
-            for nth in 0..count {
+        }
+        let every = writers.len().div_ceil(ROW_WRITERS_MAX);
+        let mut calls = Vec::new();
+        for (writer, (command, least, keys)) in writers.into_iter().enumerate() {
+            for nth in (writer % every..count).step_by(every) {
                 let word = |position| {
                     if keys.contains(&position) {
                         format!("row:{nth}").into_bytes()

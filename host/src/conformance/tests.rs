@@ -32,10 +32,6 @@ fn guests_that_are_built_in_keep_the_contract_and_each_part_is_checked_on_one() 
     for (name, _) in BUILT_IN {
         let guest = load(name);
         assert_eq!(warnings(&guest), [""; 0], "{name}");
-        // The checks take over ten minutes for its 188 commands. It is compared with Redis instead.
-        if *name == "redis" {
-            continue;
-        }
         let findings = check(&guest);
         assert_eq!(findings.len(), 10, "{name}");
         for finding in findings {
