@@ -5,12 +5,16 @@
 
 use std::sync::Arc;
 
+use bincode::error::DecodeError;
 use bincode::{Decode, Encode};
 
 use super::Position;
 
 /// Far above any message; a length in damaged bytes must not allocate more.
 const BYTES_MAX: usize = 1 << 30;
+/// The same for a message of up to [`SHORT_BYTES`]. bincode's limit has to be a constant.
+const SHORT_BYTES_MAX: usize = 16 << 20;
+const SHORT_BYTES: usize = 64 << 10;
 
 /// A message as it is sent.
 #[must_use]
@@ -21,9 +25,16 @@ pub fn encode(message: &impl Encode) -> Vec<u8> {
 /// The inverse of [`encode`].
 #[must_use]
 pub fn decode<T: Decode<()>>(bytes: &[u8]) -> Option<T> {
-    let config = bincode::config::standard().with_limit::<BYTES_MAX>();
-    let (message, read) = bincode::decode_from_slice(bytes, config).ok()?;
+    let (message, read) = decode_prefix(bytes).ok()?;
     (read == bytes.len()).then_some(message)
+}
+
+fn decode_prefix<T: Decode<()>>(bytes: &[u8]) -> Result<(T, usize), DecodeError> {
+    let config = bincode::config::standard();
+    match bytes.len() <= SHORT_BYTES {
+        true => bincode::decode_from_slice(bytes, config.with_limit::<SHORT_BYTES_MAX>()),
+        false => bincode::decode_from_slice(bytes, config.with_limit::<BYTES_MAX>()),
+    }
 }
 
 /// The rows that one commit changed.
@@ -113,4 +124,28 @@ pub enum Answer {
     Again,
     /// The rows are installed.
     Installed,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_message_that_claims_a_huge_length_is_refused_before_allocation() {
+        let claim = encode(&(150_u64 << 20));
+        let read = decode_prefix::<Vec<u8>>(&claim);
+        assert!(matches!(read, Err(DecodeError::LimitExceeded)));
+    }
+
+    #[test]
+    fn the_densest_messages_on_both_sides_of_the_limit_are_read() {
+        let empty = Span {
+            from: Vec::new(),
+            until: None,
+        };
+        for count in [SHORT_BYTES / 2 - 2, SHORT_BYTES] {
+            let spans = vec![empty.clone(); count];
+            assert_eq!(decode(&encode(&spans)), Some(spans));
+        }
+    }
 }
