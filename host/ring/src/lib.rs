@@ -24,6 +24,8 @@
 pub mod claim;
 pub mod coverage;
 pub mod etf;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 pub mod hash;
 pub mod index;
 pub mod map;

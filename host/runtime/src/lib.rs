@@ -16,6 +16,8 @@ pub mod client;
 pub mod clock;
 mod compat;
 pub mod expiry;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 pub mod keyspace;
 mod limits;
 pub mod observe;

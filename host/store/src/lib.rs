@@ -48,6 +48,8 @@ pub use engine::{DiskSettings, Durability, Durable, Engine, Health};
 pub use error::StoreError;
 pub use histogram::Histogram;
 pub use prefetch::prefetch;
+#[cfg(any(test, feature = "fuzz"))]
+pub use recovery::fuzz;
 #[cfg(feature = "sim")]
 pub use simulated::Simulated;
 

@@ -3,6 +3,9 @@
 //! A crash leaves a torn tail: the last records are cut or were never written. That is cut off. Anything else that cannot be
 //! read was safe once and is damage, and then nothing is opened, since going on without it would lose writes silently.
 
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
+
 use std::fs::{self, OpenOptions};
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
@@ -15,6 +18,9 @@ use super::catalog::Place;
 use super::error::io_error;
 use super::journal::{Head, MARK, NOWHERE, SEGMENT_HEAD, segment_head};
 use super::sealed::sync_directory;
+
+/// No store gets this far, and the commits after it can still be counted.
+const FIRST_COMMIT_MAX: u64 = u64::MAX / 2;
 
 /// What the journal was found to be.
 #[derive(Debug, Default)]
@@ -116,6 +122,9 @@ impl Segment<'_> {
                 "its first 40 bytes are not those of this segment",
             )
         })?;
+        if !(1..=FIRST_COMMIT_MAX).contains(&first) {
+            return Err(self.out_of_order(0, first));
+        }
         if self.expected.is_some_and(|expected| expected != first) {
             return Err(damaged(
                 self.path,
@@ -131,7 +140,7 @@ impl Segment<'_> {
                 return Ok((next - 1, at));
             };
             if head.place == NOWHERE {
-                if head.commit + 1 != next {
+                if head.commit != next - 1 {
                     return Err(self.out_of_order(at, head.commit));
                 }
             } else {
@@ -248,5 +257,32 @@ fn damaged(path: &Path, what: impl Into<String>) -> StoreError {
     StoreError::Corrupt {
         path: path.to_path_buf(),
         what: what.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sealed::checksum;
+
+    #[test]
+    fn commit_numbers_that_would_overflow_are_damage() {
+        let marker = Head {
+            len: 0,
+            commit: u64::MAX,
+            durable: 0,
+            place: NOWHERE,
+        };
+        let marker = marker.encode(7, checksum(7, &[]));
+        for (first, records) in [(0, &[][..]), (u64::MAX, &[]), (1, &marker)] {
+            let mut segment = Segment {
+                path: Path::new("segment"),
+                bytes: &[&segment_head(1, first, 7), records].concat(),
+                last: true,
+                expected: None,
+            };
+            let read = segment.read(1, &mut |_, _, _| Ok(()));
+            assert!(matches!(read, Err(StoreError::Corrupt { .. })), "{first}");
+        }
     }
 }

@@ -11,6 +11,8 @@ mod compat;
 pub mod component_store;
 mod declared;
 mod engine;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 mod guest;
 mod guest_log;
 mod imports;

@@ -1,0 +1,34 @@
+//! What the fuzz programs share: a limit on memory, and the seeding of the corpus.
+
+use std::alloc::System;
+use std::path::Path;
+
+pub use libfuzzer_sys::fuzz_target;
+
+/// A decoder that trusts a length in its input fails to allocate, which libFuzzer reports as a
+/// crash. Its own `-malloc_limit_mb` needs a sanitizer, and stable Rust has none.
+#[global_allocator]
+static ALLOCATOR: cap::Cap<System> = cap::Cap::new(System, 128 << 20);
+
+/// Writes the seeds to the directory that FUZZ_CORPUS names, before libFuzzer reads it.
+pub fn write_seeds(seeds: &[Vec<u8>]) {
+    let Some(corpus) = std::env::var_os("FUZZ_CORPUS") else {
+        return;
+    };
+    for (number, seed) in seeds.iter().enumerate() {
+        let path = Path::new(&corpus).join(format!("seed-{number}"));
+        std::fs::write(path, seed).expect("the corpus is writable");
+    }
+}
+
+/// Makes a fuzz program of a module with `check(&[u8])` and `seeds()`.
+#[macro_export]
+macro_rules! target {
+    ($module:path) => {
+        use $module as target;
+        $crate::fuzz_target!(
+            init: $crate::write_seeds(&target::seeds()),
+            |input: &[u8]| target::check(input)
+        );
+    };
+}
