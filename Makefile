@@ -25,7 +25,7 @@ SOURCES = Cargo.toml Cargo.lock $(shell find host guest-sdk guests wit -type f \
   -not -path '*/node_modules/*' -not -path '*/target/*' -not -path '*/.*' -not -name '*.pyc')
 
 .PHONY: run build guests host faults test lint check-pure unit simulate conformance-guests
-.PHONY: sdks integration docs nodes tools quick release-check upgrade-test soak libraries
+.PHONY: sdks integration docs nodes tools quick release-check upgrade-test soak libraries fuzz
 .PHONY: bench pgo dist dist-check install-check clean
 
 run: build
@@ -60,10 +60,11 @@ lint: guests tools
 	@echo "== format and lints"
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path tests/guests/Cargo.toml --all --check
+	@rustfmt --edition 2024 --check tests/fuzz/*.rs tests/fuzz/targets/*.rs
 	@$(CARGO) clippy $(TESTED) --all-targets --features nodes -- -D warnings
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) -- -D warnings
 	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
-	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,deploy.sh languages.sh ranges.sh strong.sh timers.sh valkey.sh))
+	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,deploy.sh languages.sh ranges.sh strong.sh timers.sh valkey.sh))
 
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets
@@ -129,6 +130,10 @@ soak: nodes conformance-guests tools
 	@SIM_SEEDS=$${STRONG_SEEDS:-1000} $(CARGO) test $(NODES) --features sim --test sim -- strong::whatever
 	@NEMESIS_SECONDS=$${NEMESIS_SECONDS:-60} $(PROCESS_TESTS) -- nemesis::
 	@NEMESIS_SECONDS=$${NEMESIS_SECONDS:-600} $(PROCESS_TESTS) -- --ignored
+
+# Runs each fuzz target, or those in TARGETS, for FUZZ_SECONDS (default 600).
+fuzz:
+	@tests/fuzz/run.sh $(TARGETS)
 
 # `sync` flushes the compilers' output first, which would otherwise stall the nodes' writes.
 integration: nodes conformance-guests tools
