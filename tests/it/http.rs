@@ -427,7 +427,8 @@ fn metrics_are_prometheus_text_and_count_what_happened() {
         .get("/metrics")
         .1
         .lines()
-        .filter(|line| line.contains("_bucket{") && line.contains(r#"service="kv",command="SET""#))
+        .filter(|line| line.starts_with("vnode_command_duration_seconds_bucket{"))
+        .filter(|line| line.contains(r#"service="kv",command="SET""#))
         .map(|line| line.rsplit_once(' ').unwrap().1.parse::<f64>().unwrap())
         .collect();
     assert!(

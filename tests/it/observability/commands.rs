@@ -95,11 +95,8 @@ fn the_hottest_keys_of_one_node_are_listed_by_another() {
         let name = |one: &serde_json::Value| format!("{} {}", one["service"], one["key"]);
         let names: Vec<_> = items(&body["keys"]).iter().map(name).collect();
         assert!(!names.iter().any(|name| name.contains("cold")), "{body}");
-        (names == [r#""kv" "hot""#, r#""counter" "warm""#]).then_some(())
+        let table = cluster.node(2).must(&["hot-keys"]);
+        let is_shown = table.contains("PER SECOND") && table.contains("warm");
+        (is_shown && names == [r#""kv" "hot""#, r#""counter" "warm""#]).then_some(())
     });
-    let table = cluster.node(2).must(&["hot-keys", "--format", "text"]);
-    assert!(
-        table.contains("PER SECOND") && table.contains("hot"),
-        "{table}"
-    );
 }

@@ -8,6 +8,7 @@ use serde_json::Value;
 use tests::{Cluster, Node, Starter, arg, command, eventually, guest, text};
 
 use super::{SMALL, items, total};
+use crate::strong::retry;
 
 const LOGS: &str = "/v1/services/hostile/logs";
 
@@ -42,32 +43,40 @@ fn following_shows_each_line_of_every_node_once_also_after_a_restart() {
             .unwrap(),
     );
 
-    for round in 1..=2 {
-        let mut client = cluster.node(1).client();
+    // What node2 has logged before its restart.
+    let mut lost = Vec::new();
+    for restarts in [true, false] {
         for key in 0..20 {
-            let reply = client.run(&format!("HOSTILE.PRINT {key}"));
-            assert!(!matches!(reply, tests::resp::Reply::Error(_)), "{reply:?}");
+            retry(cluster.node(1), &format!("HOSTILE.PRINT {key}"));
         }
-        let lines = eventually("three lines of each command", || {
-            let text = std::fs::read_to_string(&output).unwrap();
-            (text.matches('\n').count() >= round * 60).then_some(text)
+        let mut body = eventually("both nodes to answer", || {
+            let body = cluster.node(1).json(&format!("{LOGS}?limit=1000"));
+            items(&body["silent"]).is_empty().then_some(body)
         });
-        let entries = lines
+        let mut logged = std::mem::take(body["entries"].as_array_mut().unwrap());
+        let nodes = logged.iter().map(|one| one["node"].as_str().unwrap());
+        assert_eq!(nodes.collect::<BTreeSet<_>>().len(), 2, "{logged:?}");
+        logged.append(&mut lost);
+        let lines = eventually("the follower to catch up", || {
+            let text = std::fs::read_to_string(&output).unwrap();
+            (text.matches('\n').count() >= logged.len()).then_some(text)
+        });
+        let followed = lines
             .lines()
             .map(|line| serde_json::from_str(line).unwrap());
-        let entries: Vec<Value> = entries.collect();
-        for (message, level) in [("first", "info"), ("second", "info"), ("third", "warn")] {
-            let is_it = |one: &&Value| one["message"] == message && one["level"] == level;
-            assert_eq!(entries.iter().filter(is_it).count(), round * 20, "{lines}");
-        }
-        let nodes = entries.iter().map(|one| one["node"].as_str().unwrap());
-        assert_eq!(nodes.collect::<BTreeSet<_>>().len(), 2, "{lines}");
+        let mut followed: Vec<Value> = followed.collect();
+        followed.sort_by_key(Value::to_string);
+        logged.sort_by_key(Value::to_string);
+        assert_eq!(followed, logged);
 
-        cluster.stop(2);
-        if round == 1 {
+        if restarts {
+            logged.retain(|one| one["node"] == "node2@test");
+            lost = logged;
+            cluster.stop(2);
             let partial = cluster.node(1).must(&["logs", "hostile"]);
-            assert!(partial.contains("node2@test does not answer"), "{partial}");
-            assert!(partial.contains("INFO  first"), "{partial}");
+            for words in ["node2@test does not answer", "INFO  first", "WARN  third"] {
+                assert!(partial.contains(words), "{partial}");
+            }
             cluster.restart(2);
             cluster.agree();
             cluster.node(1).must(&["cluster", "wait"]);
@@ -106,8 +115,8 @@ fn a_flood_is_bounded_and_a_reader_learns_what_it_missed() {
     }
     let body = node.json(&format!("{LOGS}?limit=1000&after={start}"));
     let kept = items(&body["entries"]).len() as u64;
-    // Each command gets 64 lines of 4 KiB, and one about the rest.
-    assert_eq!(kept + body["missed"].as_u64().unwrap(), 4 * 65);
+    // Each command logs 64 lines of 4 KiB and one about the rest, and more if it has to run again.
+    assert!(kept + body["missed"].as_u64().unwrap() >= 4 * 65);
     assert!((100..140).contains(&kept), "{kept}");
 
     assert_eq!(node.get(&format!("{LOGS}?after=x")).0, 400);

@@ -24,7 +24,7 @@ fn a_node_that_is_down_shows_in_peers_fallbacks_hints_and_quorums() {
     let owned = |node| total(node, "vnode_ring_partitions", "primary");
     assert_eq!(cluster.nodes().map(owned).sum::<f64>(), 8.0);
 
-    cluster.stop(3);
+    cluster.kill(3);
     for node in cluster.alive() {
         await_value(node, peer, 0.0);
         await_value(node, "vnode_ring_ready", 0.0);

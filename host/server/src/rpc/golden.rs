@@ -11,7 +11,7 @@ use vnode_handoff::{partition_sizes, status};
 use vnode_ring::rollout::gate::Sample;
 use vnode_ring::rollout::shadow::Compared;
 use vnode_rollout::driver;
-use vnode_runtime::peer::rpc::{Rpc, from_bytes, to_bytes};
+use vnode_runtime::peer::rpc::{Rpc, from_bytes, observe, to_bytes};
 use vnode_runtime::router::remote_coverage;
 
 use self::vectors::Vectors;
@@ -39,4 +39,6 @@ fn responses() {
     check::<Vec<status::TransferStatus>>("transfers");
     check::<Vec<vnodes::VnodeStatus>>("vnodes");
     check::<vnode_runtime::keyspace::Answer>("key-counts");
+    check::<Vec<observe::KeyRate>>("hot-keys");
+    check::<observe::LogLines>("log-lines");
 }
