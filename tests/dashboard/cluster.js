@@ -132,6 +132,8 @@ await scenario(async (page) => {
   const policy = response.headers()['content-security-policy'];
   assert.match(policy, /default-src 'none'.*require-trusted-types-for 'script'/);
   assert.doesNotMatch(policy, /unsafe/);
+  // Empty partitions would move even while transfers are paused.
+  for (let key = 0; key < 32; key++) await command('kv', 'SET', `row${key}`, 'v');
   await limitsAndPauses(page);
   await plansAndCommits(page);
   await watchesTransfers(page);

@@ -46,20 +46,22 @@ async function seesAsText(scope, text) {
 async function deploys(page) {
   await open(page, 'Guests');
   await click(page, 'Deploy a service…');
-  await page.getByLabel('Component').setInputFiles(file(Buffer.from('not a component')));
+  await page
+    .getByLabel('Component', { exact: true })
+    .setInputFiles(file(Buffer.from('not a component')));
   await click(page, 'Deploy');
   await page.locator('dialog .notice.bad').waitFor();
-  await page.getByLabel('Component').setInputFiles(file(guestWithMarkup()));
+  await page.getByLabel('Component', { exact: true }).setInputFiles(file(guestWithMarkup()));
   await click(page, 'Deploy');
   await page.waitForURL(/service=hostile/);
 
   await click(page, 'Deploy a service…');
-  await page.getByLabel('Component').setInputFiles(file(guest('clerk')));
+  await page.getByLabel('Component', { exact: true }).setInputFiles(file(guest('clerk')));
   await page.getByLabel('Name').fill('bank');
   await page.getByLabel('Configuration').fill('currency=a&b');
   await click(page, 'Deploy');
   await page.waitForURL(/service=bank/);
-  await sees(page, /in 16 vnodes/);
+  await sees(card(page, 'On each node'), '16 × 1.0.0');
   assert.deepEqual((await api('/v1/services/bank')).config, { currency: 'a&b' });
 }
 
@@ -93,6 +95,7 @@ async function keepsTextAsText(page) {
   await seesAsText(card(page, 'Log'), '<i id=pwn>hi');
   await page.locator('.trap summary').first().click();
   await seesAsText(page.locator('main'), MARKUP);
+  await sees(card(page, 'Memory per vnode'), /iB in 16 vnodes/);
   await checkLayout(page, 'traps');
 
   await page.goto(`${origin}/#/ring?key=${encodeURIComponent(MARKUP)}`);
@@ -103,7 +106,7 @@ async function keepsTextAsText(page) {
 
 async function startRollout(page, name) {
   await click(page, 'Roll out a version…');
-  await page.getByLabel('Component').setInputFiles(file(guest(name)));
+  await page.getByLabel('Component', { exact: true }).setInputFiles(file(guest(name)));
   await page.getByLabel('Soak').fill('3600');
   await page.getByLabel('All at once').check();
   assert(await page.getByRole('button', { name: 'Start rollout' }).isDisabled());
