@@ -9,6 +9,7 @@ pub mod args;
 #[doc(hidden)]
 pub mod batch;
 mod bytes;
+pub mod caller;
 mod command;
 pub mod config;
 mod convert;
@@ -54,7 +55,7 @@ pub mod prelude {
     pub use crate::store::Projection;
     pub use crate::{
         Bytes, Command, CommandSpec, Consistency, Error, Identity, Lifecycle, Merge, Migrate, Page,
-        Reply, Result, Vnode, config, effects, log, store,
+        Reply, Result, Vnode, caller, config, effects, log, store,
     };
 }
 

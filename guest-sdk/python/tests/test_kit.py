@@ -152,3 +152,9 @@ def test_publications_settings_and_log_lines_are_visible(node: TestNode) -> None
 def test_the_store_is_closed_outside_a_command() -> None:
     with pytest.raises(RuntimeError, match="only while a command runs"):
         store.get("k")
+
+
+def test_the_caller_is_the_user_who_sent_the_command(node):
+    assert node.call("RUN k", "caller()") is None
+    node.caller = "ada"
+    assert node.call("RUN k", "caller()") == b"ada"

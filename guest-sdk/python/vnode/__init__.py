@@ -12,7 +12,7 @@ Keep state in the store. One interpreter serves many vnodes, and may restart bet
 """
 
 from . import config, effects, log, store
-from ._runtime import now_ms
+from ._runtime import caller, now_ms
 from ._service import Service
 from ._values import OK, Error, Key, Reply, Status
 
@@ -23,6 +23,7 @@ __all__ = [
     "Reply",
     "Service",
     "Status",
+    "caller",
     "config",
     "effects",
     "log",

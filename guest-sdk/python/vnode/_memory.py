@@ -49,6 +49,7 @@ class MemoryTransaction:
     ) -> None:
         self.now_ms = now_ms
         self.seed = 0
+        self.user: str | None = None
         self.state = replace(state, rows=dict(state.rows), timers=dict(state.timers))
         self.tag = _only_tag(command, args)
         self.changed = False
@@ -128,6 +129,9 @@ class MemoryTransaction:
         if not self._command.waits:
             raise Error(f"{self._command.name} must be declared with waits=True")
         self.wait_ms = timeout_ms
+
+    def caller(self) -> str | None:
+        return self.user
 
     def _row(self, key: bytes) -> tuple[bytes | None, int | None]:
         self._check_tag(key)

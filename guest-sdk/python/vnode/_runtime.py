@@ -68,6 +68,7 @@ class Extended(Protocol):
     def call_http(self, request: HttpRequest, on_response: Call | None) -> None: ...
     def publish(self, channel: bytes, message: bytes) -> None: ...
     def wait(self, timeout_ms: int) -> None: ...
+    def caller(self) -> str | None: ...
 
 
 def _outside(*_: object) -> NoReturn:
@@ -92,6 +93,11 @@ def now_ms() -> int:
     if transaction is IDLE:
         _outside()
     return transaction.now_ms
+
+
+def caller() -> str | None:
+    """The user who sent the running command. None without users, and for timers and messages."""
+    return transaction.extended().caller()
 
 
 def command_name(function: Callable[..., object]) -> str:

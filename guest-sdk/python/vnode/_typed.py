@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import ParamSpec, TypeVar
 
 from componentize_py_types import Err
-from wit_world.imports import config, effects, expiry, log, ranges, store, types
+from wit_world.imports import caller, config, effects, expiry, log, ranges, store, types
 
 from . import _runtime
 from ._command import Command
@@ -111,6 +111,10 @@ class _Transaction:
 
     def wait(self, timeout_ms: int) -> None:
         _host(effects.wait, timeout_ms)
+
+    def caller(self) -> str | None:
+        user: str | None = caller.name()
+        return user
 
 
 def _range(bounds: Bounds) -> ranges.Range:

@@ -43,7 +43,7 @@ class HttpCall(HttpRequest):
 class Pending:
     """A client's command, which may be waiting."""
 
-    def __init__(self, service: Service, call: Call, sent_ms: int) -> None:
+    def __init__(self, service: Service, call: Call, sent_ms: int, user: str | None) -> None:
         self.done = False
         self._service, self._call, self._sent_ms = service, call, sent_ms
         self._outcome: Any = None
@@ -69,6 +69,8 @@ class TestNode:
     ) -> None:
         self.now_ms = _START_MS
         self.config = dict(config or {})
+        self.caller: str | None = None
+        """The user who sends the commands of `call` and `start`."""
         self.published: list[tuple[bytes, bytes]] = []
         """Each channel and message so far."""
         self.http_calls: list[HttpCall] = []
@@ -93,7 +95,7 @@ class TestNode:
         name, *words = shlex.split(line)
         service, _, name = name.rpartition(".")
         target = self._service(service.lower()) if service else self._first
-        pending = Pending(target, Call(name, *words, *args), self.now_ms)
+        pending = Pending(target, Call(name, *words, *args), self.now_ms, self.caller)
         self._attempt(pending)
         self.advance(0)
         return pending
@@ -162,7 +164,7 @@ class TestNode:
         try:
             command = find_command(service, pending._call.name)
             for args in _split(command, pending._call.args):
-                transaction, reply = self._run(service, command, args)
+                transaction, reply = self._run(service, command, args, pending._user)
                 wait_ms = transaction.wait_ms
                 if wait_ms == 0 or (wait_ms and self.now_ms < pending._sent_ms + wait_ms):
                     pending._tag = transaction.tag
@@ -177,10 +179,11 @@ class TestNode:
         pending.done = True
 
     def _run(
-        self, service: Service, command: Command, args: list[bytes]
+        self, service: Service, command: Command, args: list[bytes], user: str | None = None
     ) -> tuple[MemoryTransaction, Any]:
         state = self._states[service.name]
         transaction = MemoryTransaction(service, command, args, state, self.now_ms)
+        transaction.user = user
         transaction.seed = self._runs = self._runs + 1
         outside = _runtime.transaction, _runtime.read_config, _runtime.write_log
         _runtime.transaction, _runtime.read_config = transaction, self.config.get

@@ -5,6 +5,7 @@ use std::mem;
 use std::time::Duration;
 
 use super::TestVnode;
+use crate::caller::source::without_caller;
 use crate::effects::{Call, Effect, Http};
 use crate::memory::hash;
 use crate::{Error, Reply, Result, Vnode};
@@ -120,7 +121,7 @@ impl<T: Vnode> TestVnode<T> {
             };
             self.later.tasks.insert(id.clone(), next);
         }
-        let Err(error) = self.call(&*words(&task.call)) else {
+        let Err(error) = without_caller(|| self.call(&*words(&task.call))) else {
             return;
         };
         task.due_ms = now_ms + (BACKOFF_FIRST_MS << task.failures).min(BACKOFF_MAX_MS);

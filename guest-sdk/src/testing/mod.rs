@@ -46,6 +46,7 @@ use crate::{Consistency, Error, Identity, Page, Reply, Result, Vnode, check};
 
 pub use words::Words;
 
+pub use crate::caller::source::set_caller;
 pub use crate::config::source::set_config;
 
 /// Which way commands reach the vnode. The answers must not differ.

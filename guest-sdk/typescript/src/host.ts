@@ -54,6 +54,7 @@ export interface Host extends Transaction {
   callHttp(request: HttpRequest, onResponse: Invocation | undefined): void;
   publish(channel: Binary, message: Binary): void;
   wait(timeout: number): void;
+  caller(): string | undefined;
 }
 
 /** Stands in while no command runs. */

@@ -1,6 +1,7 @@
 /// <reference types="node" />
 
 export * as arg from './arg.ts';
+export { caller } from './caller.ts';
 export { read, write, type Command, type Options } from './command.ts';
 export * as config from './config.ts';
 export * as effects from './effects.ts';

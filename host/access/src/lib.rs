@@ -1,1 +1,122 @@
-//! Access control: credentials, logins and permissions.
+//! Access control on one node: turns credentials into a [`Caller`], whom every listener then asks.
+//!
+//! The users and the permission rules are [`vnode_ring::access`]. This crate adds what is not pure:
+//! hashing and drawing secrets (`secret`), limiting failed logins (`throttle`), the dashboard's
+//! sessions (`sessions`), and telling open connections that the users have changed.
+
+mod caller;
+mod credentials;
+mod login;
+pub mod secret;
+mod sessions;
+mod throttle;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tokio::sync::watch;
+use vnode_ring::access::Users;
+pub use vnode_ring::access::{Resource, Role};
+
+pub use self::caller::{Caller, Forbidden};
+pub use self::credentials::Credentials;
+pub use self::login::LoginError;
+use self::login::Logins;
+pub use self::sessions::Sessions;
+
+/// The target of the log lines that record who did what.
+pub const AUDIT: &str = "audit";
+
+/// The users as this node knows them, and its logins.
+pub struct AccessControl {
+    users: watch::Sender<Users>,
+    version: AtomicU64,
+    logins: Logins,
+    /// The logins of the dashboard.
+    pub sessions: Sessions,
+    /// For the metrics.
+    pub counts: Counts,
+}
+
+/// Totals since the node started.
+#[derive(Default)]
+pub struct Counts {
+    /// Credentials that were right.
+    pub accepted: AtomicU64,
+    /// Credentials that were wrong.
+    pub failed: AtomicU64,
+    /// Credentials that were not checked, after too many failures.
+    pub throttled: AtomicU64,
+    /// Requests that a user's grant did not allow.
+    pub denied: AtomicU64,
+}
+
+impl AccessControl {
+    /// Starts with these users.
+    pub fn new(users: Users) -> AccessControl {
+        AccessControl {
+            users: watch::Sender::new(users),
+            version: AtomicU64::new(0),
+            logins: Logins::default(),
+            sessions: Sessions::default(),
+            counts: Counts::default(),
+        }
+    }
+
+    /// Takes the users of a new cluster map. Returns whether they have changed.
+    pub fn follow(&self, users: &Users) -> bool {
+        if *self.users.borrow() == *users {
+            return false;
+        }
+        self.users.send_replace(users.clone());
+        self.version.fetch_add(1, Ordering::Release);
+        true
+    }
+
+    /// Grows after each change to the users. It is cheap enough to read for every command.
+    #[inline]
+    pub fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    /// The users now.
+    pub fn users(&self) -> Users {
+        self.users.borrow().clone()
+    }
+
+    /// Whether clients must log in.
+    pub fn is_on(&self) -> bool {
+        !self.users.borrow().is_empty()
+    }
+
+    /// Subscribes to the users.
+    pub fn watch(&self) -> watch::Receiver<Users> {
+        self.users.subscribe()
+    }
+
+    /// Returns once a caller's login has ended. `None` is a client of a cluster without users.
+    pub async fn revoked(&self, caller: Option<&Caller>) {
+        let is_revoked = |users: &Users| match caller {
+            Some(caller) => !caller.is_current(users),
+            None => !users.is_empty(),
+        };
+        // `self` holds the sender, so this cannot fail.
+        drop(self.watch().wait_for(is_revoked).await);
+    }
+
+    /// Checks that a caller may act as `role` on a resource.
+    ///
+    /// # Errors
+    /// Says what the caller lacks.
+    #[inline]
+    pub fn authorize(
+        &self,
+        caller: &Caller,
+        role: Role,
+        resource: Resource<'_>,
+    ) -> Result<(), Forbidden> {
+        caller.grant().allows(role, resource).map_err(|denied| {
+            self.counts.denied.fetch_add(1, Ordering::Relaxed);
+            Forbidden::new(caller, denied)
+        })
+    }
+}

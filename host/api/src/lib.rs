@@ -24,3 +24,4 @@ pub mod service;
 pub mod shadow;
 pub mod tasks;
 pub mod transfers;
+pub mod users;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use vnode_ring::{ClusterMap, MapError, NodeName};
 
 use super::features::Report;
-use super::join::{Introduction, Replacement};
+use super::join::{Introduction, JoinCredentials, Replacement};
 use super::raft::Proposal;
 use super::raft::encoding::{EncodingError, decode, encode};
 use super::raft::era::Era;
@@ -31,6 +31,8 @@ pub(crate) enum Ask {
     Introduce(Introduction),
     /// To let the caller, which has lost its data directory, replace the member of its name.
     Replace(Replacement),
+    /// An encoded request to join a cluster that has users.
+    WithCredentials(JoinCredentials, Vec<u8>),
 }
 
 /// An answer.
@@ -56,6 +58,8 @@ pub(crate) enum Answer {
     Introduced(Introduction),
     /// A replacement is held up by something that resolves without an operator, and why.
     NotYet(String),
+    /// The credentials do not admit the node, and why.
+    Denied(String),
 }
 
 /// A cluster, for nodes outside of it.

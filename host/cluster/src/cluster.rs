@@ -20,6 +20,7 @@ use vnode_ring::{
 };
 
 use self::proposing::{JOIN_BYTES_MAX, too_long};
+use crate::join::{JoinCredentials, NotAdmitted};
 use crate::ask::{Answer, Ask};
 use crate::events::Feed;
 use crate::features::FeatureStore;
@@ -109,6 +110,12 @@ pub trait Vnodes: Send + Sync + 'static {
     fn suspend_for_join(&self) -> impl Future<Output = impl Send> + Send {
         async {}
     }
+
+    /// Checks that credentials are an admin's, so that `node` may join.
+    fn admit(&self, _node: &NodeName, _credentials: JoinCredentials) -> impl Future<Output = Result<(), NotAdmitted>> + Send {
+        async { Err(NotAdmitted::Denied("this node cannot check them".into())) }
+    }
+
     /// Answers what another node asks of the vnodes here.
     fn answer(&self, request: Vec<u8>) -> impl Future<Output = Vec<u8>> + Send;
 }
@@ -130,6 +137,7 @@ pub struct Cluster {
     pub(crate) features: Arc<FeatureStore>,
     /// Written while this node asks to join, read while another one is let in.
     pub(crate) joining: RwLock<()>,
+    pub(crate) join_credentials: Mutex<Option<JoinCredentials>>,
     pub(crate) rng: Mutex<SmallRng>,
     /// It does not want to join any more.
     pub(crate) gives_up: AtomicBool,
@@ -204,6 +212,7 @@ impl Cluster {
             feed: Feed::default(),
             features,
             joining: RwLock::default(),
+            join_credentials: Mutex::default(),
             rng: Mutex::new(rng),
             gives_up: AtomicBool::new(false),
             orphaned: AtomicBool::new(false),
@@ -440,36 +449,40 @@ impl Cluster {
     }
 
     async fn answer_to(&self, from: &NodeName, request: &[u8], vnodes: &impl Vnodes) -> Answer {
+        let ask = match self.admit(from, request, vnodes).await {
+            Ok(ask) => ask,
+            Err(refusal) => return refusal,
+        };
         let consensus = self.consensus();
-        match Ask::decode(request) {
-            Ok(Ask::Vnodes(request)) => Answer::Vnodes(vnodes.answer(request).await),
+        match ask {
+            Ask::Vnodes(request) => Answer::Vnodes(vnodes.answer(request).await),
             // What a membership before has promised does not bind this one, which began with an empty log.
-            Ok(Ask::Raft { to, .. }) if to != consensus.number() => {
+            Ask::Raft { to, .. } if to != consensus.number() => {
                 Answer::Failed(format!("{} begins another membership", self.name))
             }
-            Ok(Ask::Raft { era, .. }) if era.epoch != consensus.fence().own.epoch => {
+            Ask::Raft { era, .. } if era.epoch != consensus.fence().own.epoch => {
                 consensus.fence().hear_of(era);
                 Answer::OtherEra(consensus.fence().own.clone())
             }
-            Ok(Ask::Raft { request, .. }) => {
+            Ask::Raft { request, .. } => {
                 if self.claimant().as_ref() == Some(from) {
                     *self.heard.lock() = Instant::now();
                 }
                 Answer::Raft(consensus.answer(&request).await)
             }
-            Ok(Ask::Propose(proposal)) => {
+            Ask::Propose(proposal) => {
                 self.answer_proposal(from, &proposal, request.len()).await
             }
-            Ok(Ask::PassOn(proposal)) => self.pass_on(from, &proposal).await,
-            Ok(Ask::About) => self.about(),
-            Ok(Ask::Introduce(caller)) => self.answer_probe(from, &caller),
-            Ok(Ask::Replace(_)) if request.len() > JOIN_BYTES_MAX => too_long(from),
-            Ok(Ask::Replace(replacement)) => {
+            Ask::PassOn(proposal) => self.pass_on(from, &proposal).await,
+            Ask::About => self.about(),
+            Ask::Introduce(caller) => self.answer_probe(from, &caller),
+            Ask::Replace(_) if request.len() > JOIN_BYTES_MAX => too_long(from),
+            Ask::Replace(replacement) => {
                 let view = vnodes.view();
                 self.answer_replacement(from, replacement, &view).await
             }
-            Ok(Ask::Version) => Answer::Version(self.version_report()),
-            Err(error) => Answer::Failed(error.to_string()),
+            Ask::Version => Answer::Version(self.version_report()),
+            Ask::WithCredentials(..) => Answer::Failed("credentials cannot be nested".into()),
         }
     }
 

@@ -7,6 +7,7 @@
 //! The answer may be lost, or the node may end before it comes. So whom it asks is on disk first, and when that cluster calls for it, it
 //! goes on by itself.
 
+mod admission;
 mod discovery;
 mod door;
 mod orphan;
@@ -24,6 +25,7 @@ use vnode_ring::{
     Change, ClusterId, ClusterMap, MapError, MapEvent, MemberStatus, NodeName, Staged,
 };
 
+pub use self::admission::{JoinCredentials, NotAdmitted};
 pub use self::discovery::{Decision, Discovery, Target};
 use self::door::Door;
 pub(crate) use self::probe::Introduction;
@@ -127,6 +129,18 @@ pub enum JoinError {
         /// The service.
         service: String,
     },
+    /// The cluster has users, and this node has no admin's credentials.
+    #[error(
+        "that cluster admits a node only with an admin's credentials: {why}; set VNODE_TOKEN, or \
+         VNODE_USER and VNODE_PASSWORD"
+    )]
+    Denied {
+        /// What is wrong with them.
+        why: String,
+    },
+    /// Its rows would lose their protection.
+    #[error("this node has users and that cluster has none; add an admin there first")]
+    Unprotected,
     /// This node's disk or consensus fails.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
@@ -250,6 +264,9 @@ impl Cluster {
         }
         if let Some(service) = self.strong_on_either_side(&about.map).filter(|_| has_rows) {
             return Err(JoinError::Strong { service });
+        }
+        if map.is_some_and(|map| !map.users().is_empty()) && about.map.users().is_empty() {
+            return Err(JoinError::Unprotected);
         }
         self.compare_replicas(&about)?;
         let cluster = about.map.cluster();
@@ -418,6 +435,7 @@ impl Cluster {
                 location: self.location.clone(),
             })))
         };
+        let request = self.with_credentials(request, &about.map);
         let deadline = Instant::now() + patience;
         let answer = loop {
             match door.ask(&request, JOIN_WITHIN).await? {
@@ -428,6 +446,7 @@ impl Cluster {
         match answer {
             Answer::Proposed(Ok(epoch)) => Ok(epoch),
             Answer::Proposed(Err(error)) => Err(JoinError::Refused(error)),
+            Answer::Denied(why) => Err(JoinError::Denied { why }),
             Answer::Failed(why) | Answer::NotYet(why) if replaces => Err(door.failed(format!(
                 "{} is a member already and cannot be replaced now: {why}",
                 self.name

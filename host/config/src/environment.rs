@@ -3,12 +3,12 @@
 use super::settings::{SETTINGS, nearest};
 
 /// Variables that other parts of the program read.
-const OTHERS: [&str; 4] = [
+const OTHERS: [&str; 7] = [
     "VNODE_CA_CERT",
     "VNODE_CONFIG",
     "VNODE_ENDPOINT",
     "VNODE_FAILPOINTS",
-];
+"VNODE_PASSWORD","VNODE_TOKEN","VNODE_USER",];
 
 /// Whether Kubernetes set this variable for a service named `vnode` or `vnode-…`.
 pub(super) fn is_service_link(name: &str, value: &str) -> bool {

@@ -59,6 +59,8 @@ pub struct Config {
     pub join: Option<String>,
     /// Whether a join is committed at once.
     pub auto_commit: bool,
+    /// Whether HTTP clients on loopback may manage users without credentials.
+    pub recover_users: bool,
     /// Certificates for TLS with other nodes, as `vnode_cluster::tls` says; `None` is no TLS.
     pub tls_dir: Option<PathBuf>,
     /// Certificate for TLS with RESP and HTTP clients; `None` is no TLS.
@@ -616,6 +618,7 @@ impl Default for Config {
             advertise: None,
             join: None,
             auto_commit: false,
+            recover_users: false,
             tls_dir: None,
             client_tls_dir: None,
             client_tls_optional: false,

@@ -152,6 +152,8 @@ pub const SETTINGS: &[Setting] = &[
         "Peer or HTTP addresses of the cluster's nodes, or a DNS name for them; may include this node"),
     setting!("auto_commit", "auto-commit", "VNODE_AUTO_COMMIT", Switch, "BOOL", auto_commit,
         "With --join: also plan and commit the join, so that the node receives partitions at once"),
+    setting!("recover_users", "recover-users", "VNODE_RECOVER_USERS", Switch, "BOOL", recover_users,
+        "After a lost admin password: let HTTP clients on loopback manage users without credentials"),
     setting!("tls_dir", "tls-dir", "VNODE_TLS_DIR", Directory, "DIR", tls_dir,
         "Directory with ca.pem, node.pem and node-key.pem (or ca.crt, tls.crt and tls.key) for mutual \
          TLS between nodes; `host tls dev DIR` creates test certificates [default: no TLS]"),

@@ -10,6 +10,7 @@
 //! - [`claim`](mod@claim): which node should own which partition, and how safe that is.
 //! - [`member`] and [`map`]: the members of a cluster, changes, plans and commits, as one state machine.
 //! - [`rollout`]: how a service goes from one version of its guest to another, stage by stage, and back.
+//! - [`access`]: the users of a cluster and the permission check.
 //! - [`view`]: what one node knows of its cluster at one moment, and where that sends a command.
 //! - [`quorum`]: when enough replicas have answered a request, and when they no longer can.
 //! - [`strong`]: the primary-backup protocol of strong services.
@@ -21,6 +22,7 @@
 //! Start with [`Ring`], then [`preflist()`]; [`Object`] stands on its own.
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod claim;
 pub mod coverage;
 pub mod etf;

@@ -27,6 +27,7 @@ pub use self::id::{ClusterId, NotClusterId};
 use self::limits::TransferLimits;
 use self::plan::{Plan, PlanId};
 use self::resize::{Resize, ResizeEvent};
+use crate::access::{UserEvent, Users};
 use crate::claim::Claimer;
 use crate::hash::HashId;
 use crate::index::{PartitionId, RingSize};
@@ -70,6 +71,7 @@ pub struct ClusterMap {
     services: Services,
     /// By the names of the strong services. Shared, since every event clones the map.
     groups: BTreeMap<String, Arc<Groups>>,
+    users: Users,
 }
 
 /// Something that happens to a map.
@@ -145,6 +147,8 @@ pub enum MapEvent {
     Service(Box<ServiceEvent>),
     /// A node reconfigures ranges of strong services. Outdated changes are ignored.
     Reconfigured(Vec<Proposal>),
+    /// A change to the user of this name.
+    User(String, Box<UserEvent>),
 }
 
 impl ClusterMap {
@@ -178,6 +182,7 @@ impl ClusterMap {
             resize: None,
             services: Services::default(),
             groups: BTreeMap::new(),
+            users: Users::default(),
         }
     }
 
@@ -249,6 +254,12 @@ impl ClusterMap {
     #[must_use]
     pub fn versions(&self) -> &BTreeMap<String, Versions> {
         &self.versions
+    }
+
+    /// Who may use the cluster.
+    #[must_use]
+    pub fn users(&self) -> &Users {
+        &self.users
     }
 
     /// The resize under way, until nobody has rows of the other ring any more.
@@ -412,6 +423,10 @@ impl ClusterMap {
             MapEvent::Service(event) => self.apply_service_event(event),
             MapEvent::Reconfigured(proposals) => {
                 self.reconfigure(proposals);
+                Ok(())
+            }
+            MapEvent::User(name, event) => {
+                self.users = self.users.after(name, event)?;
                 Ok(())
             }
             MapEvent::Resize(event) => resize::happen(self, event),

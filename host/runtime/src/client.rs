@@ -8,8 +8,10 @@ mod dispatch;
 pub mod info;
 mod info_details;
 mod key_order;
+pub mod login;
 mod node_commands;
 pub(crate) mod outbox;
+pub mod permissions;
 mod subscriptions;
 mod transaction;
 mod wait;
@@ -36,6 +38,7 @@ use vnode_ring::PartitionId;
 use crate::Runtime;
 use crate::client::connection::Connection;
 use crate::client::info::NodeInfo;
+use crate::client::login::Login;
 use crate::peer::net::{self, Detached, OwnedReadHalf, OwnedWriteHalf};
 use crate::pubsub::Subscription;
 use crate::replication::wait::WriteSet;
@@ -55,6 +58,7 @@ type Reader = PeerStream<OwnedReadHalf>;
 pub struct Moving {
     stream: PeerStream<Detached>,
     session: Session,
+    login: Login,
     writes: WriteSet,
     /// What was read of its next request.
     unread: BytesMut,
@@ -77,6 +81,7 @@ pub(crate) fn accept(
     let moving = Moving {
         stream,
         session: Session::new(id, peer, own, now_ms),
+        login: Login::default(),
         writes: WriteSet::default(),
         unread: BytesMut::new(),
     };
@@ -106,6 +111,8 @@ pub(crate) fn start(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, moving
     };
     drop(now);
     task.connection.state.borrow_mut().writes = moving.writes;
+    task.connection.state.borrow_mut().login = moving.login;
+    task.connection.state.borrow_mut().follow_users(&task.runtime.access);
     if !moving.unread.is_empty() {
         task.connection.state.borrow_mut().partial_since = Some(Instant::now());
     }
@@ -249,6 +256,7 @@ impl Task {
                 inbox.take_over(Box::new(Moving {
                     stream,
                     session: state.session,
+                    login: state.login,
                     writes: state.writes,
                     unread: buffer,
                 }));

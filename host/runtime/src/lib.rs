@@ -34,6 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode::service::Service;
+use vnode_access::AccessControl;
 use vnode_cluster::Cluster;
 use vnode_ring::{RingSize, View};
 use vnode_store::{Acknowledge, Engine};
@@ -69,6 +70,8 @@ pub struct Runtime {
     pub scheduler: Scheduler,
     /// The current view of the cluster, and the commands in progress.
     pub router: Router,
+    /// The users, and this node's logins.
+    pub access: AccessControl,
     /// The node's clocks.
     pub clock: Clock,
     /// What the members report about themselves.
@@ -118,6 +121,7 @@ impl Runtime {
             scheduler: Scheduler::new(services.len(), view.ring().size(), executors),
             registry: ServiceRegistry::new(services, view.map(), limits.request_timeout),
             handover: Handover::new(&view),
+            access: AccessControl::new(view.map().users().clone()),
             router: Router::new(view, stamps.first_id),
             clock: Clock::new(stamps.clock),
             peer_health: PeerHealth::new(Arc::clone(&engine)),

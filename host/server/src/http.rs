@@ -7,6 +7,7 @@
 //! a handler define both its route and its entry in `/v1/openapi.json`.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 
+mod access;
 mod body;
 mod changes;
 mod cluster;
@@ -32,6 +33,7 @@ mod stats;
 mod subscribe;
 mod transfers;
 mod transport;
+mod users;
 
 /// Resolves the address that a node was told to join.
 pub mod join {
@@ -49,6 +51,7 @@ use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouterExt};
 use utoipa_axum::routes;
 use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 
+use self::access::session;
 use self::problem::Problem;
 use crate::shared::Shared;
 
@@ -71,6 +74,7 @@ pub async fn serve(
 /// Every route, with its middleware.
 pub fn router(shared: Arc<Shared>) -> Router {
     Router::from(routes(shared.config.limits.component_bytes_max))
+        .route_layer(from_fn_with_state(Arc::clone(&shared), access::check))
         .fallback(|| async {
             Problem::new(StatusCode::NOT_FOUND, "there is no such route")
                 .hint("GET /v1/openapi.json lists the routes")
@@ -133,5 +137,9 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(rollouts::control_rollout))
         .routes(routes!(shadow::start_shadow).layer(component_limit))
         .routes(routes!(shadow::shadow_report, shadow::stop_shadow))
+        .routes(routes!(users::list_users, users::add_user))
+        .routes(routes!(users::change_user, users::remove_user))
+        .routes(routes!(users::issue_token, users::revoke_tokens))
+        .routes(routes!(session::show_session, session::log_in, session::log_out))
         .routes(routes!(openapi::openapi))
 }

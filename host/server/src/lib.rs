@@ -1,6 +1,7 @@
 //! A running node: assembles the data plane and its managers, and serves HTTP and metrics.
 
 pub mod about;
+mod access;
 mod capacity;
 mod certificates;
 #[doc(hidden)]

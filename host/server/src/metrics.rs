@@ -6,6 +6,7 @@
 mod certificates;
 mod cluster;
 mod disk;
+mod access;
 mod effects;
 mod family;
 mod process;
@@ -192,6 +193,7 @@ impl Collector for NodeCollector {
         self.transfers(&mut encoder)?;
         strong::encode(&self.coordinator.runtime.view(), &mut encoder)?;
         certificates::encode(&self.coordinator.health, &mut encoder)?;
+        access::encode(&self.coordinator.runtime.access.counts, &mut encoder)?;
         effects::encode(&self.coordinator.runtime, &mut encoder)?;
         ranges::encode(&self.coordinator.runtime, &mut encoder)?;
         cluster::encode(&self.coordinator, &mut encoder)?;

@@ -55,6 +55,7 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
             }
             understood(())
         }
+        Rpc::Epoch => understood(runtime.view().map().epoch()),
         Rpc::KeyCounts(queries) => understood(keyspace::local::answer(runtime, &queries).await),
         Rpc::Observe(question) => crate::observe::answer(runtime, &question),
     }

@@ -13,6 +13,7 @@ use super::observe::{Limit, LogsArgs};
 use super::run_args::RunArgs;
 use super::service_args::Service;
 use super::templates::Template;
+use super::users::User;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -199,6 +200,9 @@ pub enum Command {
     Logs(LogsArgs),
     /// List the keys that clients use most, across the cluster
     HotKeys(Limit),
+    /// Manage users and tokens; the CLI logs in with VNODE_TOKEN, or VNODE_USER and VNODE_PASSWORD
+    #[command(subcommand)]
+    User(User),
 }
 
 /// A command of a guest.

@@ -154,6 +154,7 @@ impl Client {
             // A proxy of the environment does not know this machine's loopback.
             .proxy(None)
             .tls_config(trust::tls_config(ca_file)?)
+            .middleware(authorize)
             .build();
         Ok(Self {
             agent: config.into(),
@@ -355,6 +356,19 @@ impl Client {
             },
         }
     }
+}
+
+/// Adds the credentials of the environment to a request.
+fn authorize(
+    mut request: ureq::http::Request<ureq::SendBody<'_>>,
+    next: ureq::middleware::MiddlewareNext<'_>,
+) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
+    let header = vnode_access::Credentials::from_environment().map(|one| one.to_header());
+    if let Some(mut value) = header.and_then(|one| ureq::http::HeaderValue::try_from(one).ok()) {
+        value.set_sensitive(true);
+        request.headers_mut().insert(ureq::http::header::AUTHORIZATION, value);
+    }
+    next.handle(request)
 }
 
 /// The fields of a query type as names and values. A list repeats its name.

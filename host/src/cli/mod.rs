@@ -46,6 +46,7 @@ mod tests;
 mod tls;
 mod transfers;
 mod trust;
+mod users;
 mod vnode;
 mod wait;
 mod writes;
@@ -192,6 +193,7 @@ impl Invocation {
             Some(Command::Vnode(args::Vnode::Show { id })) => vnode::show(session, id),
             Some(Command::Service(command)) => deploy::run(session, command),
             Some(Command::Import(args)) => import::run(session, args),
+            Some(Command::User(command)) => users::run(session, command),
             Some(Command::Guest(command)) => guest_command(session, command),
             Some(Command::Config(args::Settings::Default)) => settings::default(session),
             Some(Command::Config(args::Settings::Check { file })) => settings::check(session, file),

@@ -1,18 +1,20 @@
 //! The name and arguments of a command, without copying them out of the read buffer.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
 /// The words of a command, name first, as ranges of the buffer in which they arrived. The commands
-/// of one read share that buffer.
+/// of one read share that buffer. The name of the user who sent them travels with them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandArgs {
     buffer: Bytes,
     /// Room for those of most commands. With one less a request would be as large as the blocks of one of the allocator's size classes,
     /// for which mimalloc 3 always goes the long way.
     ranges: SmallVec<[Range<u32>; 4]>,
+    caller: Option<Arc<str>>,
 }
 
 impl CommandArgs {
@@ -21,6 +23,7 @@ impl CommandArgs {
         CommandArgs {
             buffer,
             ranges: ranges.iter().map(short).collect(),
+            caller: None,
         }
     }
 
@@ -56,6 +59,7 @@ impl CommandArgs {
         CommandArgs {
             buffer: word,
             ranges,
+            caller: None,
         }
     }
 
@@ -72,7 +76,22 @@ impl CommandArgs {
         CommandArgs {
             buffer: buffer.into(),
             ranges,
+            caller: None,
         }
+    }
+
+    /// The same words as sent by this user.
+    #[must_use]
+    #[inline]
+    pub fn sent_by(mut self, caller: Option<&Arc<str>>) -> CommandArgs {
+        self.caller = caller.cloned();
+        self
+    }
+
+    /// The user who sent them; `None` without access control, and for the host's own commands.
+    #[inline]
+    pub fn caller(&self) -> Option<&Arc<str>> {
+        self.caller.as_ref()
     }
 
     /// How many words, the name included.

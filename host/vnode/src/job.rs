@@ -1,5 +1,6 @@
 //! One call through the typed interface: a command, a transaction, or a page of a coverage command.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_replica::Memo;
@@ -16,6 +17,8 @@ pub(crate) struct Job<'a> {
     /// The command's number in its service.
     pub(crate) number: u16,
     pub(crate) command: &'a TypedCommand,
+    /// The user who sent it.
+    pub(crate) caller: Option<&'a Arc<str>>,
     /// For a page of a coverage command: its cursor.
     pub(crate) page: Option<Option<&'a [u8]>>,
     /// Where its reply is stored, in the same commit as its writes.
@@ -53,6 +56,10 @@ impl<'a> Job<'a> {
         instance: &mut Instance,
         budget: Duration,
     ) -> Result<Prepared<CoveragePage>, GuestError> {
+        instance.with_caller(self.caller, |instance| self.run(instance, budget))
+    }
+
+    fn run(&self, instance: &mut Instance, budget: Duration) -> Result<Prepared<CoveragePage>, GuestError> {
         if let Some(cursor) = self.page {
             return instance.prepare_page(self.command, cursor, budget);
         }

@@ -23,6 +23,7 @@
 pub mod args;
 mod batch;
 pub mod call;
+pub mod caller;
 mod cleanup;
 pub mod comparison;
 mod compat;
@@ -397,7 +398,10 @@ impl Vnode {
         if !self.admit(&mut VecDeque::new(), replies) {
             return Err(Failure::Moving { partition });
         }
+        let (command, caller) = caller::detach(command);
+        let command = &*command;
         let job = Job {
+            caller: caller.as_ref(),
             number: self
                 .service
                 .command_number(&command.name)

@@ -459,7 +459,8 @@ fn one(
     let command = typed_command(spec, request);
     let begun = Instant::now();
     let mut reply = Vec::new();
-    let done = instance.handle(&command, budget, &mut reply)?;
+    let run = |instance: &mut Instance| instance.handle(&command, budget, &mut reply);
+    let done = instance.with_caller(request.words.caller(), run)?;
     // Values are migrated only until a version is final.
     let took = begun.elapsed().saturating_sub(instance.state().waited());
     let reply = match done {

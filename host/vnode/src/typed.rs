@@ -73,6 +73,7 @@ impl Vnode {
         let job = Job {
             number: request.command,
             command: &command,
+            caller: request.words.caller(),
             page: None,
             memo: strong::memo_of(request),
             origin: origin.map(|origin| (origin, request.hash)),

@@ -37,9 +37,10 @@ pub mod interface {
     pub(crate) const COMMANDS: &str = "vnode:host/commands@0.1.0";
     pub(super) const EXPIRY: &str = "vnode:host/expiry@0.1.";
     pub(super) const EFFECTS: &str = "vnode:host/effects@0.1.";
-    pub(super) const OFFERED: [&str; 6] = [
+    pub(super) const OFFERED: [&str; 7] = [
         EFFECTS,
         EXPIRY,
+        "vnode:host/caller@0.1.",
         "vnode:host/ranges@0.1.",
         "vnode:host/types@0.1.",
         "vnode:host/store@0.1.",
@@ -71,7 +72,7 @@ pub enum LoadError {
     Invalid(String),
     /// It imports what no guest may have.
     #[error(
-        "it imports {import:?}, which this host does not offer; a guest may import vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, vnode:host/effects, wasi:config/store and what the standard library needs"
+        "it imports {import:?}, which this host does not offer; a guest may import vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, vnode:host/effects, vnode:host/caller, wasi:config/store and what the standard library needs"
     )]
     Import {
         /// The import.

@@ -29,6 +29,7 @@ const PAGE_ROWS_MAX: u32 = 10_000;
 
 pub(super) fn add_to_linker(linker: &mut Linker<VnodeState>) -> wasmtime::Result<()> {
     contract::log::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
+    contract::caller::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::effects::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::expiry::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
     contract::ranges::add_to_linker::<_, HasSelf<VnodeState>>(linker, |state| state)?;
@@ -76,6 +77,12 @@ impl VnodeState {
 }
 
 impl contract::types::Host for VnodeState {}
+
+impl contract::caller::Host for VnodeState {
+    fn name(&mut self) -> wasmtime::Result<Option<String>> {
+        Ok(self.caller.as_deref().map(str::to_owned))
+    }
+}
 
 impl contract::store::Host for VnodeState {
     fn get(&mut self, key: Vec<u8>) -> Answer<Option<Vec<u8>>> {

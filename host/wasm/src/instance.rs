@@ -3,6 +3,7 @@
 //! After any trap or deadline the instance is useless; the caller takes the state back out and starts another one
 //! around it, which costs microseconds.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -352,6 +353,14 @@ impl Instance {
             next: page.next,
             version: state.guest().descriptor().version.clone(),
         }))
+    }
+
+    /// Makes calls in which the guest sees `caller` as the sender of its commands.
+    pub fn with_caller<T>(&mut self, caller: Option<&Arc<str>>, calls: impl FnOnce(&mut Self) -> T) -> T {
+        self.state().caller = caller.cloned();
+        let result = calls(self);
+        self.state().caller = None;
+        result
     }
 
     fn begin(&mut self, command: &TypedCommand, budget: Duration) -> contract::Command {

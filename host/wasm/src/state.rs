@@ -96,6 +96,8 @@ pub struct VnodeState {
     pub(super) hash_seed: u64,
     /// The guest's log lines are dropped.
     pub(super) quiet: bool,
+    /// The user who sent the running command.
+    pub(super) caller: Option<Arc<str>>,
     /// Host calls made by the running command.
     calls: u32,
     /// Size of the largest set of siblings that the running command has read.
@@ -138,6 +140,7 @@ impl VnodeState {
             shared: false,
             hash_seed: 0,
             quiet: false,
+            caller: None,
             calls: 0,
             sibling_bytes: 0,
             writes: BTreeMap::new(),

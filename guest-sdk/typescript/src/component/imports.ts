@@ -1,5 +1,6 @@
 // The host of the typed interface: the component's imports.
 
+import caller from 'vnode:host/caller@0.1.0';
 import effects from 'vnode:host/effects@0.1.0';
 import expiry, { type Lifetime as WitLifetime } from 'vnode:host/expiry@0.1.0';
 import log from 'vnode:host/log@0.1.0';
@@ -112,4 +113,5 @@ export const host: Host = {
   send: (service, run) => checked(() => effects.send(service ?? null, witInvocation(run))),
   publish: (channel, text) => checked(() => effects.publish(toBytes(channel), toBytes(text))),
   wait: (timeout) => checked(() => effects.wait(BigInt(timeout))),
+  caller: () => caller.name() ?? undefined,
 };

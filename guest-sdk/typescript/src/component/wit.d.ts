@@ -59,6 +59,11 @@ declare module 'vnode:host/effects@0.1.0' {
   export default effects;
 }
 
+declare module 'vnode:host/caller@0.1.0' {
+  const caller: { name(): string | null };
+  export default caller;
+}
+
 declare module 'vnode:host/log@0.1.0' {
   const log: { write(level: string, message: string): void };
   export default log;

@@ -64,6 +64,8 @@ export class TestHost {
   readonly failures: { service: string; words: string[]; error: CommandError }[] = [];
   /** Lines written with `log`, such as `info: text`. */
   readonly logs: string[] = [];
+  /** The user who sends the commands of `call` and `start`. */
+  caller: string | undefined;
 
   private clock: number;
   private seed = 0;
@@ -164,7 +166,8 @@ export class TestHost {
 
   /** Runs a client's command now, and again whenever it is woken. */
   private request(service: Service, spec: Spec, words: Binary[]): Pending {
-    const [tag, started] = [route(spec, words), this.clock];
+    const [tag, started, caller] = [route(spec, words), this.clock, this.caller];
+    const body = () => plain(spec.run(words));
     const pending = {
       done: false,
       reply(): Reply {
@@ -174,7 +177,7 @@ export class TestHost {
     const run = () => {
       this.waiters.delete(waiter);
       try {
-        const [reply, transaction] = this.attempt(service, spec, tag, () => plain(spec.run(words)));
+        const [reply, transaction] = this.attempt(service, spec, tag, body, caller);
         const { timeout } = transaction;
         const due = timeout === 0 ? Infinity : started + (timeout ?? 0);
         if (due > this.clock) {
@@ -215,10 +218,11 @@ export class TestHost {
     spec: Spec | undefined,
     tag: Binary | undefined,
     body: () => T,
+    caller?: string,
   ): [T, MemoryTransaction] {
     const { config, logs, now } = this;
     const rows = this.rows.get(service)!;
-    const scope = { service, spec, tag, rows, now, seed: ++this.seed, config, logs };
+    const scope = { service, spec, tag, rows, now, seed: ++this.seed, config, logs, caller };
     const transaction = new MemoryTransaction(scope);
     enter(transaction);
     try {

@@ -30,6 +30,7 @@ export interface Scope {
   seed: number;
   config: Readonly<Record<string, string>>;
   logs: string[];
+  caller: string | undefined;
 }
 
 export class MemoryTransaction implements Host {
@@ -43,6 +44,7 @@ export class MemoryTransaction implements Host {
 
   host = () => this;
   now = () => this.scope.now;
+  caller = () => this.scope.caller;
   seed = (): [number, number] => [this.scope.seed, 0];
 
   config(key: string): string | undefined {

@@ -14,6 +14,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use connection::{Presented, presented};
 pub use info::{InfoNeeds, info_needs};
 pub use table::TABLE;
 
@@ -193,6 +194,18 @@ pub fn dispatch(
     facts: &Facts<'_>,
     out: &mut Vec<u8>,
 ) -> Next {
+    dispatch_if(words, session, facts, out, |_, _| true)
+}
+
+/// The same for a request that also has to pass `is_allowed`, which appends its own refusal.
+#[inline]
+pub fn dispatch_if(
+    words: Words<'_>,
+    session: &mut Session,
+    facts: &Facts<'_>,
+    out: &mut Vec<u8>,
+    is_allowed: impl FnOnce(Target, &mut Vec<u8>) -> bool,
+) -> Next {
     session.client.active_ms = facts.now_ms();
     if is_http(words.get(0).unwrap_or_default()) {
         write::error(
@@ -202,7 +215,8 @@ pub fn dispatch(
         );
         return Next::Replied(After::Close);
     }
-    let Some(target) = admit(words, session, facts, out) else {
+    let admitted = admit(words, session, facts, out);
+    let Some(target) = admitted.filter(|target| is_allowed(*target, out)) else {
         return Next::Replied(After::Continue);
     };
     session.client.last = Some(target);

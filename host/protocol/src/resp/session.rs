@@ -2,6 +2,9 @@
 //!
 //! Plain data that the listener owns and that [`super::builtin`] reads and changes. Never holds the socket.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use super::Protocol;
 use super::catalog::Target;
 use super::facts::Details;
@@ -17,6 +20,10 @@ pub struct Session {
     pub replicas: u8,
     /// What comes until EXEC or DISCARD belongs to a transaction.
     pub follows_multi: bool,
+    /// The user that it has logged in as.
+    pub user: Option<Arc<str>>,
+    /// The users of the other clients by id, for the next `CLIENT LIST` or `CLIENT KILL`.
+    pub other_users: BTreeMap<u64, Arc<str>>,
     pub(super) replies: Replies,
     pub(super) info_details: Option<Box<Details>>,
 }
@@ -80,6 +87,8 @@ impl Session {
             authenticated: true,
             replicas: 0,
             follows_multi: false,
+            user: None,
+            other_users: BTreeMap::new(),
             replies: Replies::All,
             info_details: None,
         }
@@ -88,6 +97,15 @@ impl Session {
     /// What it speaks now.
     pub fn protocol(&self) -> Protocol {
         self.client.protocol
+    }
+
+    /// The user of the client with this id, which may be this one.
+    pub(super) fn user_of(&self, id: u64) -> &str {
+        let user = match id == self.client.id {
+            true => self.user.as_ref(),
+            false => self.other_users.get(&id),
+        };
+        user.map_or("default", |user| user)
     }
 
     /// Supplies what the next `INFO` shows besides the [`Facts`](super::facts::Facts).
@@ -120,5 +138,6 @@ impl Session {
         self.replies = Replies::All;
         self.authenticated = authenticated;
         self.follows_multi = false;
+        self.user = None;
     }
 }

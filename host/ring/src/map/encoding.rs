@@ -9,6 +9,7 @@ use super::change::Staged;
 use super::limits::TransferLimits;
 use super::resize::Resize;
 use super::{ClusterId, ClusterMap, Transfer};
+use crate::access::Users;
 use crate::index::PartitionId;
 use crate::member::Member;
 use crate::ring::{NodeName, Ring};
@@ -32,22 +33,24 @@ pub(super) struct Parts {
 }
 
 /// Release 0.1.0 ended a map with an `Option<Resize>`. The first two variants have the same bytes,
-/// so it can read every map without services.
+/// so it can read every map without services and users.
 #[derive(Serialize, Deserialize)]
 enum Tail {
     Empty,
     Resize(Resize),
     Services(Option<Resize>, Services, BTreeMap<String, Arc<Groups>>),
+    Users(Option<Resize>, Services, BTreeMap<String, Arc<Groups>>, Users),
 }
 
 impl TryFrom<Parts> for ClusterMap {
     type Error = String;
 
     fn try_from(parts: Parts) -> Result<ClusterMap, String> {
-        let (resize, services, groups) = match parts.tail {
-            Tail::Empty => (None, Services::default(), BTreeMap::new()),
-            Tail::Resize(resize) => (Some(resize), Services::default(), BTreeMap::new()),
-            Tail::Services(resize, services, groups) => (resize, services, groups),
+        let (resize, (services, groups), users) = match parts.tail {
+            Tail::Empty => Default::default(),
+            Tail::Resize(resize) => (Some(resize), Default::default(), Users::default()),
+            Tail::Services(resize, services, groups) => (resize, (services, groups), Users::default()),
+            Tail::Users(resize, services, groups, users) => (resize, (services, groups), users),
         };
         let map = ClusterMap {
             cluster: parts.cluster,
@@ -62,6 +65,7 @@ impl TryFrom<Parts> for ClusterMap {
             resize,
             services,
             groups,
+            users,
         };
         map.check()?;
         Ok(map)
@@ -80,9 +84,10 @@ impl From<ClusterMap> for Parts {
             next_attempt: map.next_attempt,
             limits: map.limits,
             versions: map.versions,
-            tail: match map.services.is_empty() {
-                true => map.resize.map_or(Tail::Empty, Tail::Resize),
-                false => Tail::Services(map.resize, map.services, map.groups),
+            tail: match (map.services.is_empty(), map.users.is_empty()) {
+                (true, true) => map.resize.map_or(Tail::Empty, Tail::Resize),
+                (false, true) => Tail::Services(map.resize, map.services, map.groups),
+                (_, false) => Tail::Users(map.resize, map.services, map.groups, map.users),
             },
         }
     }

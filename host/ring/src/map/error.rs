@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::MEMBERS_MAX;
 use super::plan::PlanId;
 use super::resize::ResizeError;
+use crate::access::UserError;
 use crate::hash::HashId;
 use crate::index::{PartitionId, RingSize};
 use crate::member::MemberStatus;
@@ -125,4 +126,7 @@ pub enum MapError {
     /// A service cannot be deployed, changed or removed.
     #[error(transparent)]
     Service(#[from] ServiceError),
+    /// A user cannot be added, changed or removed.
+    #[error(transparent)]
+    User(#[from] UserError),
 }

@@ -335,6 +335,17 @@ impl Connections {
         }
     }
 
+    /// Ends the connections whose rights a change to the users has taken.
+    pub(crate) fn end_revoked(&mut self) {
+        for (_, connection) in &self.live {
+            let mut state = connection.state.borrow_mut();
+            state.follow_users(&self.runtime.access);
+            if state.dead {
+                connection.progress.give();
+            }
+        }
+    }
+
     /// Looks at every session.
     pub fn sessions(&self, mut each: impl FnMut(&Session)) {
         for (_, connection) in &self.live {

@@ -1,5 +1,6 @@
 //! What becomes of a client's requests: built-ins are answered, commands of guests go to their vnodes.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::request::{ReplyTo, Request, Work};
 use vnode::trace::traced;
+use vnode_access::Credentials;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::builtin::{self, After, Next, NodeCommand};
 use vnode_protocol::resp::catalog::GuestCommand;
@@ -24,7 +26,7 @@ use crate::observe::slow_log::SlowTimer;
 use crate::registry::command_table::CommandTable;
 use crate::router::call;
 use crate::router::once::Token;
-use crate::router::options::{self, RequestOptions, WithOptions};
+use crate::router::options::{RequestOptions, WithOptions};
 use crate::router::reply::Reply;
 use crate::router::route::{self, Route};
 use crate::scheduler::inbox::Message;
@@ -51,6 +53,8 @@ enum Waits {
     Replicas,
     /// That the queued commands have run: `EXEC`.
     Transaction,
+    /// That the credentials of an `AUTH` or `HELLO` are verified.
+    Login(Box<Credentials>),
 }
 
 fn is_wait(words: codec::Words<'_>) -> bool {
@@ -76,11 +80,12 @@ impl Task {
                 // Time that the client itself took is not taken from its commands.
                 time = Time::now(&self.runtime);
             }
-            if is_info(codec::Words::new(ranges, buffer)) {
+            if is_info(codec::Words::new(ranges, buffer)) && self.connection.state.borrow().session.authenticated {
                 // Boxed, or the task of every connection would have to be as large.
                 Box::pin(self.prepare_info(codec::Words::new(ranges, buffer))).await;
                 time = Time::now(&self.runtime);
             }
+            self.connection.state.borrow_mut().follow_users(&self.runtime.access);
             if self.connection.state.borrow().dead {
                 return false;
             }
@@ -112,7 +117,7 @@ impl Task {
         if self.subscription.borrow().is_some() && self.intercept(view) {
             return Dispatched::Sent;
         }
-        let words = || CommandArgs::new(buffer.clone(), ranges);
+        let words = || self.with_caller(CommandArgs::new(buffer.clone(), ranges));
         if self.has_transaction()
             && let Some(taken) = self.take_for_transaction(view, time.now_ms)
         {
@@ -123,16 +128,17 @@ impl Task {
             }
             return Dispatched::Sent;
         }
+        let sends_reply = || self.connection.state.borrow_mut().session.sends_reply();
+        if self.connection.state.borrow().login.is_required()
+            && let Some((user, secret)) = builtin::presented(view)
+        {
+            let login = Waits::Login(Box::new(Credentials::new(user, secret)));
+            return Dispatched::Waits(login, words(), !sends_reply());
+        }
         let mut reply = Vec::new();
         let command_table = self.executor.borrow().command_table();
-        let (next, silent) = {
-            let mut state = self.connection.state.borrow_mut();
-            let info = &self.info;
-            info.with_facts(&command_table, time.now_ms, clients, |facts| {
-                let next = builtin::dispatch(view, &mut state.session, facts, &mut reply);
-                (next, !state.session.sends_reply())
-            })
-        };
+        let next = self.run_checked((&command_table, view), (time.now_ms, clients), &mut reply);
+        let silent = !sends_reply();
         match next {
             Next::Replied(_) if is_wait(view) && !reply.starts_with(b"-") => {
                 Dispatched::Waits(Waits::Replicas, words(), silent)
@@ -216,7 +222,10 @@ impl Task {
                 Box::pin(self.exec(silent)).await;
                 return self.stop_timer(*timer);
             }
-            Waits::Vnodes(_) => match options::parse_with_token(&self.runtime, &words) {
+            Waits::Login(credentials) => {
+                return Box::pin(self.log_in(&credentials, &words, silent)).await;
+            }
+            Waits::Vnodes(_) => match self.unwrap_command(&words) {
                 Ok((command, token)) => return self.call(command, token, silent).await,
                 Err(failure) => failure.into(),
             },
@@ -329,14 +338,22 @@ impl Task {
 
     /// All clients of the node.
     async fn clients(&self) -> Vec<ClientInfo> {
+        if !self.connection.state.borrow().session.authenticated {
+            return Vec::new();
+        }
         let asked = self.runtime.scheduler.ask_executors(|executor| {
             let mut here = Vec::new();
             executor
                 .connections()
-                .sessions(|session| here.push(session.client.clone()));
+                .sessions(|session| here.push((session.client.clone(), session.user.clone())));
             here
         });
-        let mut clients = asked.await.concat();
+        let (mut clients, mut users) = (Vec::new(), BTreeMap::new());
+        for (client, user) in asked.await.concat() {
+            users.extend(user.map(|user| (client.id, user)));
+            clients.push(client);
+        }
+        self.connection.state.borrow_mut().session.other_users = users;
         clients.sort_by_key(|client| client.id);
         clients
     }

@@ -1,6 +1,7 @@
 //! `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`: what a connection queues, and its replies.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
@@ -61,7 +62,7 @@ pub(super) enum Taken {
 }
 
 impl Queue {
-    fn push(&mut self, target: Target, words: Words<'_>) -> Result<(), Failure> {
+    fn push(&mut self, target: Target, words: Words<'_>, caller: Option<&Arc<str>>) -> Result<(), Failure> {
         self.bytes += words
             .iter()
             .map(|word| word.len() + WORD_BYTES)
@@ -73,7 +74,7 @@ impl Queue {
         }
         if !self.has_failed {
             let words: Vec<_> = words.iter().collect();
-            self.commands.push((target, CommandArgs::copy(words)));
+            self.commands.push((target, CommandArgs::copy(words).sent_by(caller)));
         }
         Ok(())
     }
@@ -143,14 +144,12 @@ impl Task {
 
     fn enqueue(&self, words: Words<'_>, now_ms: u64) -> Result<(), Vec<u8>> {
         let (table, mut refusal) = (self.executor.borrow().command_table(), Vec::new());
+        let state = self.connection.state.borrow();
         let target = self.info.with_facts(&table, now_ms, &[], |facts| {
-            builtin::admit(
-                words,
-                &self.connection.state.borrow().session,
-                facts,
-                &mut refusal,
-            )
+            builtin::admit(words, &state.session, facts, &mut refusal)
         });
+        let node = (&*self.runtime, &*table);
+        let target = target.filter(|target| state.login.allows(node, (*target, words), &mut refusal));
         let target = target.ok_or(refusal)?;
         let allowed = match target {
             Target::Builtin(builtin) if BUILTINS.contains(&builtin.name) => Ok(()),
@@ -166,7 +165,7 @@ impl Task {
                 found.map_or(Ok(()), |(service, spec)| transaction::check(service, spec))
             }
         };
-        let queued = allowed.and_then(|()| self.transaction.borrow_mut().push(target, words));
+        let queued = allowed.and_then(|()| self.transaction.borrow_mut().push(target, words, state.login.name()));
         queued.map_err(|failure| reply::encode(&failure))
     }
 
@@ -287,20 +286,16 @@ impl Task {
         replies
     }
 
-    fn run_builtin(&self, words: &CommandArgs, table: &CommandTable, out: &mut Vec<u8>) {
+    /// Runs a built-in whose turn has come, and appends its reply.
+    pub(super) fn run_builtin(&self, words: &CommandArgs, table: &CommandTable, out: &mut Vec<u8>) {
         let (buffer, mut end) = (words.iter().collect::<Vec<_>>().concat(), 0);
         let range = |word: &[u8]| {
             end += word.len();
             end - word.len()..end
         };
         let ranges: Vec<Range<usize>> = words.iter().map(range).collect();
-        let (session, now_ms) = (
-            &mut self.connection.state.borrow_mut().session,
-            self.runtime.clock.now_ms(),
-        );
-        let next = self.info.with_facts(table, now_ms, &[], |facts| {
-            builtin::dispatch(Words::new(&ranges, &buffer), session, facts, out)
-        });
+        let (view, now_ms) = (Words::new(&ranges, &buffer), self.runtime.clock.now_ms());
+        let next = self.run_checked((table, view), (now_ms, &[]), out);
         match next {
             Next::Replied(_) => {}
             Next::Node(command) => out.extend(node_commands::run(

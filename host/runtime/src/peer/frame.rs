@@ -6,8 +6,9 @@
 //! ```text
 //! services  = 0:u8  end  count:u32  (name:text  count:u32  (command:text)*)*      the sender's services, first
 //! command   = 1:u8  id:u64  epoch:u64  request:u64  now_ms:u64  hash:u64
-//!             service:u16  command:u16  partition:u16  range:u16  role:u8  work:u8  traced:u8
+//!             service:u16  command:u16  partition:u16  range:u16  role:u8  work:u8  flags:u8
 //!             n:u8 r:u8 w:u8 pr:u8 pw:u8 dw:u8 node_confirms:u8  timeout_ms:u32  count:u32  (word:text)*
+//!             [caller:text]                                                  with flag 2; flag 1 is "traced"
 //!             (end  id:u64  reply:text)*                                     replies that go out when this is done
 //! reply     = 2:u8  id:u64  answer
 //! stale     = 3:u8  id:u64  epoch:u64
@@ -39,6 +40,10 @@ const SERVICES: u8 = 0;
 const COMMAND: u8 = 1;
 const REPLY: u8 = 2;
 const STALE: u8 = 3;
+
+const TRACED: u8 = 1;
+/// Users exist only from feature level 2, so release 0.1.0 never gets this flag.
+const HAS_CALLER: u8 = 2;
 
 /// Not a frame of this layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -157,10 +162,10 @@ impl<'a> Reader<'a> {
                 let count = self.count()?;
                 let mut services = Vec::new();
                 for _ in 0..count {
-                    let name = self.string()?;
+                    let name = self.str()?.to_owned();
                     let commands = self.count()?;
                     let commands = (0..commands)
-                        .map(|_| self.string())
+                        .map(|_| self.str().map(str::to_owned))
                         .collect::<Result<_, _>>()?;
                     services.push((name, commands));
                 }
@@ -214,7 +219,8 @@ impl<'a> Reader<'a> {
             [15] => Work::Watch,
             _ => return Err(BadFrame("a request is for no known work")),
         };
-        let traced = self.array()? == [1];
+        let [flags] = self.array()?;
+        let traced = flags & TRACED != 0;
         let request = Box::new(Request {
             service,
             work,
@@ -223,7 +229,7 @@ impl<'a> Reader<'a> {
             range: PartitionId::from_id(range),
             hash,
             consistency: self.consistency()?,
-            words: self.words()?,
+            words: self.words(flags)?,
             now_ms,
             id: request,
             // As one of many it would not be told which version ran it.
@@ -274,11 +280,14 @@ impl<'a> Reader<'a> {
         })
     }
 
-    fn words(&mut self) -> Result<CommandArgs, BadFrame> {
+    fn words(&mut self, flags: u8) -> Result<CommandArgs, BadFrame> {
         let count = self.count()?;
         let mut words = CommandArgs::new(self.bytes.clone(), &[]);
         for _ in 0..count {
             words.push(self.text()?);
+        }
+        if flags & HAS_CALLER != 0 {
+            words = words.sent_by(Some(&self.str()?.into()));
         }
         Ok(words)
     }
@@ -303,11 +312,10 @@ impl<'a> Reader<'a> {
         Ok(range)
     }
 
-    fn string(&mut self) -> Result<String, BadFrame> {
+    fn str(&mut self) -> Result<&'a str, BadFrame> {
         let range = self.text()?;
         let bytes = self.bytes.get(range).unwrap_or_default();
-        let text = std::str::from_utf8(bytes).map_err(|_| BadFrame("a name is not UTF-8"))?;
-        Ok(text.to_owned())
+        std::str::from_utf8(bytes).map_err(|_| BadFrame("a name is not UTF-8"))
     }
 
     fn u64s<const N: usize>(&mut self) -> Result<[u64; N], BadFrame> {
@@ -455,13 +463,18 @@ pub(crate) fn put_command(
             // It never leaves its node.
             Work::Notify => u8::MAX,
         };
-        out.extend_from_slice(&[role, work, request.trace.is_some().into()]);
+        let caller = request.words.caller();
+        let flags = request.trace.as_ref().map_or(0, |_| TRACED) | caller.map_or(0, |_| HAS_CALLER);
+        out.extend_from_slice(&[role, work, flags]);
         let of = request.consistency;
         out.extend_from_slice(&[of.n, of.r, of.w, of.pr, of.pw, of.dw, of.node_confirms]);
         out.extend_from_slice(&of.timeout_ms.to_le_bytes());
         put_count(out, request.words.len());
         for word in request.words.iter() {
             put_text(out, word);
+        }
+        if let Some(caller) = caller {
+            put_text(out, caller.as_bytes());
         }
         for Entrusted { end, id, reply } in entrusted {
             put_end(out, *end);

@@ -74,6 +74,8 @@ pub enum Rpc {
     KeyCounts(Vec<Query>),
     /// For its clock, hot keys or guest logs.
     Observe(observe::Observe),
+    /// The epoch of the map whose users it enforces.
+    Epoch,
 }
 
 /// Asks another node for something that it knows. `None` when it does not answer soon, or does not understand.

@@ -296,7 +296,8 @@ impl Running<'_> {
             .skip(*done)
             .take(window)
         {
-            pending.push(self.on_key(nth, CommandArgs::copy(positions.map(|at| words.get(at)))));
+            let part = CommandArgs::copy(positions.map(|at| words.get(at)));
+            pending.push(self.on_key(nth, part.sent_by(words.caller())));
         }
         if pending.is_empty() {
             return None;

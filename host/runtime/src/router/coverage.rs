@@ -343,7 +343,7 @@ fn command(
 ) -> TypedCommand {
     let request_id = runtime.router.next_id();
     TypedCommand {
-        name: spec.name.clone(),
+        name: vnode::caller::attach(&spec.name, words.caller()),
         args: words.args().map(<[u8]>::to_vec).collect(),
         request_id,
         // Only primaries are asked for coverage.

@@ -63,9 +63,9 @@ impl Token {
     }
 }
 
-/// What a token is claimed for, as a RESP value.
+/// What a token is claimed for, as a RESP value. One user never gets the reply to another.
 pub(super) fn fingerprint(spec: &CommandSpec, words: &CommandArgs) -> Vec<u8> {
-    let name = digest(b"command", spec.name.as_bytes());
+    let name = digest(b"command", vnode::caller::attach(&spec.name, words.caller()).as_bytes());
     let all = words.args().fold(name, |all, word| digest(&all.0, word));
     format!("+{all}\r\n").into_bytes()
 }
@@ -74,8 +74,8 @@ pub(super) fn fingerprint(spec: &CommandSpec, words: &CommandArgs) -> Vec<u8> {
 pub(super) fn reused() -> Failure {
     Failure::Refused {
         code: "IDREUSED".into(),
-        message: "this idempotency token was used with another command or other arguments; use a \
-                  new token for each operation"
+        message: "this idempotency token was used with another command or other arguments, or by \
+                  another user; use a new token for each operation"
             .into(),
     }
 }

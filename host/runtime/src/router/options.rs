@@ -169,7 +169,7 @@ pub fn parse_with_token(
         Some(Target::Guest(target)) => Ok((
             WithOptions {
                 target,
-                words: CommandArgs::copy(words.iter().skip(at)),
+                words: CommandArgs::copy(words.iter().skip(at)).sent_by(words.caller()),
                 wishes: options,
                 traced,
             },

@@ -28,7 +28,8 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     run: impl Fn(CommandArgs) -> F,
     has_left: impl Fn() -> bool,
 ) -> Vec<u8> {
-    let (begun, as_waiter) = (Instant::now(), Origin::Waiter.words(words.args()));
+    let begun = Instant::now();
+    let as_waiter = Origin::Waiter.words(words.args()).sent_by(words.caller());
     // Before the first run, so that no change after it is missed.
     let (tags, mut views) = (runtime.pubsub.watch_tags(hashes), runtime.router.views());
     let mut timeout = None;

@@ -7,10 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_cluster::Vnodes;
+use vnode_cluster::join::{JoinCredentials, NotAdmitted};
 use vnode_handoff::transfers::Phase;
 use vnode_handoff::{partition_sizes, transitions};
 use vnode_ring::{NodeName, PartitionId, View};
 use vnode_rollout::driver;
+use vnode_runtime::client::login;
 use vnode_runtime::replication::hints;
 use vnode_runtime::replication::transfer::Which;
 use vnode_runtime::{registry, strong};
@@ -28,6 +30,7 @@ impl Vnodes for Coordinator {
     fn publish(&self, view: View) {
         let mut topology = self.runtime.scheduler.topology();
         let (old, view) = (self.runtime.view(), Arc::new(view));
+        login::follow_users(&self.runtime, view.map().users());
         registry::follow(&self.runtime, view.map());
         self.runtime.replica_state.follow(&view);
         strong::follow(&self.runtime, &view);
@@ -117,6 +120,10 @@ impl Vnodes for Coordinator {
             scheduler.vnode_returned(number).await;
         }
         self.handoff.carry_rest(partition, to).await
+    }
+
+    async fn admit(&self, node: &NodeName, credentials: JoinCredentials) -> Result<(), NotAdmitted> {
+        crate::access::admit(&self.runtime.access, node, &credentials).await
     }
 
     async fn answer(&self, request: Vec<u8>) -> Vec<u8> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use vnode_api::changes::{self as api, ChangeAction, ChangeOutcome, ChangeRequest, Cleared};
 use vnode_cluster::ProposeError;
 use vnode_cluster::join::JoinError;
@@ -12,7 +12,7 @@ use vnode_ring::service::ServiceError;
 use vnode_ring::{Change, MapError, MapEvent, MemberStatus, NodeName, Staged};
 use vnode_runtime::strong;
 
-use super::Node;
+use super::{Node, access};
 use super::body::Sent;
 use super::cluster::names;
 use super::problem::Problem;
@@ -42,6 +42,7 @@ const ACTIONS: &str = "the actions are join, leave, replace, force-replace, forc
 )]
 pub(super) async fn stage_change(
     State(node): Node,
+    headers: HeaderMap,
     body: Result<Sent<ChangeRequest>, Problem>,
 ) -> Result<Json<ChangeOutcome>, Problem> {
     let Sent(request) = body.map_err(|problem| {
@@ -49,6 +50,10 @@ pub(super) async fn stage_change(
             r#"send {{"action": "leave", "node": "NAME"}}; {ACTIONS}"#
         ))
     })?;
+    if request.action == ChangeAction::Join {
+        let credentials = crate::access::join_credentials(access::credentials(&headers));
+        node.cluster.set_join_credentials(credentials);
+    }
     apply(&node, request).await.map(Json)
 }
 
@@ -273,6 +278,7 @@ pub(super) fn refused(error: MapError) -> Problem {
 
 fn not_joined(error: JoinError) -> Problem {
     let status = match error {
+        JoinError::Denied { .. } => StatusCode::FORBIDDEN,
         JoinError::Cluster(_) => StatusCode::INTERNAL_SERVER_ERROR,
         JoinError::Dial(_) | JoinError::Silent { .. } => StatusCode::BAD_GATEWAY,
         _ => StatusCode::CONFLICT,

@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Json;
+use axum::{Extension, Json};
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, header};
@@ -17,6 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use vnode::args::CommandArgs;
 use vnode::service::Ended;
 use vnode::trace::Step;
+use vnode_access::Caller;
 use vnode_api::command::{CommandError, CommandReply, CommandRequest, StreamLine, TraceStep};
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::{GuestCommand, Target};
@@ -24,11 +25,13 @@ use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_runtime::observe::slow_log::SlowTimer;
+use vnode_runtime::client::permissions;
 use vnode_runtime::router::once::Token;
 use vnode_runtime::router::options::{RequestOptions, WithOptions};
 use vnode_runtime::router::reply::{Items, Reply};
 use vnode_runtime::router::{call, coverage};
 
+use super::access::Identity;
 use super::body::Sent;
 use super::problem::Problem;
 use super::{Node, services};
@@ -74,6 +77,7 @@ const STREAM_PARTS: usize = 4;
 pub(super) async fn run_command(
     State(node): Node,
     Path((service, command)): Path<(String, String)>,
+    Extension(identity): Extension<Identity>,
     headers: HeaderMap,
     body: Result<Sent<CommandRequest, REQUEST_BYTES_MAX>, Problem>,
 ) -> Result<Response, Problem> {
@@ -82,6 +86,10 @@ pub(super) async fn run_command(
     let target = target(&node, &service, &command)?;
     let limits = &node.runtime().limits.requests;
     let words = arguments::into_words(&command, std::mem::take(&mut call.args), limits)?;
+    if let Some(caller) = identity.caller() {
+        permissions::check_command(node.runtime(), caller, target, &words)?;
+    }
+    let words = words.sent_by(identity.caller().map(Caller::name));
     let token = headers
         .get("idempotency-key")
         .map(|token| Token::new(unquoted(token.as_bytes())));
@@ -98,7 +106,13 @@ pub(super) async fn run_command(
         return stream(node, target, words);
     }
     let timer = SlowTimer::start(node.runtime(), target, &words);
-    let answered = answer(&node, target, words, (&call, token)).await;
+        let answered = tokio::select! {
+        biased;
+        // A command may wait without a time limit.
+        () = identity.revoked() => Err(revoked()),
+        answer = answer(&node, target, words, (&call, token)) => answer,
+    };
+
     timer.stop(node.runtime(), "http", "");
     let (reply, replicas) = answered?;
     let reply = match reply {
@@ -118,6 +132,12 @@ pub(super) async fn run_command(
             Ok(Json(CommandReply { value, replicas }).into_response())
         }
     }
+}
+
+fn revoked() -> Problem {
+    Problem::new(StatusCode::UNAUTHORIZED, "the login was revoked; the command may have run")
+        .code("NOAUTH")
+        .hint("check its effect before sending it again with valid credentials")
 }
 
 fn options(request: &CommandRequest) -> RequestOptions {

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use axum::Json;
+use axum::{Extension, Json};
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, QueryRejection};
 use axum::extract::{Path, Query, RawQuery, State};
 use axum::http::StatusCode;
 use tokio::time::{Instant, sleep};
 use vnode::service::{Service, settings};
+use vnode_access::{Resource, Role};
 use vnode_api::rollout::Component;
 use vnode_api::service::{self as api, RemoveQuery, Removed, ServiceChange};
 use vnode_handoff::trim;
@@ -17,6 +18,7 @@ use vnode_ring::service::{Change, Limits, Mode, Placement};
 use vnode_rollout::deploy::DeployError;
 use vnode_wasm::Guest;
 
+use super::access::Identity;
 use super::body::Sent;
 use super::changes::not_agreed;
 use super::problem::Problem;
@@ -46,10 +48,11 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(100);
 )]
 pub(super) async fn deploy_service(
     State(node): Node,
+    Extension(identity): Extension<Identity>,
     RawQuery(query): RawQuery,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Json<api::Service>, Problem> {
-    deploy(&node, None, query, body).await
+    deploy(&node, &identity, None, query, body).await
 }
 
 /// Deploy a service under a name
@@ -73,14 +76,16 @@ pub(super) async fn deploy_service(
 pub(super) async fn deploy_service_as(
     State(node): Node,
     Path(name): Path<String>,
+    Extension(identity): Extension<Identity>,
     RawQuery(query): RawQuery,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Json<api::Service>, Problem> {
-    deploy(&node, Some(name), query, body).await
+    deploy(&node, &identity, Some(name), query, body).await
 }
 
 async fn deploy(
     node: &Shared,
+    identity: &Identity,
     name: Option<String>,
     query: Option<String>,
     body: Result<Bytes, BytesRejection>,
@@ -91,6 +96,7 @@ async fn deploy(
     let guest = node.rollouts().load(bytes.clone()).await.map_err(unfit)?;
     let mut name = name.unwrap_or_else(|| guest.descriptor().name.clone());
     check_service_name(&name).map_err(|error| invalid(error.to_string()))?;
+    authorize(identity, &name, &change)?;
     let (view, known) = (
         node.runtime().view(),
         node.runtime().registry.service(&name),
@@ -108,6 +114,13 @@ async fn deploy(
     deployed.await.map_err(refused)?;
     let service = services::find(node, &name)?;
     Ok(Json(services::describe(node, &service)))
+}
+
+/// Only an admin lets a guest call HTTP endpoints, which may be inside the node's network.
+fn authorize(identity: &Identity, name: &str, change: &Change) -> Result<(), Problem> {
+    let allows_http = change.endpoints.iter().any(|(_, is_allowed)| *is_allowed);
+    let role = if allows_http { Role::Admin } else { Role::Deploy };
+    identity.authorize(role, Resource::Service(name))
 }
 
 /// Refuses to serve the kept rows of a removed service with an unrelated guest.
@@ -174,6 +187,7 @@ async fn check_replicas(node: &Shared, name: &str, change: &Change) -> Result<()
 pub(super) async fn change_service(
     State(node): Node,
     Path(name): Path<String>,
+    Extension(identity): Extension<Identity>,
     RawQuery(query): RawQuery,
     Sent(change): Sent<ServiceChange, CHANGE_BYTES_MAX>,
 ) -> Result<Json<api::Service>, Problem> {
@@ -183,6 +197,7 @@ pub(super) async fn change_service(
         return Err(problem.hint(r#"send JSON such as {"n": 3, "set": ["KEY=VALUE"]}"#));
     }
     let change = to_change(change)?;
+    authorize(&identity, &name, &change)?;
     check_replicas(&node, &name, &change).await?;
     let changed = node.rollouts().change(&service, change);
     changed.await.map_err(refused)?;

@@ -38,10 +38,16 @@ fn document() -> Value {
     // The body limit does not appear in the document.
     let routes = super::routes(0).into_openapi();
     let mut document = json!(Root::openapi().merge_from(routes));
-    for path in members(document.get_mut("paths")) {
-        for operation in members(Some(path)) {
+    for (route, path) in named_members(document.get_mut("paths")) {
+        for (method, operation) in named_members(Some(path)) {
             add_problems(operation);
+            add_security(operation, method, route);
         }
+    }
+    if let Some(Value::Object(components)) = document.get_mut("components") {
+        let scheme = |name| json!({ "type": "http", "scheme": name });
+        let schemes = json!({ "basic": scheme("basic"), "bearer": scheme("bearer") });
+        components.insert("securitySchemes".into(), schemes);
     }
     members(document.pointer_mut("/components/schemas")).for_each(require_sent_fields);
     document
@@ -51,6 +57,20 @@ fn document() -> Value {
 fn members(object: Option<&mut Value>) -> impl Iterator<Item = &mut Value> {
     let object = object.and_then(Value::as_object_mut);
     object.into_iter().flat_map(Map::values_mut)
+}
+
+/// The names and values of a JSON object.
+fn named_members(object: Option<&mut Value>) -> impl Iterator<Item = (&String, &mut Value)> {
+    object.and_then(Value::as_object_mut).into_iter().flatten()
+}
+
+/// Adds the role that a route needs in a cluster with users.
+fn add_security(operation: &mut Value, method: &str, route: &str) {
+    let method = method.to_ascii_uppercase().parse().unwrap_or_default();
+    if let (Some(needs), Value::Object(operation)) = (super::access::needs(&method, route), operation) {
+        let role = [needs.role().name()];
+        operation.insert("security".into(), json!([{ "basic": role }, { "bearer": role }, {}]));
+    }
 }
 
 /// Adds the default error response, and the problem body to every response that names no body.

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::Json;
+use axum::{Extension, Json};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use vnode::service::Service;
+use vnode_access::{Resource, Role};
 use vnode_api::service::{
     self as api, Command, Demands, ServiceLimits, Services, Vnode, Vnodes, VnodesQuery,
 };
@@ -15,6 +16,7 @@ use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_ring::View;
 use vnode_ring::service::{Mode, Placement};
 
+use super::access::Identity;
 use super::problem::Problem;
 use super::{Node, rollouts};
 use crate::metrics::CommandTotals;
@@ -34,13 +36,14 @@ use crate::vnodes::{self, VnodeStatus};
         ),
     ),
 )]
-pub(super) async fn list_services(State(node): Node) -> Json<Services> {
+pub(super) async fn list_services(State(node): Node, Extension(identity): Extension<Identity>) -> Json<Services> {
     let (view, serving) = (node.runtime().view(), node.serving());
     let is_removed = |one: &&Arc<Service>| view.map().services().is_removed(one.name());
     let removed = node.runtime().services().filter(is_removed);
+    let shown = |one: &Arc<Service>| describe_for(&identity, &node, one);
     Json(Services {
-        services: serving.iter().map(|one| describe(&node, one)).collect(),
-        removed: removed.map(|one| describe(&node, one)).collect(),
+        services: serving.into_iter().map(shown).collect(),
+        removed: removed.map(shown).collect(),
     })
 }
 
@@ -57,10 +60,21 @@ pub(super) async fn list_services(State(node): Node) -> Json<Services> {
 )]
 pub(super) async fn show_service(
     State(node): Node,
+    Extension(identity): Extension<Identity>,
     Path(service): Path<String>,
 ) -> Result<Json<api::Service>, Problem> {
     let service = find(&node, &service)?;
-    Ok(Json(describe(&node, &service)))
+    Ok(Json(describe_for(&identity, &node, &service)))
+}
+
+/// The configuration and the endpoints may hold secrets, so only who could set them sees them.
+fn describe_for(identity: &Identity, node: &Shared, service: &Service) -> api::Service {
+    let mut described = describe(node, service);
+    if !identity.may(Role::Deploy, Resource::Service(service.name())) {
+        let hidden = described.config.values_mut().chain(&mut described.allow_http);
+        hidden.for_each(|value| *value = "(hidden)".into());
+    }
+    described
 }
 
 pub(super) fn describe(node: &Shared, service: &Service) -> api::Service {

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
@@ -11,12 +12,14 @@ use axum::response::{IntoResponse, Response};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
+use vnode_access::{Resource, Role};
 use vnode_api::tasks::SubscribeQuery;
 use vnode_protocol::resp::value::Value;
 use vnode_runtime::Runtime;
 use vnode_runtime::pubsub::{Received, Subscription, Topic};
 
 use super::Node;
+use super::access::Identity;
 use super::problem::Problem;
 
 /// A comment after so much silence keeps proxies from closing the stream.
@@ -43,6 +46,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 )]
 pub(super) async fn subscribe(
     State(node): Node,
+    Extension(identity): Extension<Identity>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, Problem> {
     let bad = |why: String| {
@@ -58,6 +62,11 @@ pub(super) async fn subscribe(
         .map(|name| Topic::Pattern(name.as_bytes().into()));
     let subscription = Subscription::new(node.runtime());
     for topic in channels.chain(patterns) {
+        let resource = match &topic {
+            Topic::Channel(channel) => Resource::Channel(channel),
+            Topic::Pattern(pattern) => Resource::Pattern(pattern),
+        };
+        identity.authorize(Role::Read, resource)?;
         subscription.add(&topic).map_err(bad)?;
     }
     if subscription.count() == 0 {

@@ -15,8 +15,7 @@ use vnode_runtime::{expiry, keyspace, pubsub, strong, tasks};
 
 use super::Shared;
 use crate::health::{clocks, gossip};
-use crate::observe;
-use crate::stats;
+use crate::{access, observe, stats};
 
 /// How long a start waits for its services to be in the map.
 const ADOPT_WITHIN: Duration = Duration::from_secs(2);
@@ -73,7 +72,7 @@ pub(super) async fn start_adoption(node: &Shared) {
 }
 
 /// Starts what only operators look at, which simulated nodes leave out. Needs a tokio runtime.
-pub(super) fn start_monitoring(node: &Shared) {
+pub(super) fn start_monitoring(node: &Arc<Shared>) {
     let (config, supervisor) = (&node.config, &node.health().supervisor);
     let slow_log = &node.runtime().observations.slow_log;
     slow_log.configure(config.slowlog_threshold, config.slowlog_entries_max);
@@ -83,6 +82,7 @@ pub(super) fn start_monitoring(node: &Shared) {
         &node.coordinator,
         observe::count_ring_changes,
     );
+    supervisor.spawn("access warnings", node, access::warn_of_exposure);
 }
 
 /// Starts sampling for `/v1/stats`. Needs a tokio runtime.

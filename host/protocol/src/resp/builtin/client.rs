@@ -2,7 +2,6 @@
 
 use super::{After, Call, integer};
 use crate::resp::catalog::Target;
-use crate::resp::facts::Facts;
 use crate::resp::session::{ClientInfo, Replies, Session};
 use crate::resp::{Protocol, write};
 
@@ -62,7 +61,7 @@ pub(super) fn setinfo(call: &mut Call<'_>) -> After {
 }
 
 pub(super) fn info(call: &mut Call<'_>) -> After {
-    let text = line(&call.session.client, call.facts);
+    let text = line(&call.session.client, call);
     call.text(&text)
 }
 
@@ -88,7 +87,7 @@ pub(super) fn list(call: &mut Call<'_>) -> After {
     let text: String = clients(call)
         .iter()
         .filter(|client| ids.as_ref().is_none_or(|ids| ids.contains(&client.id)))
-        .map(|client| line(client, call.facts))
+        .map(|client| line(client, call))
         .collect();
     call.text(&text)
 }
@@ -115,10 +114,11 @@ pub(super) fn kill(call: &mut Call<'_>) -> After {
         } else if call.is(position, "LADDR") {
             victims.retain(|client| client.laddr.as_bytes() == value);
         } else if call.is(position, "USER") {
-            if value != b"default" {
+            if value != b"default" && call.facts.password.is_none() {
                 let user = super::lossy(value);
                 return call.err(&format!("No such user '{user}'"));
             }
+            victims.retain(|client| call.session.user_of(client.id).as_bytes() == value);
         } else if call.is(position, "TYPE") {
             match has_type(value) {
                 Some(true) => {}
@@ -255,7 +255,8 @@ fn unknown_type(call: &mut Call<'_>, position: usize) -> After {
 }
 
 /// One line of CLIENT LIST, with the fields of Redis that mean something here.
-fn line(client: &ClientInfo, facts: &Facts<'_>) -> String {
+fn line(client: &ClientInfo, call: &Call<'_>) -> String {
+    let (facts, user) = (call.facts, call.session.user_of(client.id));
     let seconds_since = |ms: u64| facts.now_ms().saturating_sub(ms) / 1000;
     let flags: String = [(client.no_evict, 'e'), (client.no_touch, 'T')]
         .iter()
@@ -275,7 +276,7 @@ fn line(client: &ClientInfo, facts: &Facts<'_>) -> String {
     };
     format!(
         "id={} addr={} laddr={} name={} age={} idle={} flags={} db=0 sub=0 psub=0 ssub=0 multi=-1 events=r cmd={last} \
-         user=default redir=-1 resp={resp} lib-name={} lib-ver={}\n",
+         user={user} redir=-1 resp={resp} lib-name={} lib-ver={}\n",
         client.id,
         client.addr,
         client.laddr,

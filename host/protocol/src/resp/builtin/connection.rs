@@ -3,6 +3,7 @@
 use super::client::set_name;
 use super::info::REDIS_VERSION;
 use super::{After, Call, integer, lossy, wrong_arity};
+use crate::resp::codec::Words;
 use crate::resp::value::Value;
 use crate::resp::{Protocol, write};
 
@@ -78,11 +79,23 @@ pub(super) fn wait(call: &mut Call<'_>) -> After {
     After::Continue
 }
 
+/// The user, if one is named, and the password of an `AUTH` or `HELLO`.
+pub type Presented<'a> = (Option<&'a [u8]>, &'a [u8]);
+
+/// The credentials in a request. A node verifies them first, which takes too long to do here.
+#[inline]
+pub fn presented(words: Words<'_>) -> Option<Presented<'_>> {
+    match (words.get(0)?, words.len()) {
+        (name, 2) if name.eq_ignore_ascii_case(b"auth") => Some((None, words.get(1)?)),
+        (name, 3) if name.eq_ignore_ascii_case(b"auth") => Some((words.get(1), words.get(2)?)),
+        (name, 5..) if name.eq_ignore_ascii_case(b"hello") => Hello::parse(words).ok()?.credentials,
+        _ => None,
+    }
+}
+
 pub(super) fn auth(call: &mut Call<'_>) -> After {
-    let (user, password) = match call.words.len() {
-        2 => (b"default".as_slice(), call.word(1)),
-        3 => (call.word(1), call.word(2)),
-        _ => return call.err("syntax error"),
+    let Some(credentials) = presented(call.words) else {
+        return call.err("syntax error");
     };
     if call.words.len() == 2 && call.facts.password.is_none() {
         return call.err(
@@ -90,7 +103,7 @@ pub(super) fn auth(call: &mut Call<'_>) -> After {
              Are you sure your configuration is correct?",
         );
     }
-    if !knows(call, user, password) {
+    if !knows(call, credentials) {
         return call.error("WRONGPASS", WRONGPASS);
     }
     call.session.authenticated = true;
@@ -98,37 +111,71 @@ pub(super) fn auth(call: &mut Call<'_>) -> After {
 }
 
 /// Without a password there is the default user, and any password is his.
-fn knows(call: &Call<'_>, user: &[u8], password: &[u8]) -> bool {
+fn knows(call: &Call<'_>, (user, password): Presented<'_>) -> bool {
+    let user = user.unwrap_or(b"default");
     match call.facts.password {
         Some(knows) => knows(user, password),
         None => user == b"default",
     }
 }
 
-pub(super) fn hello(call: &mut Call<'_>) -> After {
-    let protocol = match call.words.get(1).map(integer) {
-        None => None,
-        Some(Some(2)) => Some(Protocol::Resp2),
-        Some(Some(3)) => Some(Protocol::Resp3),
-        Some(Some(_)) => return call.error("NOPROTO", "unsupported protocol version"),
-        Some(None) => return call.err("Protocol version is not an integer or out of range"),
-    };
-    let (mut user, mut name, mut position) = (None, None, 2);
-    while position < call.words.len() {
-        let more = call.words.len() - 1 - position;
-        if call.is(position, "AUTH") && more >= 2 {
-            user = Some((call.word(position + 1), call.word(position + 2)));
-            position += 3;
-        } else if call.is(position, "SETNAME") && more >= 1 {
-            name = Some(call.word(position + 1));
-            position += 2;
-        } else {
-            let option = lossy(call.word(position));
-            return call.err(&format!("Syntax error in HELLO option '{option}'"));
+/// The arguments of `HELLO`.
+struct Hello<'a> {
+    protocol: Option<Protocol>,
+    credentials: Option<Presented<'a>>,
+    name: Option<&'a [u8]>,
+}
+
+impl<'a> Hello<'a> {
+    /// An error is a code and a message.
+    fn parse(words: Words<'a>) -> Result<Hello<'a>, (&'static str, String)> {
+        let protocol = match words.get(1).map(integer) {
+            None => None,
+            Some(Some(2)) => Some(Protocol::Resp2),
+            Some(Some(3)) => Some(Protocol::Resp3),
+            Some(Some(_)) => return Err(("NOPROTO", "unsupported protocol version".into())),
+            Some(None) => {
+                let why = "Protocol version is not an integer or out of range";
+                return Err(("ERR", why.into()));
+            }
+        };
+        let (mut credentials, mut name, mut position) = (None, None, 2);
+        while let Some(option) = words.get(position) {
+            let is = |text: &[u8]| option.eq_ignore_ascii_case(text);
+            match (words.get(position + 1), words.get(position + 2)) {
+                (user, Some(password)) if is(b"AUTH") => {
+                    credentials = Some((user, password));
+                    position += 3;
+                }
+                (Some(value), _) if is(b"SETNAME") => {
+                    name = Some(value);
+                    position += 2;
+                }
+                _ => {
+                    let why = format!("Syntax error in HELLO option '{}'", lossy(option));
+                    return Err(("ERR", why));
+                }
+            }
         }
+        Ok(Hello {
+            protocol,
+            credentials,
+            name,
+        })
     }
-    if let Some((user, password)) = user {
-        if !knows(call, user, password) {
+}
+
+pub(super) fn hello(call: &mut Call<'_>) -> After {
+    let Hello {
+        protocol,
+        credentials,
+        name,
+    } = match Hello::parse(call.words) {
+        Ok(hello) => hello,
+        Err((code, message)) => return call.error(code, &message),
+    };
+    if let Some(credentials) = credentials {
+        if !knows(call, credentials) {
             return call.error("WRONGPASS", WRONGPASS);
         }
         call.session.authenticated = true;

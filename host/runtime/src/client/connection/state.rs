@@ -6,6 +6,7 @@ use std::ops::Range;
 use tokio::time::Instant;
 use vnode::service::Ended;
 use vnode::service::traffic::outcome_of;
+use vnode_access::AccessControl;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::session::Session;
@@ -17,6 +18,7 @@ use crate::client::connection::HOLD;
 use crate::client::connection::pipeline::{Pipeline, UNSAFE_TO_RESEND, Verdict};
 use crate::client::connection::timings::Timings;
 use crate::client::key_order::KeyOrder;
+use crate::client::login::Login;
 use crate::client::outbox::Outbox;
 use crate::replication::wait::WriteSet;
 use crate::router::reply::Reply;
@@ -64,6 +66,7 @@ enum Content {
 
 pub(crate) struct State {
     pub(crate) session: Session,
+    pub(crate) login: Login,
     pub(crate) writes: WriteSet,
     pub(crate) pipeline: Pipeline,
     pub(crate) timings: Timings,
@@ -97,6 +100,7 @@ impl State {
     pub(crate) fn new(session: Session, closing: bool) -> State {
         State {
             session,
+            login: Login::default(),
             writes: WriteSet::default(),
             pipeline: Pipeline::default(),
             timings: Timings::default(),
@@ -115,6 +119,14 @@ impl State {
             has_whole_batch: false,
             closing,
             dead: false,
+        }
+    }
+
+    /// Ends the connection if a change to the users has taken its rights.
+    #[inline]
+    pub(crate) fn follow_users(&mut self, access: &AccessControl) {
+        if !self.login.refresh(access, &mut self.session) {
+            self.drop_replies();
         }
     }
 

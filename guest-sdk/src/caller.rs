@@ -1,0 +1,48 @@
+//! Who has sent the running command.
+//!
+//! ```
+//! use guest_sdk::prelude::*;
+//!
+//! guest_sdk::testing::set_caller(Some("ada"));
+//! assert_eq!(caller::name()?.as_deref(), Some("ada"));
+//! # Ok::<(), Error>(())
+//! ```
+
+use crate::Result;
+use crate::store::beyond_frame;
+
+/// The name of the user. It is `None` in a cluster without users, and for the commands of timers,
+/// messages and HTTP responses. A command that asks runs through the typed interface.
+pub fn name() -> Result<Option<String>> {
+    beyond_frame()?;
+    Ok(source::name())
+}
+
+#[cfg(target_family = "wasm")]
+use crate::bindings::vnode::host::caller as source;
+
+#[cfg(not(target_family = "wasm"))]
+pub(crate) mod source {
+    use std::cell::RefCell;
+
+    thread_local! {
+        static CALLER: RefCell<Option<String>> = const { RefCell::new(None) };
+    }
+
+    /// Sets the [caller](crate::caller) of the commands that the current test sends from now on.
+    pub fn set_caller(name: Option<&str>) {
+        CALLER.set(name.map(str::to_owned));
+    }
+
+    pub(super) fn name() -> Option<String> {
+        CALLER.with_borrow(Clone::clone)
+    }
+
+    /// Runs the commands of timers and messages, which have no caller.
+    pub(crate) fn without_caller<T>(run: impl FnOnce() -> T) -> T {
+        let caller = CALLER.take();
+        let result = run();
+        CALLER.set(caller);
+        result
+    }
+}

@@ -1,0 +1,62 @@
+//! A client that has logged in.
+
+use std::sync::Arc;
+
+use vnode_ring::access::{Denied, Grant, SecretHash, User, Users};
+
+/// A user as it was at a login.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    name: Arc<str>,
+    user: Arc<User>,
+    /// The token that it logged in with, if not the password.
+    token: Option<SecretHash>,
+}
+
+impl Caller {
+    pub(crate) fn new(name: &str, user: &Arc<User>, token: Option<SecretHash>) -> Caller {
+        Caller {
+            name: name.into(),
+            user: Arc::clone(user),
+            token,
+        }
+    }
+
+    /// The user's name.
+    #[inline]
+    pub fn name(&self) -> &Arc<str> {
+        &self.name
+    }
+
+    /// What it may do.
+    #[inline]
+    pub fn grant(&self) -> &Grant {
+        &self.user.grant
+    }
+
+    /// Whether the login still holds: the user has the same grant, and the secret is still valid.
+    pub fn is_current(&self, users: &Users) -> bool {
+        users.get(&self.name).is_some_and(|now| {
+            now.grant == self.user.grant
+                && match &self.token {
+                    Some(token) => now.tokens.contains(token),
+                    None => now.password == self.user.password,
+                }
+        })
+    }
+}
+
+/// An action that a user's grant does not allow.
+#[derive(Debug, thiserror::Error)]
+#[error("user {user} {denied}")]
+pub struct Forbidden {
+    user: Arc<str>,
+    denied: Denied,
+}
+
+impl Forbidden {
+    pub(crate) fn new(caller: &Caller, denied: Denied) -> Forbidden {
+        let user = Arc::clone(&caller.name);
+        Forbidden { user, denied }
+    }
+}

@@ -1,0 +1,114 @@
+//! What a client presents, in the forms of RESP, HTTP and the environment.
+
+use std::fmt;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::secret;
+
+/// The user of `AUTH password`, as in Redis.
+const DEFAULT_USER: &str = "default";
+
+/// A user's name, and a password or token. The secret is never printed.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Credentials {
+    user: String,
+    secret: Vec<u8>,
+}
+
+impl Credentials {
+    /// The variables of [`from_environment`](Self::from_environment).
+    pub const VARIABLES: [&str; 3] = ["VNODE_USER", "VNODE_PASSWORD", "VNODE_TOKEN"];
+
+    /// A password or a token. Without a user, it is the one that the token names, or `default`.
+    pub fn new(user: Option<&[u8]>, secret: &[u8]) -> Credentials {
+        let user = user.filter(|user| !user.is_empty());
+        let user = match user {
+            Some(user) => String::from_utf8_lossy(user).into_owned(),
+            None => secret::user_of_token(secret).unwrap_or(DEFAULT_USER).to_owned(),
+        };
+        let secret = secret.to_vec();
+        Credentials { user, secret }
+    }
+
+    /// From `VNODE_TOKEN`, or else `VNODE_USER` and `VNODE_PASSWORD`.
+    pub fn from_environment() -> Option<Credentials> {
+        let [user, password, token] = Self::VARIABLES.map(|name| {
+            let value = std::env::var_os(name).filter(|value| !value.is_empty());
+            value.map(std::ffi::OsString::into_encoded_bytes)
+        });
+        match token {
+            // A file that holds a token usually ends with a newline.
+            Some(token) => Some(Credentials::new(None, token.trim_ascii())),
+            None => Some(Credentials::new(user.as_deref(), &password?)),
+        }
+    }
+
+    /// From the value of an `Authorization` header with the Basic or the Bearer scheme.
+    pub fn from_header(value: &[u8]) -> Option<Credentials> {
+        let (scheme, rest) = split_at_first(value, b' ')?;
+        if scheme.eq_ignore_ascii_case(b"bearer") {
+            return Some(Credentials::new(None, rest.trim_ascii()));
+        }
+        let pair = scheme.eq_ignore_ascii_case(b"basic").then_some(rest)?;
+        let pair = STANDARD.decode(pair.trim_ascii()).ok()?;
+        let (user, secret) = split_at_first(&pair, b':')?;
+        Some(Credentials::new(Some(user), secret))
+    }
+
+    /// The value of an `Authorization` header.
+    pub fn to_header(&self) -> String {
+        let pair = [self.user.as_bytes(), b":", &self.secret].concat();
+        format!("Basic {}", STANDARD.encode(pair))
+    }
+
+    /// The user that they claim to be.
+    pub fn user(&self) -> &str {
+        &self.user
+    }
+
+    /// The password or token.
+    pub fn secret(&self) -> &[u8] {
+        &self.secret
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Credentials(..)")
+    }
+}
+
+fn split_at_first(bytes: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {
+    let mut parts = bytes.splitn(2, |byte| *byte == separator);
+    parts.next().zip(parts.next())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_may_have_any_bytes_in_a_header() {
+        let credentials = Credentials::new(Some(b"ada"), b"a:b \xff");
+        let header = credentials.to_header();
+        assert_eq!(Credentials::from_header(header.as_bytes()), Some(credentials));
+    }
+
+    #[test]
+    fn a_token_names_its_user() {
+        let (token, _) = secret::new_token("ada_1").unwrap();
+        let header = format!("bEARER  {token}");
+        let credentials = Credentials::from_header(header.as_bytes()).unwrap();
+        assert_eq!((credentials.user(), credentials.secret()), ("ada_1", token.as_bytes()));
+        assert_eq!(Credentials::new(None, b"a password").user(), "default");
+    }
+
+    #[test]
+    fn other_headers_are_no_credentials() {
+        for header in ["", "Basic", "Basic !", "Basic YWRh", "Digest YTpi"] {
+            assert_eq!(Credentials::from_header(header.as_bytes()), None, "{header}");
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Checks credentials. Every listener logs its clients in here.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
+use vnode_ring::access::{SecretHash, User};
+
+use crate::throttle::Throttle;
+use crate::{AUDIT, AccessControl, Caller, Credentials, secret};
+
+/// A failure takes at least this long, which hides whether the user exists.
+const FAILURE_TAKES: Duration = Duration::from_millis(200);
+
+/// Why a client is not logged in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LoginError {
+    /// The user, the password or the token is wrong. The text is that of Redis.
+    #[error("invalid username-password pair or user is disabled.")]
+    Wrong,
+    /// The credentials were not checked.
+    #[error("too many failed logins from this address; retry in {seconds} s")]
+    Throttled {
+        /// Until the next attempt is checked.
+        seconds: u64,
+    },
+}
+
+#[derive(Default)]
+pub(crate) struct Logins {
+    state: Mutex<State>,
+    /// Argon2 runs for one client at a time, so a flood of logins takes one core and 19 MiB.
+    hashing: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Default)]
+struct State {
+    throttle: Throttle,
+    /// By user: the stored hash and a fast hash of the password that matched it. HTTP clients send
+    /// their password with every request, and Argon2 would limit them to some tens a second.
+    verified: BTreeMap<String, (SecretHash, SecretHash)>,
+}
+
+/// One attempt to log in.
+struct Attempt<'a> {
+    address: IpAddr,
+    /// Empty if there is no such user. What the client sent may be a misplaced secret then.
+    name: &'a str,
+    user: Option<&'a Arc<User>>,
+    secret: &'a [u8],
+}
+
+impl AccessControl {
+    /// Checks the credentials of a client at `address`.
+    ///
+    /// # Errors
+    /// See [`LoginError`].
+    pub async fn log_in(
+        &self,
+        credentials: &Credentials,
+        address: IpAddr,
+    ) -> Result<Caller, LoginError> {
+        let (users, begun) = (self.users(), Instant::now());
+        let user = users.get(credentials.user());
+        let attempt = Attempt {
+            address,
+            name: user.map_or("", |_| credentials.user()),
+            user,
+            secret: credentials.secret(),
+        };
+        let outcome = self.logins.check(&attempt, credentials.user()).await;
+        let count = match outcome {
+            Ok(_) => &self.counts.accepted,
+            Err(LoginError::Wrong) => &self.counts.failed,
+            Err(LoginError::Throttled { .. }) => &self.counts.throttled,
+        };
+        count.fetch_add(1, Ordering::Relaxed);
+        if matches!(outcome, Err(LoginError::Wrong)) {
+            tracing::warn!(target: AUDIT, user = attempt.name, client = %address, "login failed");
+            sleep_until(begun + FAILURE_TAKES).await;
+        }
+        outcome
+    }
+}
+
+impl Logins {
+    /// Failures count under the `claimed` name, so that unknown users are throttled like others.
+    async fn check(&self, attempt: &Attempt<'_>, claimed: &str) -> Result<Caller, LoginError> {
+        if let Some(caller) = attempt.by_token() {
+            // A token cannot be guessed, so other clients' failures need not hold it back.
+            return Ok(caller);
+        }
+        let claimed = secret::digest(&[claimed.as_bytes()]).0;
+        let judge = |is_right| self.state.lock().judge(attempt, &claimed, is_right);
+        if let Some(outcome) = judge(None) {
+            return outcome;
+        }
+        let turn = Arc::clone(&self.hashing).lock_owned().await;
+        // A pool of connections logs in all at once, and the first has done the work by now.
+        if let Some(outcome) = judge(None) {
+            return outcome;
+        }
+        let (is_right, _turn) = attempt.verify(turn).await;
+        judge(Some(is_right)).unwrap_or(Err(LoginError::Wrong))
+    }
+}
+
+impl State {
+    /// Decides an attempt; `None` if that takes Argon2, whose result is `is_right`.
+    fn judge(
+        &mut self,
+        attempt: &Attempt<'_>,
+        claimed: &str,
+        is_right: Option<bool>,
+    ) -> Option<Result<Caller, LoginError>> {
+        let now = Instant::now();
+        if let Some(wait) = self.throttle.wait(attempt.address, claimed, now) {
+            let seconds = wait.as_secs() + 1;
+            return Some(Err(LoginError::Throttled { seconds }));
+        }
+        if let Some(user) = attempt.user.filter(|_| attempt.may_be_password()) {
+            let fast = secret::digest(&[user.password.0.as_bytes(), attempt.secret]);
+            let known = self.verified.get(attempt.name);
+            let known = known.filter(|(stored, _)| *stored == user.password);
+            let matches = known.map(|(_, known)| *known == fast);
+            if matches.or(is_right)? {
+                if matches.is_none() {
+                    self.remember(attempt.name, (user.password.clone(), fast));
+                }
+                return Some(Ok(Caller::new(attempt.name, user, None)));
+            }
+        }
+        self.throttle.fail(attempt.address, claimed, now);
+        Some(Err(LoginError::Wrong))
+    }
+
+    fn remember(&mut self, name: &str, hashes: (SecretHash, SecretHash)) {
+        // Only removed users can make it larger than this.
+        if self.verified.len() > vnode_ring::access::USERS_MAX {
+            self.verified.clear();
+        }
+        self.verified.insert(name.to_owned(), hashes);
+    }
+}
+
+impl Attempt<'_> {
+    fn by_token(&self) -> Option<Caller> {
+        secret::user_of_token(self.secret)?;
+        let (user, token) = (self.user?, secret::digest(&[self.secret]));
+        let is_valid = user.tokens.contains(&token);
+        is_valid.then(|| Caller::new(self.name, user, Some(token)))
+    }
+
+    fn may_be_password(&self) -> bool {
+        self.secret.len() <= secret::PASSWORD_BYTES_MAX
+            && secret::user_of_token(self.secret).is_none()
+    }
+
+    /// Runs Argon2 on another thread, which holds the `turn` even if the client leaves.
+    #[allow(clippy::disallowed_methods, reason = "not simulated")]
+    async fn verify<T: Send + 'static>(&self, turn: T) -> (bool, Option<T>) {
+        let (user, password) = (self.user.cloned(), self.secret.to_vec());
+        let verified = tokio::task::spawn_blocking(move || {
+            let matches = |user: Arc<User>| secret::verify_password(&password, &user.password);
+            (user.is_some_and(matches), Some(turn))
+        });
+        verified.await.unwrap_or((false, None))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use vnode_ring::access::{Grant, Role, UserEvent, Users};
+
+    use super::*;
+
+    const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+    fn change(access: &AccessControl, event: &UserEvent) {
+        assert!(access.follow(&access.users().after("ada", event).unwrap()));
+    }
+
+    fn with_ada() -> AccessControl {
+        let access = AccessControl::new(Users::default());
+        let password = secret::hash_password(b"first").unwrap();
+        change(&access, &UserEvent::Added(Grant::unlimited(Role::Admin), password));
+        access
+    }
+
+    async fn log_in(access: &AccessControl, secret: &str) -> Result<Caller, LoginError> {
+        let credentials = Credentials::new(Some(b"ada"), secret.as_bytes());
+        access.log_in(&credentials, HERE).await
+    }
+
+    #[tokio::test]
+    async fn a_remembered_password_stops_working_when_it_is_changed() {
+        let access = with_ada();
+        let caller = log_in(&access, "first").await.unwrap();
+        let password = secret::hash_password(b"second").unwrap();
+        change(&access, &UserEvent::Changed(None, Some(password)));
+        assert!(!caller.is_current(&access.users()));
+        assert_eq!(log_in(&access, "first").await.unwrap_err(), LoginError::Wrong);
+        assert!(log_in(&access, "second").await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn throttling_refuses_the_right_password_and_no_token() {
+        let access = with_ada();
+        let (token, hash) = secret::new_token("ada").unwrap();
+        change(&access, &UserEvent::TokenIssued(hash));
+        log_in(&access, "first").await.unwrap();
+        let claimed = secret::digest(&[b"ada"]).0;
+        for _ in 0..1000 {
+            access.logins.state.lock().throttle.fail(HERE, &claimed, Instant::now());
+        }
+        let refused = log_in(&access, "first").await;
+        assert!(matches!(refused, Err(LoginError::Throttled { .. })));
+        let caller = log_in(&access, &token).await.unwrap();
+        change(&access, &UserEvent::TokensRevoked { keep: 0 });
+        access.revoked(Some(&caller)).await;
+    }
+}

@@ -1,0 +1,103 @@
+//! Limits failed logins by client address, with the generic cell rate algorithm.
+//!
+//! One user's failures at one address lock out neither other users nor other addresses. A wider
+//! limit per address stops a client that tries one password on many users.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// How many failures are free, and how long it takes for one to be forgotten.
+const PER_USER: (u32, Duration) = (10, Duration::from_secs(3));
+const PER_ADDRESS: (u32, Duration) = (100, Duration::from_millis(300));
+/// The most entries. The one that would expire first makes room.
+const ENTRIES_MAX: usize = 4096;
+
+/// An address, with a user or as a whole.
+type Key = (IpAddr, Option<String>);
+
+/// When each key's failures are all forgotten.
+#[derive(Default)]
+pub(crate) struct Throttle(BTreeMap<Key, Instant>);
+
+impl Throttle {
+    /// How long this client has to wait before its next attempt, if at all.
+    pub(crate) fn wait(&self, address: IpAddr, user: &str, now: Instant) -> Option<Duration> {
+        let waits = limits(address, user).map(|(key, (burst, interval))| {
+            let debt = self.0.get(&key).map(|until| until.saturating_duration_since(now));
+            debt.unwrap_or_default().saturating_sub(interval * (burst - 1))
+        });
+        waits.into_iter().max().filter(|wait| !wait.is_zero())
+    }
+
+    /// Counts a failure.
+    pub(crate) fn fail(&mut self, address: IpAddr, user: &str, now: Instant) {
+        for (key, (_, interval)) in limits(address, user) {
+            let until = self.0.entry(key).or_insert(now);
+            *until = now.max(*until) + interval;
+        }
+        while self.0.len() > ENTRIES_MAX
+            && let Some(first) = self.0.values().min().copied()
+        {
+            self.0.retain(|_, until| *until > first.max(now));
+        }
+    }
+}
+
+fn limits(address: IpAddr, user: &str) -> [(Key, (u32, Duration)); 2] {
+    // One IPv6 client usually has a whole /64.
+    let address = match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address => address,
+    };
+    [
+        ((address, Some(user.to_owned())), PER_USER),
+        ((address, None), PER_ADDRESS),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ip(text: &str) -> IpAddr {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn failures_hold_back_one_user_at_one_address_for_a_while() {
+        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        for _ in 0..10 {
+            assert_eq!(throttle.wait(ip("fd00::1"), "ada", now), None);
+            throttle.fail(ip("fd00::1"), "ada", now);
+        }
+        assert_eq!(throttle.wait(ip("fd00::2"), "ada", now), Some(PER_USER.1));
+        assert_eq!(throttle.wait(ip("fd00::1"), "ada", now + PER_USER.1), None);
+        assert_eq!(throttle.wait(ip("fd00::1"), "bob", now), None);
+        assert_eq!(throttle.wait(ip("fd01::1"), "ada", now), None);
+    }
+
+    #[test]
+    fn trying_many_users_holds_back_the_address() {
+        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        for user in 0..100 {
+            throttle.fail(ip("10.0.0.1"), &user.to_string(), now);
+        }
+        assert!(throttle.wait(ip("::ffff:10.0.0.1"), "ada", now).is_some());
+    }
+
+    #[test]
+    fn many_addresses_neither_fill_the_memory_nor_free_a_client() {
+        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        for _ in 0..10 {
+            throttle.fail(ip("10.0.0.1"), "ada", now);
+        }
+        for address in 0..10_000_u32 {
+            throttle.fail(address.to_be_bytes().into(), "ada", now);
+        }
+        assert!(throttle.0.len() <= ENTRIES_MAX);
+        assert!(throttle.wait(ip("10.0.0.1"), "ada", now).is_some());
+    }
+}

@@ -1,0 +1,255 @@
+//! The users of a cluster and what each may do. They are part of the cluster map.
+//!
+//! Passwords and tokens appear here only as hashes, which the `access` crate makes and verifies.
+
+mod grant;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::grant::{Denied, Grant, Resource, Role};
+
+/// The most users of a cluster.
+pub const USERS_MAX: usize = 1024;
+/// The most tokens of one user.
+pub const TOKENS_MAX: usize = 16;
+/// The longest name of a user, in bytes.
+pub const NAME_BYTES_MAX: usize = 64;
+
+/// The hash of a password or a token. It is never printed.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SecretHash(pub String);
+
+impl fmt::Debug for SecretHash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SecretHash(..)")
+    }
+}
+
+/// One user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct User {
+    /// What the user may do.
+    pub grant: Grant,
+    /// In PHC string format.
+    pub password: SecretHash,
+    /// The tokens that stand for this user, oldest first.
+    pub tokens: Vec<SecretHash>,
+}
+
+/// The users by name. Access control is on while there is any, and one of them is an admin then.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Users(Arc<BTreeMap<String, Arc<User>>>);
+
+/// A change to one user. Variant order is wire format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UserEvent {
+    /// Creates the user.
+    Added(Grant, SecretHash),
+    /// Replaces the grant, the password, or both. The tokens stay.
+    Changed(Option<Grant>, Option<SecretHash>),
+    /// Removes the user.
+    Removed {
+        /// Whether it may be the last one, which turns access control off.
+        may_be_last: bool,
+    },
+    /// Adds a token.
+    TokenIssued(SecretHash),
+    /// Removes all tokens but the newest `keep`.
+    TokensRevoked {
+        /// How many stay.
+        keep: u8,
+    },
+}
+
+/// Why a change to a user is refused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum UserError {
+    /// The name or the grant is not valid.
+    #[error("{0}")]
+    Invalid(String),
+    /// There is no such user.
+    #[error("there is no user {0}")]
+    Unknown(String),
+    /// The name is taken.
+    #[error("the user {0} exists already")]
+    Exists(String),
+    /// Nobody could manage users afterwards.
+    #[error("the first user must be an admin, and a cluster with users must keep one")]
+    NoAdmin,
+    /// Access control would be off afterwards.
+    #[error("{0} is the last user, without whom anybody can do anything")]
+    Last(String),
+    /// The cluster has [`USERS_MAX`] users.
+    #[error("a cluster has at most {USERS_MAX} users")]
+    TooManyUsers,
+    /// The user has [`TOKENS_MAX`] tokens.
+    #[error("{0} has {TOKENS_MAX} tokens, which is the limit")]
+    TooManyTokens(String),
+}
+
+/// Checks the name of a user, which appears unquoted in logs, URLs and tokens.
+///
+/// # Errors
+/// Says which names are valid.
+pub fn check_name(name: &str) -> Result<(), UserError> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._@-".contains(c);
+    let is_valid = name.len() <= NAME_BYTES_MAX
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(is_allowed);
+    is_valid.then_some(()).ok_or_else(|| {
+        UserError::Invalid(format!(
+            "a user's name has 1 to {NAME_BYTES_MAX} letters, digits, `.`, `_`, `@` and `-`, and \
+             starts with a letter or a digit"
+        ))
+    })
+}
+
+impl Users {
+    /// Whether access control is off.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The user of this name. Case matters.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&Arc<User>> {
+        self.0.get(name)
+    }
+
+    /// All users, by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &User)> {
+        self.0.iter().map(|(name, user)| (name.as_str(), &**user))
+    }
+
+    /// The users after an event.
+    ///
+    /// # Errors
+    /// See [`UserError`].
+    pub fn after(&self, name: &str, event: &UserEvent) -> Result<Users, UserError> {
+        check_name(name)?;
+        let mut users = BTreeMap::clone(&self.0);
+        let old = users.remove(name).map(Arc::unwrap_or_clone);
+        match (changed(name, old, event)?, event) {
+            (Some(user), _) => {
+                user.grant.check().map_err(UserError::Invalid)?;
+                users.insert(name.to_owned(), Arc::new(user));
+            }
+            (None, UserEvent::Removed { may_be_last: false }) if users.is_empty() => {
+                return Err(UserError::Last(name.to_owned()));
+            }
+            (None, _) => {}
+        }
+        if users.len() > USERS_MAX {
+            return Err(UserError::TooManyUsers);
+        }
+        match users.is_empty() || users.values().any(|user| user.grant.role == Role::Admin) {
+            true => Ok(Users(Arc::new(users))),
+            false => Err(UserError::NoAdmin),
+        }
+    }
+}
+
+/// One user after an event; `None` if it is removed.
+fn changed(name: &str, old: Option<User>, event: &UserEvent) -> Result<Option<User>, UserError> {
+    let Some(mut user) = old else {
+        return match event {
+            UserEvent::Added(grant, password) => Ok(Some(User {
+                grant: grant.clone(),
+                password: password.clone(),
+                tokens: Vec::new(),
+            })),
+            _ => Err(UserError::Unknown(name.to_owned())),
+        };
+    };
+    match event {
+        UserEvent::Added(..) => return Err(UserError::Exists(name.to_owned())),
+        UserEvent::Removed { .. } => return Ok(None),
+        UserEvent::Changed(grant, password) => {
+            user.grant = grant.clone().unwrap_or(user.grant);
+            user.password = password.clone().unwrap_or(user.password);
+        }
+        UserEvent::TokenIssued(_) if user.tokens.len() >= TOKENS_MAX => {
+            return Err(UserError::TooManyTokens(name.to_owned()));
+        }
+        UserEvent::TokenIssued(token) => user.tokens.push(token.clone()),
+        UserEvent::TokensRevoked { keep } => {
+            let revoked = user.tokens.len().saturating_sub(usize::from(*keep));
+            user.tokens.drain(..revoked);
+        }
+    }
+    Ok(Some(user))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn hash(text: &str) -> SecretHash {
+        SecretHash(text.into())
+    }
+
+    fn added(role: Role) -> UserEvent {
+        UserEvent::Added(Grant::unlimited(role), hash("password"))
+    }
+
+    #[test]
+    fn the_last_user_goes_only_on_request() {
+        let users = Users::default().after("ada", &added(Role::Admin)).unwrap();
+        let remove = |may_be_last| users.after("ada", &UserEvent::Removed { may_be_last });
+        assert_eq!(remove(false), Err(UserError::Last("ada".into())));
+        assert_eq!(remove(true), Ok(Users::default()));
+    }
+
+    #[test]
+    fn tokens_are_limited_and_the_newest_can_be_kept() {
+        let mut users = Users::default().after("ada", &added(Role::Admin)).unwrap();
+        let issue = |nth: usize| UserEvent::TokenIssued(hash(&nth.to_string()));
+        for nth in 1..=TOKENS_MAX {
+            users = users.after("ada", &issue(nth)).unwrap();
+        }
+        let refused = users.after("ada", &issue(0));
+        assert_eq!(refused, Err(UserError::TooManyTokens("ada".into())));
+        let users = users.after("ada", &UserEvent::TokensRevoked { keep: 1 });
+        assert_eq!(users.unwrap().get("ada").unwrap().tokens, [hash("16")]);
+    }
+
+    #[test]
+    fn names_that_would_need_quoting_are_refused() {
+        for name in ["", "-a", "..", "a b", "a:b", "a/b", "a\n", "é", &"a".repeat(65)] {
+            assert!(check_name(name).is_err(), "{name:?}");
+        }
+        assert_eq!(check_name("ada_1.x-y@example.org"), Ok(()));
+    }
+
+    #[test]
+    fn debug_output_has_no_hash() {
+        let event = UserEvent::Added(Grant::unlimited(Role::Read), hash("$argon2id"));
+        assert!(!format!("{event:?}").contains("argon2"));
+    }
+
+    proptest! {
+        #[test]
+        fn a_cluster_with_users_always_has_an_admin(
+            steps in prop::collection::vec((0..3_u8, 0..3, 0..Role::ALL.len()), 0..40),
+        ) {
+            let mut users = Users::default();
+            for (name, action, role) in steps {
+                let event = match action {
+                    0 => added(Role::ALL[role]),
+                    1 => UserEvent::Changed(Some(Grant::unlimited(Role::ALL[role])), None),
+                    _ => UserEvent::Removed { may_be_last: true },
+                };
+                users = users.after(&name.to_string(), &event).unwrap_or(users);
+                let has_admin = users.iter().any(|(_, user)| user.grant.role == Role::Admin);
+                prop_assert!(users.is_empty() || has_admin);
+            }
+        }
+    }
+}

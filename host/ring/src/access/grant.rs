@@ -1,0 +1,259 @@
+//! The one permission check: whether a grant allows a role's actions on a resource.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The most services, key prefixes or channel prefixes of one grant.
+const ENTRIES_MAX: usize = 32;
+/// The longest of them, in bytes.
+const ENTRY_BYTES_MAX: usize = 128;
+
+/// A role includes the ones before it. Variant order is wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Role {
+    /// Runs commands that do not write, subscribes, and sees the state of the cluster.
+    Read,
+    /// Runs all commands and publishes.
+    Write,
+    /// Deploys, configures, upgrades and removes services.
+    Deploy,
+    /// Manages users, members and backups.
+    Admin,
+}
+
+impl Role {
+    /// From the weakest to the strongest.
+    pub const ALL: [Role; 4] = [Role::Read, Role::Write, Role::Deploy, Role::Admin];
+
+    /// Its name in the API and the CLI.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Role::Read => "read",
+            Role::Write => "write",
+            Role::Deploy => "deploy",
+            Role::Admin => "admin",
+        }
+    }
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// A role and its limits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    /// The role.
+    pub role: Role,
+    /// The services that it applies to; all if empty.
+    pub services: BTreeSet<String>,
+    /// The prefixes of the keys that it applies to; all keys if empty.
+    pub prefixes: BTreeSet<String>,
+    /// The prefixes of the channels that it applies to. If empty, they are those of the keys, and
+    /// only a grant without any limit has all channels: a channel belongs to no service.
+    pub channels: BTreeSet<String>,
+}
+
+/// What an action touches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resource<'a> {
+    /// The state of the cluster, which has no stored data in it.
+    Cluster,
+    /// The data of any service.
+    AllServices,
+    /// Any key of this service.
+    Service(&'a str),
+    /// One key of a service.
+    Key(&'a str, &'a [u8]),
+    /// One key of whichever services the grant has.
+    AnyKey(&'a [u8]),
+    /// One channel.
+    Channel(&'a [u8]),
+    /// The channels that match a glob pattern.
+    Pattern(&'a [u8]),
+}
+
+/// What a grant lacks. The display continues a sentence that begins with the user.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Denied {
+    /// A stronger role.
+    #[error("has the {has} role, and this needs {needs}")]
+    Role {
+        /// The role of the grant.
+        has: Role,
+        /// The role of the action.
+        needs: Role,
+    },
+    /// Another service.
+    #[error("is limited to the services {0:?}")]
+    Service(BTreeSet<String>),
+    /// Another key, or all keys.
+    #[error("is limited to keys that start with one of {0:?}, and this could reach others")]
+    Key(BTreeSet<String>),
+    /// Another channel.
+    #[error("is limited to channels that start with one of {0:?}; see `host user set --channel`")]
+    Channel(BTreeSet<String>),
+}
+
+impl Grant {
+    /// A role without limits.
+    #[must_use]
+    pub fn unlimited(role: Role) -> Grant {
+        Grant {
+            role,
+            services: BTreeSet::new(),
+            prefixes: BTreeSet::new(),
+            channels: BTreeSet::new(),
+        }
+    }
+
+    /// Refuses limits that are too large, or that the role could get around.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let is_too_large = |entries: &BTreeSet<String>| {
+            entries.len() > ENTRIES_MAX || entries.iter().any(|one| one.len() > ENTRY_BYTES_MAX)
+        };
+        if [&self.services, &self.prefixes, &self.channels].into_iter().any(is_too_large) {
+            return Err(format!(
+                "a user has at most {ENTRIES_MAX} services, key prefixes and channel prefixes \
+                 each, of at most {ENTRY_BYTES_MAX} bytes"
+            ));
+        }
+        if self.prefixes.contains("") {
+            return Err("a key prefix is empty; give none to allow every key".into());
+        }
+        match self.role {
+            Role::Admin if *self != Grant::unlimited(Role::Admin) => {
+                Err("an admin cannot be limited, because an admin manages users".into())
+            }
+            Role::Deploy if !self.prefixes.is_empty() => Err(
+                "the deploy role cannot be limited by key prefix, because a guest reaches every key"
+                    .into(),
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks an action that needs `role`.
+    ///
+    /// # Errors
+    /// Says what the grant lacks.
+    #[inline]
+    pub fn allows(&self, role: Role, resource: Resource<'_>) -> Result<(), Denied> {
+        if self.role < role {
+            let (has, needs) = (self.role, role);
+            return Err(Denied::Role { has, needs });
+        }
+        // An empty name and an empty key are allowed only where all are.
+        let (service, key): (&str, &[u8]) = match resource {
+            Resource::Cluster => return Ok(()),
+            Resource::AllServices => ("", b""),
+            Resource::Service(service) => (service, b""),
+            Resource::Key(service, key) => (service, key),
+            Resource::AnyKey(key) => return self.allows_key(key),
+            Resource::Channel(channel) => return self.allows_channel(channel),
+            Resource::Pattern(pattern) => {
+                let mut parts = pattern.split(|byte| b"*?[\\".contains(byte));
+                return self.allows_channel(parts.next().unwrap_or_default());
+            }
+        };
+        match self.has_service(service) {
+            true => self.allows_key(key),
+            false => Err(Denied::Service(self.services.clone())),
+        }
+    }
+
+    /// Whether it applies to any part of a service.
+    #[must_use]
+    #[inline]
+    pub fn has_service(&self, service: &str) -> bool {
+        let mut own = self.services.iter();
+        self.services.is_empty() || own.any(|one| one.eq_ignore_ascii_case(service))
+    }
+
+    #[inline]
+    fn allows_key(&self, key: &[u8]) -> Result<(), Denied> {
+        match self.prefixes.is_empty() || starts_with_any(key, &self.prefixes) {
+            true => Ok(()),
+            false => Err(Denied::Key(self.prefixes.clone())),
+        }
+    }
+
+    fn allows_channel(&self, channel: &[u8]) -> Result<(), Denied> {
+        let prefixes = match self.channels.is_empty() {
+            true => &self.prefixes,
+            false => &self.channels,
+        };
+        match prefixes.is_empty() && self.services.is_empty() || starts_with_any(channel, prefixes) {
+            true => Ok(()),
+            false => Err(Denied::Channel(prefixes.clone())),
+        }
+    }
+}
+
+#[inline]
+fn starts_with_any(name: &[u8], prefixes: &BTreeSet<String>) -> bool {
+    prefixes.iter().any(|one| name.starts_with(one.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Resource::*;
+    use super::*;
+
+    fn grant(role: Role, [services, prefixes, channels]: [&[&str]; 3]) -> Grant {
+        let set = |names: &[&str]| names.iter().map(|&name| name.to_owned()).collect();
+        Grant {
+            role,
+            services: set(services),
+            prefixes: set(prefixes),
+            channels: set(channels),
+        }
+    }
+
+    #[test]
+    fn each_limit_narrows_what_a_role_reaches() {
+        let grants = [
+            grant(Role::Read, [&[], &[], &[]]),
+            grant(Role::Read, [&["kv"], &[], &[]]),
+            grant(Role::Read, [&[], &["a:", "b*"], &[]]),
+            grant(Role::Read, [&["kv"], &["a:"], &["news"]]),
+            grant(Role::Read, [&["kv"], &[], &[""]]),
+        ];
+        let cases = [
+            (Cluster, "yyyyy"),
+            (AllServices, "y...."),
+            (Service("KV"), "yy..y"),
+            (Service("other"), "y...."),
+            (Key("kv", b"a:1"), "yyyyy"),
+            (Key("kv", b"a"), "yy..y"),
+            (Key("kv", b""), "yy..y"),
+            (Key("other", b"a:1"), "y.y.."),
+            (AnyKey(b"c"), "yy..y"),
+            (Channel(b"a:1"), "y.y.y"),
+            (Channel(b"news.1"), "y..yy"),
+            (Channel(b"b*1"), "y.y.y"),
+            (Pattern(b"a:*"), "y.y.y"),
+            (Pattern(b"a*"), "y...y"),
+            // As a pattern, the `*` of the prefix would match more than itself.
+            (Pattern(b"b*1"), "y...y"),
+        ];
+        for (resource, expected) in cases {
+            let mark = |one: &Grant| one.allows(Role::Read, resource).map_or('.', |()| 'y');
+            let found: String = grants.iter().map(mark).collect();
+            assert_eq!(found, expected, "{resource:?}");
+        }
+    }
+
+    #[test]
+    fn limits_that_a_role_could_get_around_are_refused() {
+        assert!(grant(Role::Admin, [&["kv"], &[], &[]]).check().is_err());
+        assert!(grant(Role::Deploy, [&[], &["a"], &[]]).check().is_err());
+        assert!(grant(Role::Write, [&[], &[""], &[]]).check().is_err());
+        assert_eq!(grant(Role::Deploy, [&["kv"], &[], &[]]).check(), Ok(()));
+    }
+}

@@ -1,0 +1,182 @@
+//! Who is behind a RESP connection: `AUTH`, the check of each command, and revocation.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode_access::{AccessControl, Caller, Credentials, LoginError};
+use vnode_protocol::resp::builtin::{self, Gate, Next};
+use vnode_protocol::resp::catalog::Target;
+use vnode_protocol::resp::codec::Words;
+use vnode_protocol::resp::facts::{Facts, PasswordCheck};
+use vnode_protocol::resp::session::{ClientInfo, Session};
+use vnode_protocol::resp::write;
+use vnode_ring::access::Users;
+
+use crate::Runtime;
+use crate::client::{Task, permissions};
+use crate::registry::command_table::CommandTable;
+use crate::router::once::Token;
+use crate::router::options::{self, WithOptions};
+use crate::router::reply::Reply;
+use crate::scheduler::inbox::Message;
+
+/// The login of one connection.
+#[derive(Default)]
+pub(crate) struct Login {
+    /// The version of the users that the rest is true for.
+    version: Option<u64>,
+    is_required: bool,
+    caller: Option<Caller>,
+}
+
+impl Login {
+    /// Catches up with the users. Returns false if the connection has lost its rights and must end.
+    #[inline]
+    pub(crate) fn refresh(&mut self, access: &AccessControl, session: &mut Session) -> bool {
+        let version = Some(access.version());
+        self.version == version || self.follow(version, &access.users(), session)
+    }
+
+    #[cold]
+    fn follow(&mut self, version: Option<u64>, users: &Users, session: &mut Session) -> bool {
+        let was_open = self.version.is_some() && !self.is_required;
+        let holds = match &self.caller {
+            Some(caller) => caller.is_current(users),
+            None => users.is_empty() || !was_open,
+        };
+        (self.version, self.is_required) = (version, !users.is_empty());
+        self.caller.take_if(|_| !holds);
+        session.authenticated = !self.is_required || self.caller.is_some();
+        holds
+    }
+
+    /// Whether commands need a login.
+    #[inline]
+    pub(crate) fn is_required(&self) -> bool {
+        self.is_required
+    }
+
+    /// The user's name.
+    #[inline]
+    pub(crate) fn name(&self) -> Option<&Arc<str>> {
+        self.caller.as_ref().map(Caller::name)
+    }
+
+    /// Whether a command may run. If not, appends the refusal.
+    #[inline]
+    pub(crate) fn allows(
+        &self,
+        (runtime, table): (&Runtime, &CommandTable),
+        (target, words): (Target, Words<'_>),
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let is_open = || matches!(target, Target::Builtin(one) if one.before_auth == Gate::Open);
+        if !self.is_required || is_open() {
+            return true;
+        }
+        let Some(caller) = &self.caller else {
+            write::error(out, "NOAUTH", "Authentication required.");
+            return false;
+        };
+        let allowed = permissions::check(runtime, table, caller, target, words);
+        allowed.map_err(|why| write::error(out, "NOPERM", &why.to_string())).is_ok()
+    }
+}
+
+/// Takes the users of a new cluster map, and ends the connections that have lost their rights.
+pub fn follow_users(runtime: &Runtime, users: &Users) {
+    if runtime.access.follow(users) {
+        for inbox in runtime.scheduler.inboxes() {
+            inbox.send(Message::Inspect(Box::new(|executor| {
+                executor.connections().end_revoked();
+            })));
+        }
+    }
+}
+
+impl Task {
+    /// Checks a request, and answers it if a built-in can.
+    #[inline]
+    pub(super) fn run_checked(
+        &self,
+        (table, words): (&CommandTable, Words<'_>),
+        (now_ms, clients): (u64, &[ClientInfo]),
+        out: &mut Vec<u8>,
+    ) -> Next {
+        let state = &mut *self.connection.state.borrow_mut();
+        let (login, session) = (&mut state.login, &mut state.session);
+        // `log_in` has verified the credentials by the time that a built-in gets them.
+        let is_verified: &PasswordCheck<'_> = &|_, _| login.caller.is_some();
+        let password = login.is_required.then_some(is_verified);
+        let next = self.info.with_facts(table, now_ms, clients, |facts| {
+            let facts = Facts { password, ..*facts };
+            builtin::dispatch_if(words, session, &facts, out, |target, out| {
+                login.allows((&self.runtime, table), (target, words), out)
+            })
+        });
+        if !session.authenticated {
+            // After `RESET`.
+            login.caller = None;
+        }
+        next
+    }
+
+    /// The words as sent by this connection's user.
+    #[inline]
+    pub(super) fn with_caller(&self, words: CommandArgs) -> CommandArgs {
+        words.sent_by(self.connection.state.borrow().login.name())
+    }
+
+    /// Parses and checks the command inside `VNODE.WITH` or `VNODE.TRACE`.
+    pub(super) fn unwrap_command(
+        &self,
+        words: &CommandArgs,
+    ) -> Result<(WithOptions, Option<Token>), Failure> {
+        let (command, token) = options::parse_with_token(&self.runtime, words)?;
+        if let Some(caller) = &self.connection.state.borrow().login.caller {
+            let allowed = permissions::check_command(&self.runtime, caller, command.target, &command.words);
+            allowed.map_err(|why| Failure::Refused {
+                code: "NOPERM".into(),
+                message: why.to_string(),
+            })?;
+        }
+        Ok((command, token))
+    }
+
+    /// Answers an `AUTH` or `HELLO` that has credentials. A failure leaves the login as it was.
+    pub(super) async fn log_in(&self, credentials: &Credentials, words: &CommandArgs, silent: bool) {
+        let address = self.connection.state.borrow().session.client.addr.parse();
+        let address = address.map_or(Ipv4Addr::UNSPECIFIED.into(), |one: SocketAddr| one.ip());
+        let mut reply = Vec::new();
+        match self.meanwhile(self.runtime.access.log_in(credentials, address)).await {
+            Ok(caller) => {
+                if !self.adopt(caller) {
+                    return self.connection.state.borrow_mut().drop_replies();
+                }
+                let table = self.executor.borrow().command_table();
+                self.run_builtin(words, &table, &mut reply);
+            }
+            Err(error @ LoginError::Wrong) => write::error(&mut reply, "WRONGPASS", &error.to_string()),
+            Err(error) => write::error(&mut reply, "BUSY", &error.to_string()),
+        }
+        self.answer(Reply::Whole(reply), silent);
+    }
+
+    /// Returns false if the user has changed while its password was verified.
+    fn adopt(&self, caller: Caller) -> bool {
+        let state = &mut *self.connection.state.borrow_mut();
+        if state.login.name() != Some(caller.name()) {
+            // They were allowed for another user.
+            self.subscription.take();
+        }
+        state.session.user = Some(Arc::clone(caller.name()));
+        state.login = Login {
+            version: None,
+            is_required: true,
+            caller: Some(caller),
+        };
+        state.login.refresh(&self.runtime.access, &mut state.session)
+    }
+}

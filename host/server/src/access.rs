@@ -1,0 +1,79 @@
+//! Access control outside the listeners: joining nodes, and warnings about what is left open.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use vnode_access::{AUDIT, AccessControl, Credentials, LoginError, Resource, Role};
+use vnode_cluster::join::{JoinCredentials, NotAdmitted};
+use vnode_ring::NodeName;
+
+use crate::shared::Shared;
+
+/// The credentials with which this node joins a cluster: those of its environment, or else those of
+/// the request that tells it to.
+pub(crate) fn join_credentials(requested_with: Option<Credentials>) -> Option<JoinCredentials> {
+    let credentials = Credentials::from_environment().or(requested_with)?;
+    Some(JoinCredentials(credentials.to_header()))
+}
+
+/// Checks the credentials of a node that asks to join.
+pub(crate) async fn admit(
+    access: &AccessControl,
+    node: &NodeName,
+    credentials: &JoinCredentials,
+) -> Result<(), NotAdmitted> {
+    let credentials = Credentials::from_header(credentials.0.as_bytes());
+    let credentials = credentials.ok_or(NotAdmitted::Denied("they cannot be read".into()))?;
+    // RPCs have no client address, so all joining nodes share one limit on failures.
+    let caller = access.log_in(&credentials, Ipv4Addr::UNSPECIFIED.into()).await;
+    let caller = caller.map_err(|error| match error {
+        LoginError::Wrong => NotAdmitted::Denied("the user or its secret is wrong".into()),
+        LoginError::Throttled { .. } => NotAdmitted::NotYet(error.to_string()),
+    })?;
+    let allowed = access.authorize(&caller, Role::Admin, Resource::Cluster);
+    let user = &**caller.name();
+    tracing::info!(target: AUDIT, user, joiner = %node, allowed = allowed.is_ok(), "join");
+    allowed.map_err(|why| NotAdmitted::Denied(why.to_string()))
+}
+
+/// Logs what the network can reach without credentials, at the start and whenever access control
+/// is turned on or off.
+pub(crate) async fn warn_of_exposure(node: Arc<Shared>) {
+    let mut users = node.runtime().access.watch();
+    loop {
+        let is_on = !users.borrow_and_update().is_empty();
+        for warning in warnings(&node, is_on) {
+            tracing::warn!("{warning}");
+        }
+        if users.wait_for(|users| users.is_empty() == is_on).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// What is open on this node, with or without users.
+pub(crate) fn warnings(node: &Shared, has_users: bool) -> Vec<String> {
+    let (addresses, config) = (node.addresses, &node.config);
+    let mut warnings = Vec::new();
+    for address in [addresses.resp, addresses.http] {
+        if !has_users && !address.ip().is_loopback() {
+            warnings.push(format!(
+                "the cluster has no users, so whoever reaches {address} can do anything; add one \
+                 with `host user add NAME --role admin --password-stdin`"
+            ));
+        }
+    }
+    if has_users && config.tls_dir.is_none() && !addresses.peer.ip().is_loopback() {
+        warnings.push(format!(
+            "whoever reaches the peer port {} can bypass access control; start the nodes with \
+             --tls-dir, or firewall it",
+            addresses.peer
+        ));
+    }
+    if has_users && config.recover_users {
+        warnings.push(
+            "anybody on this machine can manage users; restart the node without --recover-users".into(),
+        );
+    }
+    warnings
+}

@@ -1,0 +1,191 @@
+//! The middleware that every route passes: who sends a request, and whether that user may.
+//!
+//! `routes` says what each route needs. A handler whose resources are in the body or the query
+//! takes an [`Identity`] and checks them too.
+
+mod audit;
+mod routes;
+pub(super) mod session;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::{ConnectInfo, FromRequestParts, MatchedPath, RawPathParams, Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use futures_util::StreamExt;
+use vnode_access::{Caller, Credentials, Forbidden, LoginError, Resource, Role};
+
+use self::audit::Entry;
+pub(super) use self::routes::{Needs, needs};
+use super::Node;
+use super::problem::Problem;
+use crate::peer_address::PEER_HEADER;
+use crate::shared::Shared;
+
+/// Who has sent a request.
+#[derive(Clone)]
+pub(super) struct Identity {
+    node: Arc<Shared>,
+    /// `None` in a cluster without users.
+    caller: Option<Caller>,
+}
+
+impl Identity {
+    /// The user, if the cluster has any.
+    pub(super) fn caller(&self) -> Option<&Caller> {
+        self.caller.as_ref()
+    }
+
+    /// Refuses an action that the user's grant does not allow.
+    pub(super) fn authorize(&self, role: Role, resource: Resource<'_>) -> Result<(), Problem> {
+        let access = &self.node.runtime().access;
+        let check = |caller| access.authorize(caller, role, resource);
+        Ok(self.caller.as_ref().map_or(Ok(()), check)?)
+    }
+
+    /// Whether the user's grant allows an action. It is not counted as a refusal.
+    pub(super) fn may(&self, role: Role, resource: Resource<'_>) -> bool {
+        let allows = |caller: &Caller| caller.grant().allows(role, resource).is_ok();
+        self.caller.as_ref().is_none_or(allows)
+    }
+
+    /// Returns once the login has ended.
+    pub(super) async fn revoked(self) {
+        self.node.runtime().access.revoked(self.caller.as_ref()).await;
+    }
+}
+
+/// Checks a request against its route, and records it if it is an administrative action.
+pub(super) async fn check(
+    State(node): Node,
+    route: MatchedPath,
+    request: Request,
+    next: Next,
+) -> Response {
+    let Some(needs) = needs(request.method(), route.as_str()) else {
+        return next.run(request).await;
+    };
+    let (mut parts, body) = request.into_parts();
+    if is_recovery(&node, route.as_str(), &parts) {
+        let entry = Entry::of(&parts, Some("(recovery)"));
+        return entry.complete(next.run(Request::from_parts(parts, body)).await);
+    }
+    let identity = match identify(&node, &parts).await {
+        Ok(identity) => identity,
+        Err(problem) => return challenge(&node, problem),
+    };
+    let allowed = authorize(&identity, needs, &mut parts).await;
+    let user = identity.caller().map(|caller| &**caller.name());
+    let is_audited = needs.role() >= Role::Deploy && !parts.method.is_safe() || allowed.is_err();
+    let entry = is_audited.then(|| Entry::of(&parts, user));
+    parts.extensions.insert(identity.clone());
+    let response = match allowed {
+        Ok(()) => until_revoked(next.run(Request::from_parts(parts, body)).await, identity),
+        Err(problem) => problem.into_response(),
+    };
+    match entry {
+        Some(entry) => entry.complete(response),
+        None => response,
+    }
+}
+
+/// Whether `--recover-users` lets this request in.
+fn is_recovery(node: &Shared, route: &str, parts: &Parts) -> bool {
+    node.config.recover_users
+        && route.starts_with("/v1/users")
+        && address(parts).to_canonical().is_loopback()
+}
+
+async fn identify(node: &Arc<Shared>, parts: &Parts) -> Result<Identity, Problem> {
+    let access = &node.runtime().access;
+    let caller = match (access.is_on(), credentials(&parts.headers)) {
+        (false, _) => None,
+        (true, Some(credentials)) => Some(access.log_in(&credentials, address(parts)).await?),
+        (true, None) => Some(session::caller(node, &parts.headers).ok_or_else(not_logged_in)?),
+    };
+    let node = Arc::clone(node);
+    Ok(Identity { node, caller })
+}
+
+async fn authorize(identity: &Identity, needs: Needs, parts: &mut Parts) -> Result<(), Problem> {
+    match needs {
+        Needs::Cluster(role) => identity.authorize(role, Resource::Cluster),
+        Needs::AllServices(role) => identity.authorize(role, Resource::AllServices),
+        Needs::Service(role) => {
+            let params = RawPathParams::from_request_parts(parts, &()).await;
+            let service = params.iter().flatten().find(|(name, _)| *name == "service");
+            let service = service.map(|(_, service)| Resource::Service(service));
+            identity.authorize(role, service.unwrap_or(Resource::AllServices))
+        }
+    }
+}
+
+/// The credentials in the `Authorization` header.
+pub(super) fn credentials(headers: &HeaderMap) -> Option<Credentials> {
+    Credentials::from_header(headers.get(header::AUTHORIZATION)?.as_bytes())
+}
+
+fn address(parts: &Parts) -> IpAddr {
+    let client = parts.extensions.get::<ConnectInfo<SocketAddr>>();
+    client.map_or(Ipv4Addr::UNSPECIFIED.into(), |client| client.ip())
+}
+
+/// Cuts a streamed response off when its user is revoked. The error tells the client that it is
+/// not complete.
+fn until_revoked(response: Response, identity: Identity) -> Response {
+    if response.body().size_hint().exact().is_some() {
+        return response;
+    }
+    response.map(|body| {
+        let state = (body.into_data_stream(), Box::pin(identity.revoked()));
+        let parts = futures_util::stream::try_unfold(state, |(mut parts, mut revoked)| async {
+            let part = tokio::select! {
+                biased;
+                () = &mut revoked => Err(axum::Error::new("the login was revoked")),
+                part = parts.next() => part.transpose(),
+            };
+            part.map(|part| Some((part?, (parts, revoked))))
+        });
+        Body::from_stream(parts)
+    })
+}
+
+fn not_logged_in() -> Problem {
+    Problem::new(StatusCode::UNAUTHORIZED, "Authentication required.")
+        .code("NOAUTH")
+        .hint(HOW_TO_LOG_IN)
+}
+
+const HOW_TO_LOG_IN: &str = "send an Authorization header (Basic or Bearer); the CLI reads \
+                             VNODE_TOKEN, or VNODE_USER and VNODE_PASSWORD";
+
+/// The response to a failed login. It offers no Basic challenge, for which a browser would open
+/// its own dialog over the dashboard.
+fn challenge(node: &Shared, problem: Problem) -> Response {
+    let scheme = HeaderValue::from_static(r#"Bearer realm="vnode""#);
+    // A joining node that knows only the HTTP address needs this to present its credentials.
+    let peer = [(PEER_HEADER, node.config.advertised(node.addresses.peer))];
+    ([(header::WWW_AUTHENTICATE, scheme)], peer, problem).into_response()
+}
+
+impl From<LoginError> for Problem {
+    fn from(error: LoginError) -> Problem {
+        let (status, code) = match error {
+            LoginError::Wrong => (StatusCode::UNAUTHORIZED, "WRONGPASS"),
+            LoginError::Throttled { .. } => (StatusCode::TOO_MANY_REQUESTS, "BUSY"),
+        };
+        Problem::new(status, error.to_string()).code(code).hint(HOW_TO_LOG_IN)
+    }
+}
+
+impl From<Forbidden> for Problem {
+    fn from(forbidden: Forbidden) -> Problem {
+        Problem::new(StatusCode::FORBIDDEN, forbidden.to_string())
+            .code("NOPERM")
+            .hint("use another user, or ask an admin to run `host user set`")
+    }
+}

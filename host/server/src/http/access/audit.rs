@@ -1,0 +1,50 @@
+//! The log line of an administrative or refused request.
+
+use std::net::IpAddr;
+
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+use axum::response::Response;
+use vnode_access::AUDIT;
+
+/// It is written when dropped, so a client that hangs up does not go unrecorded. It has neither the
+/// query nor the body, which may hold secrets.
+pub(super) struct Entry {
+    user: Option<String>,
+    client: IpAddr,
+    method: Method,
+    path: String,
+    status: Option<StatusCode>,
+}
+
+impl Entry {
+    pub(super) fn of(request: &Parts, user: Option<&str>) -> Entry {
+        Entry {
+            user: user.map(str::to_owned),
+            client: super::address(request),
+            method: request.method.clone(),
+            path: format!("{:.256}", request.uri.path()),
+            status: None,
+        }
+    }
+
+    /// Writes it with the response's status.
+    pub(super) fn complete(mut self, response: Response) -> Response {
+        self.status = Some(response.status());
+        response
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        tracing::info!(
+            target: AUDIT,
+            user = self.user,
+            client = %self.client,
+            method = %self.method,
+            path = self.path,
+            status = self.status.map(|status| status.as_u16()),
+            "request"
+        );
+    }
+}

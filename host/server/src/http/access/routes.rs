@@ -1,0 +1,76 @@
+//! The role that each route needs. One that is not listed needs an admin.
+
+use axum::http::Method;
+use vnode_access::Role::{self, Admin, Deploy, Read};
+
+use self::Needs::{AllServices, Cluster, Service};
+
+/// A role, and what it must apply to.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::http) enum Needs {
+    /// Nothing more: the route shows no stored data, or its handler checks the rest.
+    Cluster(Role),
+    /// Every key of the `{service}` in the path.
+    Service(Role),
+    /// Every key of every service.
+    AllServices(Role),
+}
+
+impl Needs {
+    pub(in crate::http) fn role(self) -> Role {
+        let (Cluster(role) | Service(role) | AllServices(role)) = self;
+        role
+    }
+}
+
+/// The routes that anybody may use.
+const OPEN: &[&str] = &["/", "/ui/{file}", "/healthz", "/readyz", "/v1/session"];
+
+#[rustfmt::skip]
+const ROUTES: &[(&str, &str, Needs)] = &[
+    ("GET", "/metrics", Cluster(Read)),
+    ("GET", "/v1/openapi.json", Cluster(Read)),
+    ("GET", "/v1/status", Cluster(Read)),
+    ("GET", "/v1/stats", Cluster(Read)),
+    ("GET", "/v1/cluster", Cluster(Read)),
+    ("GET", "/v1/ring", Cluster(Read)),
+    ("GET", "/v1/ring/preflist", Cluster(Read)),
+    ("GET", "/v1/transfers", Cluster(Read)),
+    ("GET", "/v1/vnodes", Cluster(Read)),
+    ("GET", "/v1/log-level", Cluster(Read)),
+    ("GET", "/v1/services", Cluster(Read)),
+    ("GET", "/v1/services/{service}", Cluster(Read)),
+    ("GET", "/v1/subscribe", Cluster(Read)),
+    ("POST", "/v1/services/{service}/commands/{command}", Cluster(Read)),
+    // Events quote the traps of guests.
+    ("GET", "/v1/events", AllServices(Read)),
+    ("GET", "/v1/hot-keys", AllServices(Read)),
+    ("GET", "/v1/services/{service}/logs", Service(Read)),
+    // These three quote keys and replies.
+    ("GET", "/v1/services/{service}/rollouts/current", Service(Read)),
+    ("GET", "/v1/services/{service}/rollouts/current/writes", Service(Read)),
+    ("GET", "/v1/services/{service}/shadow", Service(Read)),
+    // A failed HTTP request may quote a secret from the configuration.
+    ("GET", "/v1/services/{service}/dead-letters", Service(Deploy)),
+    ("POST", "/v1/services/{service}/dead-letters/{id}/retry", Service(Deploy)),
+    ("DELETE", "/v1/services/{service}/dead-letters/{id}", Service(Deploy)),
+    ("POST", "/v1/services", Cluster(Deploy)),
+    ("PUT", "/v1/services/{service}", Service(Deploy)),
+    ("PATCH", "/v1/services/{service}", Service(Deploy)),
+    ("DELETE", "/v1/services/{service}", Service(Deploy)),
+    ("POST", "/v1/services/{service}/rollouts", Service(Deploy)),
+    ("POST", "/v1/services/{service}/rollouts/current/{action}", Service(Deploy)),
+    ("POST", "/v1/services/{service}/shadow", Service(Deploy)),
+    ("DELETE", "/v1/services/{service}/shadow", Service(Deploy)),
+];
+
+/// What a route needs; `None` if it is open.
+pub(in crate::http) fn needs(method: &Method, route: &str) -> Option<Needs> {
+    let method = match method.as_str() {
+        "HEAD" => "GET",
+        method => method,
+    };
+    let listed = ROUTES.iter().find(|one| (one.0, one.1) == (method, route));
+    let needs = listed.map_or(Cluster(Admin), |(_, _, needs)| *needs);
+    (!OPEN.contains(&route)).then_some(needs)
+}

@@ -1,0 +1,109 @@
+//! The dashboard's login: a password is exchanged for a cookie that scripts cannot read.
+//!
+//! `SameSite` and the check of `Origin` in `guard` keep other sites from using the cookie.
+
+use axum::Json;
+use axum::extract::{FromRequest, Request, State};
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::response::IntoResponse;
+use vnode_access::{AUDIT, Caller, Credentials, Sessions};
+use vnode_api::users::{Login, Session};
+
+use crate::http::Node;
+use crate::http::body::Sent;
+use crate::http::problem::Problem;
+use crate::shared::Shared;
+
+/// Get the current login
+#[utoipa::path(
+    get,
+    path = "/v1/session",
+    tag = "users",
+    responses((status = 200, description = "Who the client is, if anybody", body = Session)),
+)]
+pub(in crate::http) async fn show_session(State(node): Node, request: Request) -> Json<Session> {
+    let (parts, _) = request.into_parts();
+    let identity = super::identify(&node, &parts).await.ok();
+    describe(&node, identity.as_ref().and_then(|identity| identity.caller()))
+}
+
+/// Log in
+///
+/// The response sets a cookie that this node accepts for 12 hours, or until it restarts.
+#[utoipa::path(
+    post,
+    path = "/v1/session",
+    tag = "users",
+    request_body = Login,
+    responses(
+        (status = 200, description = "The client is logged in", body = Session),
+        (status = 401, description = "The user or the password is wrong"),
+        (status = 429, description = "Too many logins from this address have failed"),
+    ),
+)]
+pub(in crate::http) async fn log_in(State(node): Node, request: Request) -> Result<impl IntoResponse, Problem> {
+    let (parts, body) = request.into_parts();
+    let (client, headers) = (super::address(&parts), parts.headers.clone());
+    let Sent::<Login>(login) = Sent::from_request(Request::from_parts(parts, body), &()).await
+        // The parser's error could quote the password.
+        .map_err(|_| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "the body is not a login")
+            .hint(r#"send {"user": "NAME", "password": "PASSWORD"}"#))?;
+    let credentials = Credentials::new(Some(login.user.as_bytes()), login.password.0.as_bytes());
+    let access = &node.runtime().access;
+    let caller = access.log_in(&credentials, client).await?;
+    let id = access.sessions.open(caller.clone());
+    let id = id.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    tracing::info!(target: AUDIT, user = &**caller.name(), %client, "dashboard login");
+    let cookie = set_cookie(&node, &headers, &id, Sessions::LIFETIME.as_secs());
+    Ok((cookie, describe(&node, Some(&caller))))
+}
+
+/// Log out
+#[utoipa::path(
+    delete,
+    path = "/v1/session",
+    tag = "users",
+    responses((status = 200, description = "The cookie is no longer valid", body = Session)),
+)]
+pub(in crate::http) async fn log_out(State(node): Node, headers: HeaderMap) -> impl IntoResponse {
+    if let Some(id) = id(&node, &headers) {
+        node.runtime().access.sessions.close(id);
+    }
+    (set_cookie(&node, &headers, "", 0), describe(&node, None))
+}
+
+/// The user of a request's cookie, if its login still holds.
+pub(super) fn caller(node: &Shared, headers: &HeaderMap) -> Option<Caller> {
+    let access = &node.runtime().access;
+    let caller = access.sessions.caller(id(node, headers)?)?;
+    caller.is_current(&access.users()).then_some(caller)
+}
+
+fn describe(node: &Shared, caller: Option<&Caller>) -> Json<Session> {
+    Json(Session {
+        access_control: node.runtime().access.is_on(),
+        user: caller.map(|caller| caller.name().to_string()),
+        role: caller.map(|caller| caller.grant().role.to_string()),
+    })
+}
+
+/// Browsers share cookies among the ports of a host, which may belong to several nodes.
+fn cookie_name(node: &Shared) -> String {
+    format!("vnode_session_{}", node.addresses.http.port())
+}
+
+fn id<'a>(node: &Shared, headers: &'a HeaderMap) -> Option<&'a str> {
+    let name = cookie_name(node);
+    let lines = headers.get_all(header::COOKIE).into_iter();
+    let mut cookies = lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(';'));
+    cookies.find_map(|cookie| cookie.trim().strip_prefix(&name)?.strip_prefix('='))
+}
+
+fn set_cookie(node: &Shared, request: &HeaderMap, id: &str, seconds: u64) -> [(HeaderName, String); 1] {
+    // The origin is right also behind a proxy that ends TLS.
+    let origin = request.get(header::ORIGIN);
+    let is_https = origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
+    let (name, secure) = (cookie_name(node), if is_https { "; Secure" } else { "" });
+    let cookie = format!("{name}={id}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
+    [(header::SET_COOKIE, cookie)]
+}

@@ -1,0 +1,265 @@
+//! Adding, changing and removing users and their tokens.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use tokio::time::{Instant, sleep};
+use vnode_access::secret::{self, SecretError};
+use vnode_api::users::{self as api, RemoveUserQuery, RevokeQuery, Secret, UserChanged, UserRequest};
+use vnode_cluster::{FeatureLevel, ProposeError};
+use vnode_protocol::descriptor::check_service_name;
+use vnode_ring::access::{Grant, Role, SecretHash, UserError, UserEvent};
+use vnode_ring::{MapError, MapEvent, NodeName};
+use vnode_runtime::blocking::run_blocking;
+use vnode_runtime::join_all;
+use vnode_runtime::peer::rpc::{Rpc, call_optional};
+
+use super::Node;
+use super::body::Sent;
+use super::changes::not_agreed;
+use super::problem::Problem;
+use crate::shared::Shared;
+
+/// How long a change waits for each member that is up, and how often it asks.
+const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
+const CONFIRM_POLL: Duration = Duration::from_millis(10);
+
+const EXAMPLE: &str = r#"send {"name": "ada", "role": "admin", "password": "…"}"#;
+
+/// List users
+#[utoipa::path(
+    get,
+    path = "/v1/users",
+    tag = "users",
+    responses((status = 200, description = "The users, without their secrets", body = api::Users)),
+)]
+pub(super) async fn list_users(State(node): Node) -> Json<api::Users> {
+    let users = node.runtime().access.users();
+    let users = users.iter().map(|(name, user)| api::User {
+        name: name.to_owned(),
+        role: user.grant.role.to_string(),
+        services: user.grant.services.iter().cloned().collect(),
+        prefixes: user.grant.prefixes.iter().cloned().collect(),
+        channels: user.grant.channels.iter().cloned().collect(),
+        tokens: user.tokens.len(),
+    });
+    Json(api::Users { users: users.collect() })
+}
+
+/// Add a user
+///
+/// The first one must be an admin, and turns access control on.
+#[utoipa::path(
+    post,
+    path = "/v1/users",
+    tag = "users",
+    request_body = UserRequest,
+    responses(
+        (status = 200, description = "The user exists", body = UserChanged),
+        (status = 409, description = "The name is taken, or not every member is upgraded"),
+        (status = 422, description = "A field is missing or invalid"),
+    ),
+)]
+pub(super) async fn add_user(
+    State(node): Node,
+    Sent(request): Sent<UserRequest>,
+) -> Result<Json<UserChanged>, Problem> {
+    let (Some(name), Some(grant), Some(password)) = (&request.name, grant(&request)?, &request.password) else {
+        return Err(invalid("a new user needs a name, a role and a password").hint(EXAMPLE));
+    };
+    apply(&node, name, UserEvent::Added(grant, hash(password).await?)).await
+}
+
+/// Change the role, the limits or the password of a user
+///
+/// The connections that the change affects are closed.
+#[utoipa::path(
+    patch,
+    path = "/v1/users/{user}",
+    tag = "users",
+    params(("user" = String, Path, description = "The name of the user")),
+    request_body = UserRequest,
+    responses(
+        (status = 200, description = "The user is changed", body = UserChanged),
+        (status = 404, description = "The user does not exist"),
+        (status = 409, description = "No admin would be left"),
+        (status = 422, description = "A field is invalid"),
+    ),
+)]
+pub(super) async fn change_user(
+    State(node): Node,
+    Path(name): Path<String>,
+    Sent(request): Sent<UserRequest>,
+) -> Result<Json<UserChanged>, Problem> {
+    let grant = grant(&request)?;
+    if request.name.is_some() || grant.is_none() && request.password.is_none() {
+        return Err(invalid("a change has a role, a password or both, and no name"));
+    }
+    let password = match &request.password {
+        Some(password) => Some(hash(password).await?),
+        None => None,
+    };
+    apply(&node, &name, UserEvent::Changed(grant, password)).await
+}
+
+/// Remove a user
+///
+/// Its connections are closed.
+#[utoipa::path(
+    delete,
+    path = "/v1/users/{user}",
+    tag = "users",
+    params(("user" = String, Path, description = "The name of the user"), RemoveUserQuery),
+    responses(
+        (status = 200, description = "The user is removed", body = UserChanged),
+        (status = 404, description = "The user does not exist"),
+        (status = 409, description = "No admin would be left"),
+    ),
+)]
+pub(super) async fn remove_user(
+    State(node): Node,
+    Path(name): Path<String>,
+    Query(query): Query<RemoveUserQuery>,
+) -> Result<Json<UserChanged>, Problem> {
+    let may_be_last = query.disable_access_control;
+    apply(&node, &name, UserEvent::Removed { may_be_last }).await
+}
+
+/// Issue a token
+///
+/// It has the rights of its user until it is revoked.
+#[utoipa::path(
+    post,
+    path = "/v1/users/{user}/tokens",
+    tag = "users",
+    params(("user" = String, Path, description = "The name of the user")),
+    responses(
+        (status = 200, description = "The token", body = UserChanged),
+        (status = 404, description = "The user does not exist"),
+        (status = 409, description = "The user has too many tokens"),
+    ),
+)]
+pub(super) async fn issue_token(State(node): Node, Path(name): Path<String>) -> Result<Json<UserChanged>, Problem> {
+    let (token, hash) = secret::new_token(&name)?;
+    let mut changed = apply(&node, &name, UserEvent::TokenIssued(hash)).await?;
+    changed.token = Some(Secret(token));
+    Ok(changed)
+}
+
+/// Revoke the tokens of a user
+///
+/// The connections that use them are closed.
+#[utoipa::path(
+    delete,
+    path = "/v1/users/{user}/tokens",
+    tag = "users",
+    params(("user" = String, Path, description = "The name of the user"), RevokeQuery),
+    responses(
+        (status = 200, description = "The tokens are revoked", body = UserChanged),
+        (status = 404, description = "The user does not exist"),
+    ),
+)]
+pub(super) async fn revoke_tokens(
+    State(node): Node,
+    Path(name): Path<String>,
+    Query(RevokeQuery { keep }): Query<RevokeQuery>,
+) -> Result<Json<UserChanged>, Problem> {
+    apply(&node, &name, UserEvent::TokensRevoked { keep }).await
+}
+
+/// The grant of a request that has a role.
+fn grant(request: &UserRequest) -> Result<Option<Grant>, Problem> {
+    let limits = [&request.services, &request.prefixes, &request.channels];
+    let Some(role) = &request.role else {
+        return match limits.iter().all(|limit| limit.is_empty()) {
+            true => Ok(None),
+            false => Err(invalid("limits are replaced together with the role; give that too")),
+        };
+    };
+    let role = Role::ALL.into_iter().find(|one| one.name() == role);
+    let role = role.ok_or_else(|| invalid("the role is read, write, deploy or admin"))?;
+    for service in &request.services {
+        check_service_name(service).map_err(|error| invalid(error.to_string()))?;
+    }
+    let [services, prefixes, channels] = limits.map(|limit| limit.iter().cloned().collect());
+    Ok(Some(Grant { role, services, prefixes, channels }))
+}
+
+async fn hash(password: &Secret) -> Result<SecretHash, Problem> {
+    let password = password.clone();
+    let hashed = run_blocking(move || secret::hash_password(password.0.as_bytes())).await;
+    Ok(hashed.map_err(|error| SecretError::System(error.to_string()))??)
+}
+
+/// Has the cluster agree on a change, and waits until the members that are up enforce it.
+async fn apply(node: &Shared, name: &str, event: UserEvent) -> Result<Json<UserChanged>, Problem> {
+    vnode_ring::access::check_name(name)?;
+    if node.cluster.feature_level() < FeatureLevel::V2 {
+        let detail = "users can be managed once every member has been upgraded and is up";
+        return Err(Problem::new(StatusCode::CONFLICT, detail).hint("`host cluster status` shows the feature level"));
+    }
+    let proposed = node.cluster.propose(MapEvent::User(name.to_owned(), Box::new(event)));
+    let epoch = proposed.await.map_err(|error| match error {
+        ProposeError::Refused(MapError::User(error)) => error.into(),
+        error => not_agreed(error),
+    })?;
+    let view = node.runtime().view();
+    let confirmations = view.map().members().keys().map(|member| confirms(node, member, epoch));
+    let confirmed = join_all(confirmations.collect()).await;
+    let members = view.map().members().keys().zip(confirmed);
+    let unconfirmed = members.filter(|(_, has)| !has).map(|(member, _)| member.to_string()).collect();
+    let access_control = node.runtime().access.is_on();
+    Ok(Json(UserChanged {
+        name: name.to_owned(),
+        token: None,
+        access_control,
+        unconfirmed,
+        warnings: crate::access::warnings(node, access_control),
+    }))
+}
+
+/// Whether a member reaches the map of this epoch in time.
+async fn confirms(node: &Shared, member: &NodeName, epoch: u64) -> bool {
+    let deadline = Instant::now() + CONFIRM_WITHIN;
+    while Instant::now() < deadline && node.runtime().view().is_seen(member) {
+        let reached = match *member == node.name {
+            true => Some(node.runtime().view().map().epoch()),
+            false => call_optional(node.runtime(), member, &Rpc::Epoch).await.ok().flatten(),
+        };
+        if reached >= Some(epoch) {
+            return true;
+        }
+        sleep(CONFIRM_POLL).await;
+    }
+    false
+}
+
+fn invalid(why: impl Into<String>) -> Problem {
+    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why).hint("nothing was changed; see `host user --help`")
+}
+
+impl From<SecretError> for Problem {
+    fn from(error: SecretError) -> Problem {
+        match error {
+            SecretError::System(_) => Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+            SecretError::Length | SecretError::LikeToken => invalid(error.to_string()),
+        }
+    }
+}
+
+impl From<UserError> for Problem {
+    fn from(error: UserError) -> Problem {
+        let (status, hint) = match error {
+            UserError::Invalid(why) => return invalid(why),
+            UserError::Unknown(_) => (StatusCode::NOT_FOUND, "`host user list` shows the users"),
+            UserError::Exists(_) => (StatusCode::CONFLICT, "`host user set` changes a user"),
+            UserError::NoAdmin => (StatusCode::CONFLICT, "add a user with --role admin first"),
+            UserError::Last(_) => (StatusCode::CONFLICT, "add --disable-access-control if you want that"),
+            UserError::TooManyUsers => (StatusCode::CONFLICT, "remove one first"),
+            UserError::TooManyTokens(_) => (StatusCode::CONFLICT, "revoke old ones with `host user revoke NAME --keep N`"),
+        };
+        Problem::new(status, error.to_string()).hint(hint)
+    }
+}

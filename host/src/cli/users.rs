@@ -1,0 +1,170 @@
+//! `host user`.
+
+use std::io::{BufRead, IsTerminal, Read};
+
+use anyhow::Context;
+use clap::builder::PossibleValuesParser;
+use clap::{ArgGroup, Args, Subcommand};
+use serde_json::{Value, json};
+use vnode_access::secret::PASSWORD_BYTES_MAX;
+use vnode_api::users::{self as api, Secret, UserChanged, UserRequest};
+use vnode_ring::access::{Role, check_name};
+
+use super::client::Client;
+use super::output::{Session, warn};
+use super::report::{Exit, Failure};
+use super::table::Table;
+
+/// Commands about users.
+#[derive(Debug, Subcommand)]
+pub enum User {
+    /// Add a user; the first one must be an admin and turns access control on
+    #[command(mut_arg("role", |arg| arg.required(true)))]
+    #[command(mut_arg("password_stdin", |arg| arg.required(true)))]
+    Add(UserArgs),
+    /// List the users
+    List,
+    /// Change a user's password, or replace its role and all its limits
+    #[command(group = ArgGroup::new("change").args(["role", "password_stdin"]).required(true).multiple(true))]
+    Set(UserArgs),
+    /// Remove a user and close its connections
+    Remove {
+        /// The user
+        #[arg(value_parser = name)]
+        name: String,
+        /// Remove the last user too, which lets anybody do anything
+        #[arg(long)]
+        disable_access_control: bool,
+    },
+    /// Print a new token that has the rights of a user
+    Token {
+        /// The user
+        #[arg(value_parser = name)]
+        name: String,
+    },
+    /// Revoke a user's tokens and close their connections
+    Revoke {
+        /// The user
+        #[arg(value_parser = name)]
+        name: String,
+        /// Keep so many of the newest tokens
+        #[arg(long, value_name = "N", default_value_t = 0)]
+        keep: u8,
+    },
+}
+
+/// A user and its rights.
+#[derive(Args, Debug)]
+pub struct UserArgs {
+    /// The user
+    #[arg(value_parser = name)]
+    name: String,
+    /// What it may do; each role includes the ones before it
+    #[arg(long, value_parser = PossibleValuesParser::new(Role::ALL.map(Role::name)))]
+    role: Option<String>,
+    /// Limit it to this service; may be repeated
+    #[arg(long, value_name = "NAME", requires = "role")]
+    service: Vec<String>,
+    /// Limit it to keys that start with this; may be repeated
+    #[arg(long, requires = "role")]
+    prefix: Vec<String>,
+    /// Limit it to channels that start with this; may be repeated [default: its key prefixes]
+    #[arg(long, value_name = "PREFIX", requires = "role")]
+    channel: Vec<String>,
+    /// Read the password from the first line of standard input
+    #[arg(long)]
+    password_stdin: bool,
+}
+
+fn name(text: &str) -> Result<String, vnode_ring::access::UserError> {
+    check_name(text).map(|()| text.to_owned())
+}
+
+pub(super) fn run(session: &mut Session<'_>, command: &User) -> anyhow::Result<Exit> {
+    let client = session.client()?;
+    let (answer, done) = match command {
+        User::List => return list(session, &client),
+        User::Add(args) => {
+            let name = Some(args.name.clone());
+            (client.post("/v1/users", &UserRequest { name, ..args.request()? }), "added")
+        }
+        User::Set(args) => (client.patch(&format!("/v1/users/{}", args.name), &args.request()?), "changed"),
+        User::Remove { name, disable_access_control } => {
+            let path = format!("/v1/users/{name}?disable_access_control={disable_access_control}");
+            (client.delete(&path), "removed")
+        }
+        User::Token { name } => (client.post(&format!("/v1/users/{name}/tokens"), &json!({})), "issued a token for"),
+        User::Revoke { name, keep } => (client.delete(&format!("/v1/users/{name}/tokens?keep={keep}")), "revoked tokens of"),
+    };
+    report(session, &client, &answer?, done)
+}
+
+impl UserArgs {
+    fn request(&self) -> anyhow::Result<UserRequest> {
+        Ok(UserRequest {
+            name: None,
+            role: self.role.clone(),
+            services: self.service.clone(),
+            prefixes: self.prefix.clone(),
+            channels: self.channel.clone(),
+            password: self.password_stdin.then(read_password).transpose()?,
+        })
+    }
+}
+
+fn read_password() -> anyhow::Result<Secret> {
+    let input = std::io::stdin().lock();
+    if input.is_terminal() {
+        let failure = Failure::usage("a terminal would show the password as it is typed");
+        return Err(failure.next(r#"pipe it in: read -rs PASSWORD; echo "$PASSWORD" | host user …"#).into());
+    }
+    // Room for a line ending, and for the node to see that a password is too long.
+    let (mut input, mut line) = (input.take(PASSWORD_BYTES_MAX as u64 + 3), String::new());
+    input.read_line(&mut line).context("cannot read the password from standard input")?;
+    let password = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    Ok(Secret(password.to_owned()))
+}
+
+/// A token is printed alone, so that a script can capture it.
+fn report(session: &mut Session<'_>, client: &Client, answer: &Value, done: &str) -> anyhow::Result<Exit> {
+    let changed: UserChanged = client.view(answer)?;
+    changed.warnings.iter().for_each(|warning| warn(warning));
+    if !changed.unconfirmed.is_empty() {
+        let members = changed.unconfirmed.join(", ");
+        warn(&format!("not confirmed by {members}; a member applies it once it is back in touch"));
+    }
+    let state = if changed.access_control { "on" } else { "off" };
+    match changed.token {
+        _ if session.wants_json() => session.print_json(answer),
+        Some(Secret(token)) => session.print(&format!("{token}\n")),
+        None => session.print(&format!("{done} user {}; access control is {state}\n", changed.name)),
+    }?;
+    Ok(Exit::Ok)
+}
+
+fn list(session: &mut Session<'_>, client: &Client) -> anyhow::Result<Exit> {
+    let answer = client.get("/v1/users")?;
+    let api::Users { users } = client.view(&answer)?;
+    if session.wants_json() {
+        session.print_json(&answer)?;
+    } else if users.is_empty() {
+        session.print("no users; access control is off\n")?;
+    } else {
+        let mut table = Table::new(&["NAME", "ROLE", "SERVICES", "KEYS", "CHANNELS", ">TOKENS"]);
+        users.into_iter().for_each(|user| table.row(row(user)));
+        session.print(&table.to_string())?;
+    }
+    Ok(Exit::Ok)
+}
+
+fn row(user: api::User) -> [String; 6] {
+    let shown = |entries: &[String], suffix, otherwise: &str| {
+        let entries = entries.iter().map(|one| format!("{}{suffix}", one.escape_debug()));
+        let entries = entries.reduce(|all, one| format!("{all} {one}"));
+        entries.unwrap_or_else(|| otherwise.to_owned())
+    };
+    let without_limits = if user.services.is_empty() { "*" } else { "none" };
+    let channels = shown(&user.channels, "*", &shown(&user.prefixes, "*", without_limits));
+    let (services, keys) = (shown(&user.services, "", "*"), shown(&user.prefixes, "*", "*"));
+    [user.name, user.role, services, keys, channels, user.tokens.to_string()]
+}
