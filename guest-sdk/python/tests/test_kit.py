@@ -2,7 +2,7 @@
 
 import pytest
 
-from vnode import OK, Error, Key, Reply, Service, config, effects, log, now_ms, store
+from vnode import OK, Error, Key, Reply, Service, caller, config, effects, log, now_ms, store
 from vnode.effects import Call
 from vnode.testing import TestNode
 
@@ -39,6 +39,11 @@ def watch(key: Key, timeout_ms: int) -> Reply:
     if value is None:
         effects.wait(timeout_ms)
     return value
+
+
+@service.read
+def who(key: Key) -> Reply:
+    return caller()
 
 
 @service.write
@@ -155,6 +160,6 @@ def test_the_store_is_closed_outside_a_command() -> None:
 
 
 def test_the_caller_is_the_user_who_sent_the_command(node):
-    assert node.call("RUN k", "caller()") is None
+    assert node.call("WHO k") is None
     node.caller = "ada"
-    assert node.call("RUN k", "caller()") == b"ada"
+    assert node.call("WHO k") == b"ada"

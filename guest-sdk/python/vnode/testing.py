@@ -46,6 +46,7 @@ class Pending:
     def __init__(self, service: Service, call: Call, sent_ms: int, user: str | None) -> None:
         self.done = False
         self._service, self._call, self._sent_ms = service, call, sent_ms
+        self._user = user
         self._outcome: Any = None
         self._tag: bytes | None = None
         self._timeout_at: int | None = None

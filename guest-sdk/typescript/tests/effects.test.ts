@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { arg, CommandError, effects, OK, read, service, store, write } from '../src/index.ts';
+import { arg, caller, CommandError, effects, OK, read, service, store, write } from '../src/index.ts';
 import { sandbox } from './sandbox.ts';
 
 const notes = (key: string) => store.getJson<string[]>(key) ?? [];
@@ -117,4 +117,11 @@ test('one write serves one of two waiting commands, and the other times out', ()
 
 test('only a command that declares it may wait', () => {
   assert.throws(() => start().run(() => effects.wait(1)), /waits: true/);
+});
+
+test('the caller is the user who sent the command', () => {
+  const { host, look } = start();
+  assert.equal(look(caller), undefined);
+  host.caller = 'ada';
+  assert.equal(look(caller), 'ada');
 });

@@ -26,7 +26,9 @@ impl Credentials {
         let user = user.filter(|user| !user.is_empty());
         let user = match user {
             Some(user) => String::from_utf8_lossy(user).into_owned(),
-            None => secret::user_of_token(secret).unwrap_or(DEFAULT_USER).to_owned(),
+            None => secret::user_of_token(secret)
+                .unwrap_or(DEFAULT_USER)
+                .to_owned(),
         };
         let secret = secret.to_vec();
         Credentials { user, secret }
@@ -93,7 +95,10 @@ mod tests {
     fn a_password_may_have_any_bytes_in_a_header() {
         let credentials = Credentials::new(Some(b"ada"), b"a:b \xff");
         let header = credentials.to_header();
-        assert_eq!(Credentials::from_header(header.as_bytes()), Some(credentials));
+        assert_eq!(
+            Credentials::from_header(header.as_bytes()),
+            Some(credentials)
+        );
     }
 
     #[test]
@@ -101,14 +106,21 @@ mod tests {
         let (token, _) = secret::new_token("ada_1").unwrap();
         let header = format!("bEARER  {token}");
         let credentials = Credentials::from_header(header.as_bytes()).unwrap();
-        assert_eq!((credentials.user(), credentials.secret()), ("ada_1", token.as_bytes()));
+        assert_eq!(
+            (credentials.user(), credentials.secret()),
+            ("ada_1", token.as_bytes())
+        );
         assert_eq!(Credentials::new(None, b"a password").user(), "default");
     }
 
     #[test]
     fn other_headers_are_no_credentials() {
         for header in ["", "Basic", "Basic !", "Basic YWRh", "Digest YTpi"] {
-            assert_eq!(Credentials::from_header(header.as_bytes()), None, "{header}");
+            assert_eq!(
+                Credentials::from_header(header.as_bytes()),
+                None,
+                "{header}"
+            );
         }
     }
 }

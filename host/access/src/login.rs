@@ -189,7 +189,10 @@ mod tests {
     fn with_ada() -> AccessControl {
         let access = AccessControl::new(Users::default());
         let password = secret::hash_password(b"first").unwrap();
-        change(&access, &UserEvent::Added(Grant::unlimited(Role::Admin), password));
+        change(
+            &access,
+            &UserEvent::Added(Grant::unlimited(Role::Admin), password),
+        );
         access
     }
 
@@ -205,7 +208,10 @@ mod tests {
         let password = secret::hash_password(b"second").unwrap();
         change(&access, &UserEvent::Changed(None, Some(password)));
         assert!(!caller.is_current(&access.users()));
-        assert_eq!(log_in(&access, "first").await.unwrap_err(), LoginError::Wrong);
+        assert_eq!(
+            log_in(&access, "first").await.unwrap_err(),
+            LoginError::Wrong
+        );
         assert!(log_in(&access, "second").await.is_ok());
     }
 
@@ -217,7 +223,12 @@ mod tests {
         log_in(&access, "first").await.unwrap();
         let claimed = secret::digest(&[b"ada"]).0;
         for _ in 0..1000 {
-            access.logins.state.lock().throttle.fail(HERE, &claimed, Instant::now());
+            access
+                .logins
+                .state
+                .lock()
+                .throttle
+                .fail(HERE, &claimed, Instant::now());
         }
         let refused = log_in(&access, "first").await;
         assert!(matches!(refused, Err(LoginError::Throttled { .. })));

@@ -48,7 +48,9 @@ pub fn hash_password(password: &[u8]) -> Result<SecretHash, SecretError> {
 
 /// Checks a password. It costs as much as [`hash_password`].
 pub(crate) fn verify_password(password: &[u8], hash: &SecretHash) -> bool {
-    Argon2::default().verify_password(password, hash.0.as_str()).is_ok()
+    Argon2::default()
+        .verify_password(password, hash.0.as_str())
+        .is_ok()
 }
 
 /// A new token for a user, and the hash to store.

@@ -28,7 +28,9 @@ impl Sessions {
         let (id, now) = (secret::random_text()?, Instant::now());
         let mut sessions = self.0.lock();
         sessions.retain(|_, (_, deadline)| now < *deadline);
-        let own = sessions.iter().filter(|(_, (other, _))| other.name() == caller.name());
+        let own = sessions
+            .iter()
+            .filter(|(_, (other, _))| other.name() == caller.name());
         if own.clone().count() >= PER_USER_MAX
             && let Some((oldest, _)) = own.min_by_key(|(_, (_, deadline))| *deadline)
         {

@@ -26,8 +26,12 @@ impl Throttle {
     /// How long this client has to wait before its next attempt, if at all.
     pub(crate) fn wait(&self, address: IpAddr, user: &str, now: Instant) -> Option<Duration> {
         let waits = limits(address, user).map(|(key, (burst, interval))| {
-            let debt = self.0.get(&key).map(|until| until.saturating_duration_since(now));
-            debt.unwrap_or_default().saturating_sub(interval * (burst - 1))
+            let debt = self
+                .0
+                .get(&key)
+                .map(|until| until.saturating_duration_since(now));
+            debt.unwrap_or_default()
+                .saturating_sub(interval * (burst - 1))
         });
         waits.into_iter().max().filter(|wait| !wait.is_zero())
     }

@@ -20,11 +20,11 @@ use vnode_ring::{
 };
 
 use self::proposing::{JOIN_BYTES_MAX, too_long};
-use crate::join::{JoinCredentials, NotAdmitted};
 use crate::ask::{Answer, Ask};
 use crate::events::Feed;
 use crate::features::FeatureStore;
 use crate::hello::{self, DialError, Me};
+use crate::join::{JoinCredentials, NotAdmitted};
 use crate::join::{LostVoter, OtherReplicas, Relocations};
 use crate::peers::{PeerError, Peers};
 use crate::raft::{Consensus, ConsensusError};
@@ -112,7 +112,11 @@ pub trait Vnodes: Send + Sync + 'static {
     }
 
     /// Checks that credentials are an admin's, so that `node` may join.
-    fn admit(&self, _node: &NodeName, _credentials: JoinCredentials) -> impl Future<Output = Result<(), NotAdmitted>> + Send {
+    fn admit(
+        &self,
+        _node: &NodeName,
+        _credentials: JoinCredentials,
+    ) -> impl Future<Output = Result<(), NotAdmitted>> + Send {
         async { Err(NotAdmitted::Denied("this node cannot check them".into())) }
     }
 
@@ -470,9 +474,7 @@ impl Cluster {
                 }
                 Answer::Raft(consensus.answer(&request).await)
             }
-            Ask::Propose(proposal) => {
-                self.answer_proposal(from, &proposal, request.len()).await
-            }
+            Ask::Propose(proposal) => self.answer_proposal(from, &proposal, request.len()).await,
             Ask::PassOn(proposal) => self.pass_on(from, &proposal).await,
             Ask::About => self.about(),
             Ask::Introduce(caller) => self.answer_probe(from, &caller),

@@ -222,7 +222,17 @@ mod tests {
 
     #[test]
     fn names_that_would_need_quoting_are_refused() {
-        for name in ["", "-a", "..", "a b", "a:b", "a/b", "a\n", "é", &"a".repeat(65)] {
+        for name in [
+            "",
+            "-a",
+            "..",
+            "a b",
+            "a:b",
+            "a/b",
+            "a\n",
+            "é",
+            &"a".repeat(65),
+        ] {
             assert!(check_name(name).is_err(), "{name:?}");
         }
         assert_eq!(check_name("ada_1.x-y@example.org"), Ok(()));

@@ -112,7 +112,10 @@ pub(crate) fn start(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, moving
     drop(now);
     task.connection.state.borrow_mut().writes = moving.writes;
     task.connection.state.borrow_mut().login = moving.login;
-    task.connection.state.borrow_mut().follow_users(&task.runtime.access);
+    task.connection
+        .state
+        .borrow_mut()
+        .follow_users(&task.runtime.access);
     if !moving.unread.is_empty() {
         task.connection.state.borrow_mut().partial_since = Some(Instant::now());
     }

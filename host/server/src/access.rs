@@ -25,7 +25,9 @@ pub(crate) async fn admit(
     let credentials = Credentials::from_header(credentials.0.as_bytes());
     let credentials = credentials.ok_or(NotAdmitted::Denied("they cannot be read".into()))?;
     // RPCs have no client address, so all joining nodes share one limit on failures.
-    let caller = access.log_in(&credentials, Ipv4Addr::UNSPECIFIED.into()).await;
+    let caller = access
+        .log_in(&credentials, Ipv4Addr::UNSPECIFIED.into())
+        .await;
     let caller = caller.map_err(|error| match error {
         LoginError::Wrong => NotAdmitted::Denied("the user or its secret is wrong".into()),
         LoginError::Throttled { .. } => NotAdmitted::NotYet(error.to_string()),
@@ -45,7 +47,11 @@ pub(crate) async fn warn_of_exposure(node: Arc<Shared>) {
         for warning in warnings(&node, is_on) {
             tracing::warn!("{warning}");
         }
-        if users.wait_for(|users| users.is_empty() == is_on).await.is_err() {
+        if users
+            .wait_for(|users| users.is_empty() == is_on)
+            .await
+            .is_err()
+        {
             return;
         }
     }
@@ -72,7 +78,8 @@ pub(crate) fn warnings(node: &Shared, has_users: bool) -> Vec<String> {
     }
     if has_users && config.recover_users {
         warnings.push(
-            "anybody on this machine can manage users; restart the node without --recover-users".into(),
+            "anybody on this machine can manage users; restart the node without --recover-users"
+                .into(),
         );
     }
     warnings

@@ -140,6 +140,10 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(users::list_users, users::add_user))
         .routes(routes!(users::change_user, users::remove_user))
         .routes(routes!(users::issue_token, users::revoke_tokens))
-        .routes(routes!(session::show_session, session::log_in, session::log_out))
+        .routes(routes!(
+            session::show_session,
+            session::log_in,
+            session::log_out
+        ))
         .routes(routes!(openapi::openapi))
 }

@@ -366,7 +366,9 @@ fn authorize(
     let header = vnode_access::Credentials::from_environment().map(|one| one.to_header());
     if let Some(mut value) = header.and_then(|one| ureq::http::HeaderValue::try_from(one).ok()) {
         value.set_sensitive(true);
-        request.headers_mut().insert(ureq::http::header::AUTHORIZATION, value);
+        request
+            .headers_mut()
+            .insert(ureq::http::header::AUTHORIZATION, value);
     }
     next.handle(request)
 }

@@ -86,15 +86,36 @@ pub(super) fn run(session: &mut Session<'_>, command: &User) -> anyhow::Result<E
         User::List => return list(session, &client),
         User::Add(args) => {
             let name = Some(args.name.clone());
-            (client.post("/v1/users", &UserRequest { name, ..args.request()? }), "added")
+            (
+                client.post(
+                    "/v1/users",
+                    &UserRequest {
+                        name,
+                        ..args.request()?
+                    },
+                ),
+                "added",
+            )
         }
-        User::Set(args) => (client.patch(&format!("/v1/users/{}", args.name), &args.request()?), "changed"),
-        User::Remove { name, disable_access_control } => {
+        User::Set(args) => (
+            client.patch(&format!("/v1/users/{}", args.name), &args.request()?),
+            "changed",
+        ),
+        User::Remove {
+            name,
+            disable_access_control,
+        } => {
             let path = format!("/v1/users/{name}?disable_access_control={disable_access_control}");
             (client.delete(&path), "removed")
         }
-        User::Token { name } => (client.post(&format!("/v1/users/{name}/tokens"), &json!({})), "issued a token for"),
-        User::Revoke { name, keep } => (client.delete(&format!("/v1/users/{name}/tokens?keep={keep}")), "revoked tokens of"),
+        User::Token { name } => (
+            client.post(&format!("/v1/users/{name}/tokens"), &json!({})),
+            "issued a token for",
+        ),
+        User::Revoke { name, keep } => (
+            client.delete(&format!("/v1/users/{name}/tokens?keep={keep}")),
+            "revoked tokens of",
+        ),
     };
     report(session, &client, &answer?, done)
 }
@@ -116,28 +137,44 @@ fn read_password() -> anyhow::Result<Secret> {
     let input = std::io::stdin().lock();
     if input.is_terminal() {
         let failure = Failure::usage("a terminal would show the password as it is typed");
-        return Err(failure.next(r#"pipe it in: read -rs PASSWORD; echo "$PASSWORD" | host user …"#).into());
+        return Err(failure
+            .next(r#"pipe it in: read -rs PASSWORD; echo "$PASSWORD" | host user …"#)
+            .into());
     }
     // Room for a line ending, and for the node to see that a password is too long.
     let (mut input, mut line) = (input.take(PASSWORD_BYTES_MAX as u64 + 3), String::new());
-    input.read_line(&mut line).context("cannot read the password from standard input")?;
-    let password = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    input
+        .read_line(&mut line)
+        .context("cannot read the password from standard input")?;
+    let password = line
+        .trim_start_matches('\u{feff}')
+        .trim_end_matches(['\r', '\n']);
     Ok(Secret(password.to_owned()))
 }
 
 /// A token is printed alone, so that a script can capture it.
-fn report(session: &mut Session<'_>, client: &Client, answer: &Value, done: &str) -> anyhow::Result<Exit> {
+fn report(
+    session: &mut Session<'_>,
+    client: &Client,
+    answer: &Value,
+    done: &str,
+) -> anyhow::Result<Exit> {
     let changed: UserChanged = client.view(answer)?;
     changed.warnings.iter().for_each(|warning| warn(warning));
     if !changed.unconfirmed.is_empty() {
         let members = changed.unconfirmed.join(", ");
-        warn(&format!("not confirmed by {members}; a member applies it once it is back in touch"));
+        warn(&format!(
+            "not confirmed by {members}; a member applies it once it is back in touch"
+        ));
     }
     let state = if changed.access_control { "on" } else { "off" };
     match changed.token {
         _ if session.wants_json() => session.print_json(answer),
         Some(Secret(token)) => session.print(&format!("{token}\n")),
-        None => session.print(&format!("{done} user {}; access control is {state}\n", changed.name)),
+        None => session.print(&format!(
+            "{done} user {}; access control is {state}\n",
+            changed.name
+        )),
     }?;
     Ok(Exit::Ok)
 }
@@ -159,12 +196,32 @@ fn list(session: &mut Session<'_>, client: &Client) -> anyhow::Result<Exit> {
 
 fn row(user: api::User) -> [String; 6] {
     let shown = |entries: &[String], suffix, otherwise: &str| {
-        let entries = entries.iter().map(|one| format!("{}{suffix}", one.escape_debug()));
+        let entries = entries
+            .iter()
+            .map(|one| format!("{}{suffix}", one.escape_debug()));
         let entries = entries.reduce(|all, one| format!("{all} {one}"));
         entries.unwrap_or_else(|| otherwise.to_owned())
     };
-    let without_limits = if user.services.is_empty() { "*" } else { "none" };
-    let channels = shown(&user.channels, "*", &shown(&user.prefixes, "*", without_limits));
-    let (services, keys) = (shown(&user.services, "", "*"), shown(&user.prefixes, "*", "*"));
-    [user.name, user.role, services, keys, channels, user.tokens.to_string()]
+    let without_limits = if user.services.is_empty() {
+        "*"
+    } else {
+        "none"
+    };
+    let channels = shown(
+        &user.channels,
+        "*",
+        &shown(&user.prefixes, "*", without_limits),
+    );
+    let (services, keys) = (
+        shown(&user.services, "", "*"),
+        shown(&user.prefixes, "*", "*"),
+    );
+    [
+        user.name,
+        user.role,
+        services,
+        keys,
+        channels,
+        user.tokens.to_string(),
+    ]
 }

@@ -59,7 +59,11 @@ impl<'a> Job<'a> {
         instance.with_caller(self.caller, |instance| self.run(instance, budget))
     }
 
-    fn run(&self, instance: &mut Instance, budget: Duration) -> Result<Prepared<CoveragePage>, GuestError> {
+    fn run(
+        &self,
+        instance: &mut Instance,
+        budget: Duration,
+    ) -> Result<Prepared<CoveragePage>, GuestError> {
         if let Some(cursor) = self.page {
             return instance.prepare_page(self.command, cursor, budget);
         }

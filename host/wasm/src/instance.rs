@@ -356,7 +356,11 @@ impl Instance {
     }
 
     /// Makes calls in which the guest sees `caller` as the sender of its commands.
-    pub fn with_caller<T>(&mut self, caller: Option<&Arc<str>>, calls: impl FnOnce(&mut Self) -> T) -> T {
+    pub fn with_caller<T>(
+        &mut self,
+        caller: Option<&Arc<str>>,
+        calls: impl FnOnce(&mut Self) -> T,
+    ) -> T {
         self.state().caller = caller.cloned();
         let result = calls(self);
         self.state().caller = None;

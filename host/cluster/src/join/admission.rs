@@ -52,7 +52,8 @@ impl Cluster {
         request: &[u8],
         vnodes: &impl Vnodes,
     ) -> Result<Ask, Answer> {
-        let decode = |bytes: &[u8]| Ask::decode(bytes).map_err(|error| Answer::Failed(error.to_string()));
+        let decode =
+            |bytes: &[u8]| Ask::decode(bytes).map_err(|error| Answer::Failed(error.to_string()));
         let (credentials, ask) = match decode(request)? {
             Ask::WithCredentials(credentials, ask) => (Some(credentials), decode(&ask)?),
             ask => (None, ask),
@@ -77,7 +78,9 @@ impl Cluster {
     /// A request to join the cluster of `map`, with the credentials if that needs them.
     pub(super) fn with_credentials(&self, ask: Ask, map: &ClusterMap) -> Ask {
         match self.join_credentials.lock().clone() {
-            Some(credentials) if !map.users().is_empty() => Ask::WithCredentials(credentials, ask.encode()),
+            Some(credentials) if !map.users().is_empty() => {
+                Ask::WithCredentials(credentials, ask.encode())
+            }
             _ => ask,
         }
     }

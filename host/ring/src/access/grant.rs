@@ -117,7 +117,10 @@ impl Grant {
         let is_too_large = |entries: &BTreeSet<String>| {
             entries.len() > ENTRIES_MAX || entries.iter().any(|one| one.len() > ENTRY_BYTES_MAX)
         };
-        if [&self.services, &self.prefixes, &self.channels].into_iter().any(is_too_large) {
+        if [&self.services, &self.prefixes, &self.channels]
+            .into_iter()
+            .any(is_too_large)
+        {
             return Err(format!(
                 "a user has at most {ENTRIES_MAX} services, key prefixes and channel prefixes \
                  each, of at most {ENTRY_BYTES_MAX} bytes"
@@ -188,7 +191,8 @@ impl Grant {
             true => &self.prefixes,
             false => &self.channels,
         };
-        match prefixes.is_empty() && self.services.is_empty() || starts_with_any(channel, prefixes) {
+        match prefixes.is_empty() && self.services.is_empty() || starts_with_any(channel, prefixes)
+        {
             true => Ok(()),
             false => Err(Denied::Channel(prefixes.clone())),
         }

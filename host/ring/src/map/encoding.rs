@@ -39,7 +39,12 @@ enum Tail {
     Empty,
     Resize(Resize),
     Services(Option<Resize>, Services, BTreeMap<String, Arc<Groups>>),
-    Users(Option<Resize>, Services, BTreeMap<String, Arc<Groups>>, Users),
+    Users(
+        Option<Resize>,
+        Services,
+        BTreeMap<String, Arc<Groups>>,
+        Users,
+    ),
 }
 
 impl TryFrom<Parts> for ClusterMap {
@@ -49,7 +54,9 @@ impl TryFrom<Parts> for ClusterMap {
         let (resize, (services, groups), users) = match parts.tail {
             Tail::Empty => Default::default(),
             Tail::Resize(resize) => (Some(resize), Default::default(), Users::default()),
-            Tail::Services(resize, services, groups) => (resize, (services, groups), Users::default()),
+            Tail::Services(resize, services, groups) => {
+                (resize, (services, groups), Users::default())
+            }
             Tail::Users(resize, services, groups, users) => (resize, (services, groups), users),
         };
         let map = ClusterMap {

@@ -80,12 +80,17 @@ impl Task {
                 // Time that the client itself took is not taken from its commands.
                 time = Time::now(&self.runtime);
             }
-            if is_info(codec::Words::new(ranges, buffer)) && self.connection.state.borrow().session.authenticated {
+            if is_info(codec::Words::new(ranges, buffer))
+                && self.connection.state.borrow().session.authenticated
+            {
                 // Boxed, or the task of every connection would have to be as large.
                 Box::pin(self.prepare_info(codec::Words::new(ranges, buffer))).await;
                 time = Time::now(&self.runtime);
             }
-            self.connection.state.borrow_mut().follow_users(&self.runtime.access);
+            self.connection
+                .state
+                .borrow_mut()
+                .follow_users(&self.runtime.access);
             if self.connection.state.borrow().dead {
                 return false;
             }

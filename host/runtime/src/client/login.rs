@@ -81,7 +81,9 @@ impl Login {
             return false;
         };
         let allowed = permissions::check(runtime, table, caller, target, words);
-        allowed.map_err(|why| write::error(out, "NOPERM", &why.to_string())).is_ok()
+        allowed
+            .map_err(|why| write::error(out, "NOPERM", &why.to_string()))
+            .is_ok()
     }
 }
 
@@ -136,7 +138,8 @@ impl Task {
     ) -> Result<(WithOptions, Option<Token>), Failure> {
         let (command, token) = options::parse_with_token(&self.runtime, words)?;
         if let Some(caller) = &self.connection.state.borrow().login.caller {
-            let allowed = permissions::check_command(&self.runtime, caller, command.target, &command.words);
+            let allowed =
+                permissions::check_command(&self.runtime, caller, command.target, &command.words);
             allowed.map_err(|why| Failure::Refused {
                 code: "NOPERM".into(),
                 message: why.to_string(),
@@ -146,11 +149,19 @@ impl Task {
     }
 
     /// Answers an `AUTH` or `HELLO` that has credentials. A failure leaves the login as it was.
-    pub(super) async fn log_in(&self, credentials: &Credentials, words: &CommandArgs, silent: bool) {
+    pub(super) async fn log_in(
+        &self,
+        credentials: &Credentials,
+        words: &CommandArgs,
+        silent: bool,
+    ) {
         let address = self.connection.state.borrow().session.client.addr.parse();
         let address = address.map_or(Ipv4Addr::UNSPECIFIED.into(), |one: SocketAddr| one.ip());
         let mut reply = Vec::new();
-        match self.meanwhile(self.runtime.access.log_in(credentials, address)).await {
+        match self
+            .meanwhile(self.runtime.access.log_in(credentials, address))
+            .await
+        {
             Ok(caller) => {
                 if !self.adopt(caller) {
                     return self.connection.state.borrow_mut().drop_replies();
@@ -158,7 +169,9 @@ impl Task {
                 let table = self.executor.borrow().command_table();
                 self.run_builtin(words, &table, &mut reply);
             }
-            Err(error @ LoginError::Wrong) => write::error(&mut reply, "WRONGPASS", &error.to_string()),
+            Err(error @ LoginError::Wrong) => {
+                write::error(&mut reply, "WRONGPASS", &error.to_string())
+            }
             Err(error) => write::error(&mut reply, "BUSY", &error.to_string()),
         }
         self.answer(Reply::Whole(reply), silent);
@@ -177,6 +190,8 @@ impl Task {
             is_required: true,
             caller: Some(caller),
         };
-        state.login.refresh(&self.runtime.access, &mut state.session)
+        state
+            .login
+            .refresh(&self.runtime.access, &mut state.session)
     }
 }

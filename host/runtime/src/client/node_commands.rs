@@ -38,7 +38,10 @@ pub(crate) async fn held(runtime: &Runtime, words: &CommandArgs) -> Result<Vec<u
 }
 
 /// The service of `key [SERVICE service]`; the first one without a name.
-pub(super) fn service_of<'a>(runtime: &'a Runtime, words: &CommandArgs) -> Result<&'a Arc<Service>, Failure> {
+pub(super) fn service_of<'a>(
+    runtime: &'a Runtime,
+    words: &CommandArgs,
+) -> Result<&'a Arc<Service>, Failure> {
     let service = match (words.len(), words.get(2).eq_ignore_ascii_case(b"service")) {
         (2, _) => runtime.services().next(),
         (4, true) => std::str::from_utf8(words.get(3))

@@ -32,7 +32,13 @@ pub(super) fn check(
     words: Words<'_>,
 ) -> Result<(), Forbidden> {
     match target {
-        Target::Guest(target) => check_guest(runtime, table, caller, target, (words.len(), |at| words.get(at))),
+        Target::Guest(target) => check_guest(
+            runtime,
+            table,
+            caller,
+            target,
+            (words.len(), |at| words.get(at)),
+        ),
         Target::Builtin(builtin) => check_builtin(runtime, caller, builtin, words),
     }
 }
@@ -48,7 +54,13 @@ pub fn check_command(
     words: &CommandArgs,
 ) -> Result<(), Forbidden> {
     let table = runtime.registry.command_table();
-    check_guest(runtime, &table, caller, target, (words.len(), |at| Some(words.get(at))))
+    check_guest(
+        runtime,
+        &table,
+        caller,
+        target,
+        (words.len(), |at| Some(words.get(at))),
+    )
 }
 
 /// A command that names no key, or covers the ring, may reach every key of its service.
@@ -64,7 +76,11 @@ fn check_guest<'a>(
     let Some((service, spec)) = runtime.service_at(target.service).zip(table.spec(target)) else {
         return authorize(Role::Admin, Resource::Cluster);
     };
-    let role = if spec.writes() { Role::Write } else { Role::Read };
+    let role = if spec.writes() {
+        Role::Write
+    } else {
+        Role::Read
+    };
     let whole = Resource::Service(service.name());
     if caller.grant().prefixes.is_empty() || spec.covers() {
         return authorize(role, whole);
@@ -72,7 +88,11 @@ fn check_guest<'a>(
     let positions = table.details(target).key_positions(spec, count, word);
     let mut keys = positions.map(|at| word(at).unwrap_or_default()).peekable();
     match keys.peek() {
-        Some(_) => keys.try_for_each(|key| runtime.access.authorize(caller, role, Resource::Key(service.name(), key))),
+        Some(_) => keys.try_for_each(|key| {
+            runtime
+                .access
+                .authorize(caller, role, Resource::Key(service.name(), key))
+        }),
         None => authorize(role, whole),
     }
 }

@@ -62,7 +62,12 @@ pub(super) enum Taken {
 }
 
 impl Queue {
-    fn push(&mut self, target: Target, words: Words<'_>, caller: Option<&Arc<str>>) -> Result<(), Failure> {
+    fn push(
+        &mut self,
+        target: Target,
+        words: Words<'_>,
+        caller: Option<&Arc<str>>,
+    ) -> Result<(), Failure> {
         self.bytes += words
             .iter()
             .map(|word| word.len() + WORD_BYTES)
@@ -74,7 +79,8 @@ impl Queue {
         }
         if !self.has_failed {
             let words: Vec<_> = words.iter().collect();
-            self.commands.push((target, CommandArgs::copy(words).sent_by(caller)));
+            self.commands
+                .push((target, CommandArgs::copy(words).sent_by(caller)));
         }
         Ok(())
     }
@@ -149,7 +155,8 @@ impl Task {
             builtin::admit(words, &state.session, facts, &mut refusal)
         });
         let node = (&*self.runtime, &*table);
-        let target = target.filter(|target| state.login.allows(node, (*target, words), &mut refusal));
+        let target =
+            target.filter(|target| state.login.allows(node, (*target, words), &mut refusal));
         let target = target.ok_or(refusal)?;
         let allowed = match target {
             Target::Builtin(builtin) if BUILTINS.contains(&builtin.name) => Ok(()),
@@ -165,7 +172,11 @@ impl Task {
                 found.map_or(Ok(()), |(service, spec)| transaction::check(service, spec))
             }
         };
-        let queued = allowed.and_then(|()| self.transaction.borrow_mut().push(target, words, state.login.name()));
+        let queued = allowed.and_then(|()| {
+            self.transaction
+                .borrow_mut()
+                .push(target, words, state.login.name())
+        });
         queued.map_err(|failure| reply::encode(&failure))
     }
 

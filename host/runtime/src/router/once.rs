@@ -65,7 +65,10 @@ impl Token {
 
 /// What a token is claimed for, as a RESP value. One user never gets the reply to another.
 pub(super) fn fingerprint(spec: &CommandSpec, words: &CommandArgs) -> Vec<u8> {
-    let name = digest(b"command", vnode::caller::attach(&spec.name, words.caller()).as_bytes());
+    let name = digest(
+        b"command",
+        vnode::caller::attach(&spec.name, words.caller()).as_bytes(),
+    );
     let all = words.args().fold(name, |all, word| digest(&all.0, word));
     format!("+{all}\r\n").into_bytes()
 }

@@ -121,7 +121,9 @@ pub(super) fn plan(
     Ok(Plan {
         lead: *lead,
         place: (range, hash),
-        words: transaction.words(&first_call(lead_spec, lead_words)).sent_by(lead_words.caller()),
+        words: transaction
+            .words(&first_call(lead_spec, lead_words))
+            .sent_by(lead_words.caller()),
     })
 }
 

@@ -122,7 +122,11 @@ impl Vnodes for Coordinator {
         self.handoff.carry_rest(partition, to).await
     }
 
-    async fn admit(&self, node: &NodeName, credentials: JoinCredentials) -> Result<(), NotAdmitted> {
+    async fn admit(
+        &self,
+        node: &NodeName,
+        credentials: JoinCredentials,
+    ) -> Result<(), NotAdmitted> {
         crate::access::admit(&self.runtime.access, node, &credentials).await
     }
 

@@ -55,7 +55,11 @@ impl Identity {
 
     /// Returns once the login has ended.
     pub(super) async fn revoked(self) {
-        self.node.runtime().access.revoked(self.caller.as_ref()).await;
+        self.node
+            .runtime()
+            .access
+            .revoked(self.caller.as_ref())
+            .await;
     }
 }
 
@@ -178,7 +182,9 @@ impl From<LoginError> for Problem {
             LoginError::Wrong => (StatusCode::UNAUTHORIZED, "WRONGPASS"),
             LoginError::Throttled { .. } => (StatusCode::TOO_MANY_REQUESTS, "BUSY"),
         };
-        Problem::new(status, error.to_string()).code(code).hint(HOW_TO_LOG_IN)
+        Problem::new(status, error.to_string())
+            .code(code)
+            .hint(HOW_TO_LOG_IN)
     }
 }
 

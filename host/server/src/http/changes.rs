@@ -12,10 +12,10 @@ use vnode_ring::service::ServiceError;
 use vnode_ring::{Change, MapError, MapEvent, MemberStatus, NodeName, Staged};
 use vnode_runtime::strong;
 
-use super::{Node, access};
 use super::body::Sent;
 use super::cluster::names;
 use super::problem::Problem;
+use super::{Node, access};
 use crate::capacity::Capacity;
 use crate::peer_address::peer_address;
 use crate::shared::Shared;

@@ -6,11 +6,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::{Extension, Json};
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
@@ -135,9 +135,12 @@ pub(super) async fn run_command(
 }
 
 fn revoked() -> Problem {
-    Problem::new(StatusCode::UNAUTHORIZED, "the login was revoked; the command may have run")
-        .code("NOAUTH")
-        .hint("check its effect before sending it again with valid credentials")
+    Problem::new(
+        StatusCode::UNAUTHORIZED,
+        "the login was revoked; the command may have run",
+    )
+    .code("NOAUTH")
+    .hint("check its effect before sending it again with valid credentials")
 }
 
 fn options(request: &CommandRequest) -> RequestOptions {

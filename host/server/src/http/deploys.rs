@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use axum::{Extension, Json};
 use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, QueryRejection};
 use axum::extract::{Path, Query, RawQuery, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use tokio::time::{Instant, sleep};
 use vnode::service::{Service, settings};
 use vnode_access::{Resource, Role};
@@ -119,7 +119,11 @@ async fn deploy(
 /// Only an admin lets a guest call HTTP endpoints, which may be inside the node's network.
 fn authorize(identity: &Identity, name: &str, change: &Change) -> Result<(), Problem> {
     let allows_http = change.endpoints.iter().any(|(_, is_allowed)| *is_allowed);
-    let role = if allows_http { Role::Admin } else { Role::Deploy };
+    let role = if allows_http {
+        Role::Admin
+    } else {
+        Role::Deploy
+    };
     identity.authorize(role, Resource::Service(name))
 }
 

@@ -67,9 +67,14 @@ fn named_members(object: Option<&mut Value>) -> impl Iterator<Item = (&String, &
 /// Adds the role that a route needs in a cluster with users.
 fn add_security(operation: &mut Value, method: &str, route: &str) {
     let method = method.to_ascii_uppercase().parse().unwrap_or_default();
-    if let (Some(needs), Value::Object(operation)) = (super::access::needs(&method, route), operation) {
+    if let (Some(needs), Value::Object(operation)) =
+        (super::access::needs(&method, route), operation)
+    {
         let role = [needs.role().name()];
-        operation.insert("security".into(), json!([{ "basic": role }, { "bearer": role }, {}]));
+        operation.insert(
+            "security".into(),
+            json!([{ "basic": role }, { "bearer": role }, {}]),
+        );
     }
 }
 

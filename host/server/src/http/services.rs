@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::{Extension, Json};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use vnode::service::Service;
 use vnode_access::{Resource, Role};
 use vnode_api::service::{
@@ -36,7 +36,10 @@ use crate::vnodes::{self, VnodeStatus};
         ),
     ),
 )]
-pub(super) async fn list_services(State(node): Node, Extension(identity): Extension<Identity>) -> Json<Services> {
+pub(super) async fn list_services(
+    State(node): Node,
+    Extension(identity): Extension<Identity>,
+) -> Json<Services> {
     let (view, serving) = (node.runtime().view(), node.serving());
     let is_removed = |one: &&Arc<Service>| view.map().services().is_removed(one.name());
     let removed = node.runtime().services().filter(is_removed);
@@ -71,7 +74,10 @@ pub(super) async fn show_service(
 fn describe_for(identity: &Identity, node: &Shared, service: &Service) -> api::Service {
     let mut described = describe(node, service);
     if !identity.may(Role::Deploy, Resource::Service(service.name())) {
-        let hidden = described.config.values_mut().chain(&mut described.allow_http);
+        let hidden = described
+            .config
+            .values_mut()
+            .chain(&mut described.allow_http);
         hidden.for_each(|value| *value = "(hidden)".into());
     }
     described

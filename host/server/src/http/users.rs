@@ -7,7 +7,9 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use tokio::time::{Instant, sleep};
 use vnode_access::secret::{self, SecretError};
-use vnode_api::users::{self as api, RemoveUserQuery, RevokeQuery, Secret, UserChanged, UserRequest};
+use vnode_api::users::{
+    self as api, RemoveUserQuery, RevokeQuery, Secret, UserChanged, UserRequest,
+};
 use vnode_cluster::{FeatureLevel, ProposeError};
 use vnode_protocol::descriptor::check_service_name;
 use vnode_ring::access::{Grant, Role, SecretHash, UserError, UserEvent};
@@ -45,7 +47,9 @@ pub(super) async fn list_users(State(node): Node) -> Json<api::Users> {
         channels: user.grant.channels.iter().cloned().collect(),
         tokens: user.tokens.len(),
     });
-    Json(api::Users { users: users.collect() })
+    Json(api::Users {
+        users: users.collect(),
+    })
 }
 
 /// Add a user
@@ -66,7 +70,9 @@ pub(super) async fn add_user(
     State(node): Node,
     Sent(request): Sent<UserRequest>,
 ) -> Result<Json<UserChanged>, Problem> {
-    let (Some(name), Some(grant), Some(password)) = (&request.name, grant(&request)?, &request.password) else {
+    let (Some(name), Some(grant), Some(password)) =
+        (&request.name, grant(&request)?, &request.password)
+    else {
         return Err(invalid("a new user needs a name, a role and a password").hint(EXAMPLE));
     };
     apply(&node, name, UserEvent::Added(grant, hash(password).await?)).await
@@ -95,7 +101,9 @@ pub(super) async fn change_user(
 ) -> Result<Json<UserChanged>, Problem> {
     let grant = grant(&request)?;
     if request.name.is_some() || grant.is_none() && request.password.is_none() {
-        return Err(invalid("a change has a role, a password or both, and no name"));
+        return Err(invalid(
+            "a change has a role, a password or both, and no name",
+        ));
     }
     let password = match &request.password {
         Some(password) => Some(hash(password).await?),
@@ -141,7 +149,10 @@ pub(super) async fn remove_user(
         (status = 409, description = "The user has too many tokens"),
     ),
 )]
-pub(super) async fn issue_token(State(node): Node, Path(name): Path<String>) -> Result<Json<UserChanged>, Problem> {
+pub(super) async fn issue_token(
+    State(node): Node,
+    Path(name): Path<String>,
+) -> Result<Json<UserChanged>, Problem> {
     let (token, hash) = secret::new_token(&name)?;
     let mut changed = apply(&node, &name, UserEvent::TokenIssued(hash)).await?;
     changed.token = Some(Secret(token));
@@ -175,7 +186,9 @@ fn grant(request: &UserRequest) -> Result<Option<Grant>, Problem> {
     let Some(role) = &request.role else {
         return match limits.iter().all(|limit| limit.is_empty()) {
             true => Ok(None),
-            false => Err(invalid("limits are replaced together with the role; give that too")),
+            false => Err(invalid(
+                "limits are replaced together with the role; give that too",
+            )),
         };
     };
     let role = Role::ALL.into_iter().find(|one| one.name() == role);
@@ -184,7 +197,12 @@ fn grant(request: &UserRequest) -> Result<Option<Grant>, Problem> {
         check_service_name(service).map_err(|error| invalid(error.to_string()))?;
     }
     let [services, prefixes, channels] = limits.map(|limit| limit.iter().cloned().collect());
-    Ok(Some(Grant { role, services, prefixes, channels }))
+    Ok(Some(Grant {
+        role,
+        services,
+        prefixes,
+        channels,
+    }))
 }
 
 async fn hash(password: &Secret) -> Result<SecretHash, Problem> {
@@ -198,18 +216,28 @@ async fn apply(node: &Shared, name: &str, event: UserEvent) -> Result<Json<UserC
     vnode_ring::access::check_name(name)?;
     if node.cluster.feature_level() < FeatureLevel::V2 {
         let detail = "users can be managed once every member has been upgraded and is up";
-        return Err(Problem::new(StatusCode::CONFLICT, detail).hint("`host cluster status` shows the feature level"));
+        return Err(Problem::new(StatusCode::CONFLICT, detail)
+            .hint("`host cluster status` shows the feature level"));
     }
-    let proposed = node.cluster.propose(MapEvent::User(name.to_owned(), Box::new(event)));
+    let proposed = node
+        .cluster
+        .propose(MapEvent::User(name.to_owned(), Box::new(event)));
     let epoch = proposed.await.map_err(|error| match error {
         ProposeError::Refused(MapError::User(error)) => error.into(),
         error => not_agreed(error),
     })?;
     let view = node.runtime().view();
-    let confirmations = view.map().members().keys().map(|member| confirms(node, member, epoch));
+    let confirmations = view
+        .map()
+        .members()
+        .keys()
+        .map(|member| confirms(node, member, epoch));
     let confirmed = join_all(confirmations.collect()).await;
     let members = view.map().members().keys().zip(confirmed);
-    let unconfirmed = members.filter(|(_, has)| !has).map(|(member, _)| member.to_string()).collect();
+    let unconfirmed = members
+        .filter(|(_, has)| !has)
+        .map(|(member, _)| member.to_string())
+        .collect();
     let access_control = node.runtime().access.is_on();
     Ok(Json(UserChanged {
         name: name.to_owned(),
@@ -226,7 +254,10 @@ async fn confirms(node: &Shared, member: &NodeName, epoch: u64) -> bool {
     while Instant::now() < deadline && node.runtime().view().is_seen(member) {
         let reached = match *member == node.name {
             true => Some(node.runtime().view().map().epoch()),
-            false => call_optional(node.runtime(), member, &Rpc::Epoch).await.ok().flatten(),
+            false => call_optional(node.runtime(), member, &Rpc::Epoch)
+                .await
+                .ok()
+                .flatten(),
         };
         if reached >= Some(epoch) {
             return true;
@@ -237,13 +268,16 @@ async fn confirms(node: &Shared, member: &NodeName, epoch: u64) -> bool {
 }
 
 fn invalid(why: impl Into<String>) -> Problem {
-    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why).hint("nothing was changed; see `host user --help`")
+    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why)
+        .hint("nothing was changed; see `host user --help`")
 }
 
 impl From<SecretError> for Problem {
     fn from(error: SecretError) -> Problem {
         match error {
-            SecretError::System(_) => Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+            SecretError::System(_) => {
+                Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+            }
             SecretError::Length | SecretError::LikeToken => invalid(error.to_string()),
         }
     }
@@ -256,9 +290,15 @@ impl From<UserError> for Problem {
             UserError::Unknown(_) => (StatusCode::NOT_FOUND, "`host user list` shows the users"),
             UserError::Exists(_) => (StatusCode::CONFLICT, "`host user set` changes a user"),
             UserError::NoAdmin => (StatusCode::CONFLICT, "add a user with --role admin first"),
-            UserError::Last(_) => (StatusCode::CONFLICT, "add --disable-access-control if you want that"),
+            UserError::Last(_) => (
+                StatusCode::CONFLICT,
+                "add --disable-access-control if you want that",
+            ),
             UserError::TooManyUsers => (StatusCode::CONFLICT, "remove one first"),
-            UserError::TooManyTokens(_) => (StatusCode::CONFLICT, "revoke old ones with `host user revoke NAME --keep N`"),
+            UserError::TooManyTokens(_) => (
+                StatusCode::CONFLICT,
+                "revoke old ones with `host user revoke NAME --keep N`",
+            ),
         };
         Problem::new(status, error.to_string()).hint(hint)
     }

@@ -10,7 +10,11 @@ use vnode_access::Counts;
 pub(super) fn encode(counts: &Counts, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     let help = "Checks of credentials; HTTP has one for each request";
     let mut logins = encoder.encode_descriptor("access_logins", help, None, MetricType::Counter)?;
-    for (outcome, count) in [("ok", &counts.accepted), ("failed", &counts.failed), ("throttled", &counts.throttled)] {
+    for (outcome, count) in [
+        ("ok", &counts.accepted),
+        ("failed", &counts.failed),
+        ("throttled", &counts.throttled),
+    ] {
         logins
             .encode_family(&[("outcome", outcome)])?
             .encode_counter::<NoLabelSet, _, u64>(&count.load(Ordering::Relaxed), None)?;

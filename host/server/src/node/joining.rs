@@ -97,7 +97,8 @@ impl Search {
 
     /// Returns once the node has joined or founded its cluster and the peer port is free.
     pub(super) async fn finish(mut self, node: &Shared) -> Result<(), NodeError> {
-        node.cluster.set_join_credentials(crate::access::join_credentials(None));
+        node.cluster
+            .set_join_credentials(crate::access::join_credentials(None));
         while let Outcome::Join(Target { address, .. }) = self.decide().await? {
             match node.cluster.join_at_start(&address, node.has_rows()).await {
                 Ok(()) | Err(JoinError::AlreadyMember) => break,

@@ -24,7 +24,10 @@ use crate::shared::Shared;
 pub(in crate::http) async fn show_session(State(node): Node, request: Request) -> Json<Session> {
     let (parts, _) = request.into_parts();
     let identity = super::identify(&node, &parts).await.ok();
-    describe(&node, identity.as_ref().and_then(|identity| identity.caller()))
+    describe(
+        &node,
+        identity.as_ref().and_then(|identity| identity.caller()),
+    )
 }
 
 /// Log in
@@ -41,18 +44,25 @@ pub(in crate::http) async fn show_session(State(node): Node, request: Request) -
         (status = 429, description = "Too many logins from this address have failed"),
     ),
 )]
-pub(in crate::http) async fn log_in(State(node): Node, request: Request) -> Result<impl IntoResponse, Problem> {
+pub(in crate::http) async fn log_in(
+    State(node): Node,
+    request: Request,
+) -> Result<impl IntoResponse, Problem> {
     let (parts, body) = request.into_parts();
     let (client, headers) = (super::address(&parts), parts.headers.clone());
-    let Sent::<Login>(login) = Sent::from_request(Request::from_parts(parts, body), &()).await
+    let Sent::<Login>(login) = Sent::from_request(Request::from_parts(parts, body), &())
+        .await
         // The parser's error could quote the password.
-        .map_err(|_| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "the body is not a login")
-            .hint(r#"send {"user": "NAME", "password": "PASSWORD"}"#))?;
+        .map_err(|_| {
+            Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "the body is not a login")
+                .hint(r#"send {"user": "NAME", "password": "PASSWORD"}"#)
+        })?;
     let credentials = Credentials::new(Some(login.user.as_bytes()), login.password.0.as_bytes());
     let access = &node.runtime().access;
     let caller = access.log_in(&credentials, client).await?;
     let id = access.sessions.open(caller.clone());
-    let id = id.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+    let id =
+        id.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     tracing::info!(target: AUDIT, user = &**caller.name(), %client, "dashboard login");
     let cookie = set_cookie(&node, &headers, &id, Sessions::LIFETIME.as_secs());
     Ok((cookie, describe(&node, Some(&caller))))
@@ -95,15 +105,23 @@ fn cookie_name(node: &Shared) -> String {
 fn id<'a>(node: &Shared, headers: &'a HeaderMap) -> Option<&'a str> {
     let name = cookie_name(node);
     let lines = headers.get_all(header::COOKIE).into_iter();
-    let mut cookies = lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(';'));
+    let mut cookies = lines
+        .filter_map(|line| line.to_str().ok())
+        .flat_map(|line| line.split(';'));
     cookies.find_map(|cookie| cookie.trim().strip_prefix(&name)?.strip_prefix('='))
 }
 
-fn set_cookie(node: &Shared, request: &HeaderMap, id: &str, seconds: u64) -> [(HeaderName, String); 1] {
+fn set_cookie(
+    node: &Shared,
+    request: &HeaderMap,
+    id: &str,
+    seconds: u64,
+) -> [(HeaderName, String); 1] {
     // The origin is right also behind a proxy that ends TLS.
     let origin = request.get(header::ORIGIN);
     let is_https = origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
     let (name, secure) = (cookie_name(node), if is_https { "; Secure" } else { "" });
-    let cookie = format!("{name}={id}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
+    let cookie =
+        format!("{name}={id}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
     [(header::SET_COOKIE, cookie)]
 }

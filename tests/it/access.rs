@@ -1,0 +1,143 @@
+//! Access control: users, roles and their limits, on every listener.
+
+mod cluster;
+mod limits;
+mod logins;
+mod roles;
+
+use std::io::{BufRead, BufReader, Read, Seek, Write};
+use std::net::TcpStream;
+use std::process::Output;
+
+use tests::resp::{Client, Reply};
+use tests::{Node, PATIENCE, text};
+
+/// A user with a password, and a token for HTTP.
+struct User {
+    name: String,
+    password: String,
+    token: String,
+}
+
+impl User {
+    /// Has no credentials.
+    const NOBODY: User = User {
+        name: String::new(),
+        password: String::new(),
+        token: String::new(),
+    };
+
+    /// Turns access control on.
+    fn first(node: &Node) -> User {
+        User::NOBODY.add(node, "root", "--role admin")
+    }
+
+    fn add(&self, node: &Node, name: &str, flags: &str) -> User {
+        let mut user = User {
+            name: name.into(),
+            password: format!("secret-of-{name}"),
+            token: String::new(),
+        };
+        let words = format!("user add {name} {flags} --password-stdin");
+        let added = self.cli(node, &words, &format!("{}\r\n", user.password));
+        assert!(added.status.success(), "{}", text(&added));
+        let admin = if self.name.is_empty() { &user } else { self };
+        user.token = admin
+            .must(node, &format!("user token {name}"))
+            .trim()
+            .into();
+        user
+    }
+
+    /// Runs the CLI with this user's password in its environment.
+    fn cli(&self, node: &Node, words: &str, input: &str) -> Output {
+        let mut stdin = tempfile::tempfile().unwrap();
+        stdin.write_all(input.as_bytes()).unwrap();
+        stdin.rewind().unwrap();
+        let mut command = tests::command();
+        command.env("VNODE_ENDPOINT", node.http.to_string());
+        command
+            .env("VNODE_USER", &self.name)
+            .env("VNODE_PASSWORD", &self.password);
+        tests::finish(
+            command
+                .args(["--timeout", "2m"])
+                .args(words.split(' '))
+                .stdin(stdin),
+        )
+    }
+
+    /// The standard output of a command that succeeds.
+    fn must(&self, node: &Node, words: &str) -> String {
+        let output = self.cli(node, words, "");
+        assert!(output.status.success(), "{words}: {}", text(&output));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn refused(&self, node: &Node, words: &str, reason: &str) {
+        let output = self.cli(node, words, "password\n");
+        let said = text(&output);
+        assert!(
+            !output.status.success() && said.contains(reason),
+            "{words}: {said}"
+        );
+    }
+
+    fn resp(&self, node: &Node) -> Client {
+        let mut client = node.client();
+        if !self.name.is_empty() {
+            assert_eq!(
+                client.call(&["AUTH", &self.name, &self.password]),
+                Reply::ok()
+            );
+        }
+        client
+    }
+
+    /// Sends `METHOD PATH` with this user's token.
+    fn http(&self, node: &Node, request: &str, body: &str) -> Exchange {
+        let header = match self.token.as_str() {
+            "" => String::new(),
+            token => format!("authorization: Bearer {token}\r\n"),
+        };
+        Exchange::begin(node, request, &header, body)
+    }
+}
+
+/// An HTTP request whose response has not been read.
+struct Exchange(BufReader<TcpStream>);
+
+impl Exchange {
+    fn begin(node: &Node, request: &str, headers: &str, body: &str) -> Exchange {
+        let mut stream = TcpStream::connect(node.http).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        let head = format!(
+            "{request} HTTP/1.1\r\nhost: {}\r\nconnection: close\r\n",
+            node.http
+        );
+        let request = format!(
+            "{head}{headers}content-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        stream.write_all(request.as_bytes()).unwrap();
+        Exchange(BufReader::new(stream))
+    }
+
+    fn status(&mut self) -> u16 {
+        let mut line = String::new();
+        self.0.read_line(&mut line).unwrap();
+        line.split(' ').nth(1).expect(&line).parse().unwrap()
+    }
+
+    /// Everything until the node closes the connection.
+    fn rest(mut self) -> String {
+        let mut rest = String::new();
+        self.0.read_to_string(&mut rest).unwrap();
+        rest
+    }
+
+    fn json(self) -> serde_json::Value {
+        let all = self.rest();
+        serde_json::from_str(all.split_once("\r\n\r\n").expect(&all).1).expect(&all)
+    }
+}
