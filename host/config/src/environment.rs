@@ -8,7 +8,10 @@ const OTHERS: [&str; 7] = [
     "VNODE_CONFIG",
     "VNODE_ENDPOINT",
     "VNODE_FAILPOINTS",
-"VNODE_PASSWORD","VNODE_TOKEN","VNODE_USER",];
+    "VNODE_PASSWORD",
+    "VNODE_TOKEN",
+    "VNODE_USER",
+];
 
 /// Whether Kubernetes set this variable for a service named `vnode` or `vnode-…`.
 pub(super) fn is_service_link(name: &str, value: &str) -> bool {

@@ -3,10 +3,10 @@
 //! Counters live where they are counted, one set for each executor and service, and are added up here when somebody
 //! asks. Nothing here waits for an executor, so metrics come even while every guest loops.
 
+mod access;
 mod certificates;
 mod cluster;
 mod disk;
-mod access;
 mod effects;
 mod family;
 mod process;

@@ -24,8 +24,8 @@ use vnode_protocol::resp::catalog::{GuestCommand, Target};
 use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
-use vnode_runtime::observe::slow_log::SlowTimer;
 use vnode_runtime::client::permissions;
+use vnode_runtime::observe::slow_log::SlowTimer;
 use vnode_runtime::router::once::Token;
 use vnode_runtime::router::options::{RequestOptions, WithOptions};
 use vnode_runtime::router::reply::{Items, Reply};
@@ -106,7 +106,7 @@ pub(super) async fn run_command(
         return stream(node, target, words);
     }
     let timer = SlowTimer::start(node.runtime(), target, &words);
-        let answered = tokio::select! {
+    let answered = tokio::select! {
         biased;
         // A command may wait without a time limit.
         () = identity.revoked() => Err(revoked()),
