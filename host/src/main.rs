@@ -102,11 +102,12 @@ fn start_logging(config: &Config, invocation: &Invocation) -> anyhow::Result<Log
 
 /// The filter for a value of the `log` setting, which comes last and so wins.
 ///
-/// A setting that only names modules must not hide the warnings of all others. Raft warns of what
-/// is normal when nodes come and go, and other modules report the peers that it cannot reach.
+/// A setting that only names modules must not hide the warnings of all others, and no level hides
+/// the audit log. Raft warns of what is normal when nodes come and go, and other modules report the
+/// peers that it cannot reach.
 fn log_filter(setting: &str) -> Result<EnvFilter, ParseError> {
     EnvFilter::try_new(format!(
-        "warn,openraft=error,openraft::replication=off,openraft::core::raft_core=off,{}",
+        "warn,audit=info,openraft=error,openraft::replication=off,openraft::core::raft_core=off,{}",
         expand_log_targets(setting)
     ))
 }

@@ -36,10 +36,19 @@ pub(crate) struct NodeFacts {
 }
 
 /// How connections to nodes are made.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Dialer {
     /// `None` is no TLS.
     pub tls: Option<Arc<ClientConfig>>,
+    /// An encoded `AUTH` command, which every connection sends first.
+    pub login: Option<Vec<u8>>,
+}
+
+/// Leaves the password out.
+impl std::fmt::Debug for Dialer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Dialer").finish_non_exhaustive()
+    }
 }
 
 impl Dialer {
@@ -62,6 +71,9 @@ impl Dialer {
         stream
             .handshake()
             .map_err(|source| BenchError::Tls { node, source })?;
+        stream
+            .log_in(self.login.as_deref())
+            .map_err(|source| not_connected(node, source))?;
         Ok(stream)
     }
 }

@@ -91,15 +91,17 @@ enum Link {
 
 impl Seat {
     /// The connection is made.
-    fn opened(&mut self) {
-        if let Link::Opening(stream, _) =
+    fn opened(&mut self, dialer: &Dialer) -> std::io::Result<()> {
+        if let Link::Opening(mut stream, _) =
             std::mem::replace(&mut self.link, Link::Gone(Duration::ZERO))
         {
             // Small requests are to leave at once; it only costs time where that is refused.
             let _ = stream.socket.set_nodelay(true);
+            stream.log_in(dialer.login.as_deref())?;
             self.link = Link::Open(stream);
         }
         self.failed = 0;
+        Ok(())
     }
 }
 
@@ -299,13 +301,13 @@ impl<'a> Generator<'a> {
             let outcome = stream
                 .take_error()
                 .and_then(|error| error.map_or_else(|| stream.peer_addr(), Err));
-            match outcome {
+            match outcome.and_then(|_| seat.opened(self.orders.dialer)) {
                 // Not yet.
                 Err(error) if error.kind() == ErrorKind::NotConnected && !event.is_error() => {
                     return;
                 }
                 Err(error) => return self.lose(number, "lost", &error.to_string()),
-                Ok(_) => seat.opened(),
+                Ok(()) => {}
             }
         }
         if event.is_readable() || event.is_read_closed() {

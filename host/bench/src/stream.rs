@@ -9,6 +9,8 @@ use rustls::{ClientConfig, ClientConnection};
 pub(super) struct Stream<S> {
     pub(super) socket: S,
     tls: Option<Box<ClientConnection>>,
+    /// What is still to come of the reply to a login.
+    awaited: &'static [u8],
 }
 
 impl<S: Read + Write> Stream<S> {
@@ -23,7 +25,11 @@ impl<S: Read + Write> Stream<S> {
             .transpose()
             .map_err(Error::other)?
             .map(Box::new);
-        Ok(Stream { socket, tls })
+        Ok(Stream {
+            socket,
+            tls,
+            awaited: b"",
+        })
     }
 
     /// Completes the handshake on a blocking socket. Otherwise reads and writes drive it.
@@ -34,10 +40,18 @@ impl<S: Read + Write> Stream<S> {
         }
     }
 
+    /// Sends an `AUTH` command, if there is one. Reads skip its reply, or fail if it is an error.
+    pub(super) fn log_in(&mut self, auth: Option<&[u8]>) -> Result<()> {
+        let Some(auth) = auth else { return Ok(()) };
+        self.awaited = b"+OK\r\n";
+        self.write_all(auth)
+    }
+
     pub(super) fn map<T>(self, change: impl FnOnce(S) -> T) -> Stream<T> {
         Stream {
             socket: change(self.socket),
             tls: self.tls,
+            awaited: self.awaited,
         }
     }
 
@@ -61,6 +75,20 @@ fn send(tls: &mut ClientConnection, socket: &mut impl Write) -> Result<()> {
 
 impl<S: Read + Write> Read for Stream<S> {
     fn read(&mut self, into: &mut [u8]) -> Result<usize> {
+        while let Some((expected, rest)) = self.awaited.split_first() {
+            let mut byte = [0];
+            match self.receive(&mut byte)? {
+                0 => return Ok(0),
+                _ if byte == [*expected] => self.awaited = rest,
+                _ => return Err(Error::other("the node refuses the credentials")),
+            }
+        }
+        self.receive(into)
+    }
+}
+
+impl<S: Read + Write> Stream<S> {
+    fn receive(&mut self, into: &mut [u8]) -> Result<usize> {
         let Some(tls) = &mut self.tls else {
             return self.socket.read(into);
         };

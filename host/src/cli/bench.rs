@@ -36,11 +36,13 @@ pub(super) fn run(session: &mut Session<'_>, command: &Bench) -> anyhow::Result<
 fn measure(session: &mut Session<'_>, args: &BenchRun) -> anyhow::Result<Exit> {
     let (workload, faults) = (workload(args)?, faults(args)?);
     let (cluster, nodes) = targets(session, args)?;
+    let client = session.client()?;
     let settings = Settings {
         workload,
         nodes,
         dialer: vnode_bench::Dialer {
-            tls: super::trust::resp_tls(&session.client()?)?,
+            tls: super::trust::resp_tls(&client)?,
+            login: client.resp_login().map(|auth| auth.get_packed_command()),
         },
         workers: args.workers,
         threads: args.threads,

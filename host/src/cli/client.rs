@@ -6,7 +6,9 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use vnode_access::Credentials;
 use vnode_api::problem::Problem;
+use vnode_api::users::Session;
 
 use super::trust;
 
@@ -180,6 +182,15 @@ impl Client {
     /// Whether the endpoint is `https://`.
     pub(super) fn uses_tls(&self) -> bool {
         self.endpoint.starts_with("https://")
+    }
+
+    /// The `AUTH` command for RESP connections, if the cluster has users.
+    pub(super) fn resp_login(&self) -> Option<redis::Cmd> {
+        let credentials = Credentials::from_environment()?;
+        let session: Session = self.fetch("/v1/session").ok()?;
+        let mut auth = redis::cmd("AUTH");
+        auth.arg(credentials.user()).arg(credentials.secret());
+        session.access_control.then_some(auth)
     }
 
     /// What is asked, as a URL.
@@ -363,7 +374,7 @@ fn authorize(
     mut request: ureq::http::Request<ureq::SendBody<'_>>,
     next: ureq::middleware::MiddlewareNext<'_>,
 ) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
-    let header = vnode_access::Credentials::from_environment().map(|one| one.to_header());
+    let header = Credentials::from_environment().map(|one| one.to_header());
     if let Some(mut value) = header.and_then(|one| ureq::http::HeaderValue::try_from(one).ok()) {
         value.set_sensitive(true);
         request

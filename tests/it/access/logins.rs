@@ -202,3 +202,19 @@ fn users_survive_a_kill_and_a_lost_password_can_be_replaced() {
     assert!(tests::text(&changed).contains("restart the node without --recover-users"));
     admin.resp(&node);
 }
+
+#[test]
+fn the_load_generator_logs_in() {
+    let node = Node::in_memory();
+    let app = User::first(&node).add(&node, "app", "--role write --service kv");
+    let folder = tempfile::tempdir().unwrap();
+    let report = folder.path().join("report");
+    app.must(
+        &node,
+        &format!(
+            "bench run --duration 1s --keys 10 --workers 2 --out {}",
+            arg(&report)
+        ),
+    );
+    assert!(app.resp(&node).run("DBSIZE").int() > 0);
+}

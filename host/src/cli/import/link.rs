@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::{Cmd, Connection, ConnectionInfo, Parser, RedisResult, Value, cmd};
+use redis::{Cmd, Connection, IntoConnectionInfo, Parser, RedisResult, Value};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use super::wire;
@@ -17,13 +17,13 @@ pub(super) enum Link {
 }
 
 impl Link {
-    /// Connects to `address`, which `to` names too, and logs in if `to` has a password.
     pub(super) fn open(
-        (address, to): (SocketAddr, ConnectionInfo),
+        address: SocketAddr,
         tls: Option<&Arc<ClientConfig>>,
         timeout: Duration,
     ) -> RedisResult<Link> {
         let Some(config) = tls else {
+            let to = (address.ip().to_string(), address.port()).into_connection_info()?;
             return Ok(Link::Plain(Box::new(wire::connect(to, timeout)?)));
         };
         let socket = TcpStream::connect_timeout(&address, timeout)?;
@@ -32,12 +32,7 @@ impl Link {
         socket.set_write_timeout(Some(timeout))?;
         let session = ClientConnection::new(Arc::clone(config), address.ip().into());
         let stream = StreamOwned::new(session.map_err(io::Error::other)?, socket);
-        let mut link = Link::Tls(Box::new((stream, Parser::new())));
-        let login = to.redis_settings();
-        if let Some(password) = login.password() {
-            link.query(cmd("AUTH").arg(login.username()).arg(password))?;
-        }
-        Ok(link)
+        Ok(Link::Tls(Box::new((stream, Parser::new()))))
     }
 
     /// Runs one command, and takes an error reply as a failure.

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use redis::{Cmd, IntoConnectionInfo, Value, cmd};
+use redis::{Cmd, Value, cmd};
 use rustls::ClientConfig;
 use vnode_api::cluster::{Cluster, Member};
 
@@ -42,6 +42,7 @@ pub(super) struct Target {
     /// The first is the one in use.
     addresses: Vec<SocketAddr>,
     tls: Option<Arc<ClientConfig>>,
+    login: Option<Cmd>,
     connections: Vec<Link>,
     source_run_id: Option<String>,
     timeout: Duration,
@@ -83,6 +84,7 @@ impl Target {
             members: members.iter().map(|member| member.name.clone()).collect(),
             addresses,
             tls: trust::resp_tls(client)?,
+            login: client.resp_login(),
             connections: Vec::new(),
             source_run_id: source.get("run_id").map(str::to_owned),
             timeout,
@@ -123,8 +125,10 @@ impl Target {
     }
 
     fn greet(&self, address: SocketAddr) -> redis::RedisResult<(Link, Info)> {
-        let url = (address.ip().to_string(), address.port()).into_connection_info()?;
-        let mut connection = Link::open((address, url), self.tls.as_ref(), self.timeout)?;
+        let mut connection = Link::open(address, self.tls.as_ref(), self.timeout)?;
+        if let Some(login) = &self.login {
+            connection.query(login)?;
+        }
         let info: Vec<u8> = redis::from_redis_value(connection.query(cmd("INFO").arg("server"))?)?;
         Ok((connection, Info::parse(&info)))
     }
