@@ -87,6 +87,13 @@ async function keepsTextAsText(page) {
   await sees(terminal, 'a quote is not closed');
   await run(page, `SPELL k ERR "${MARKUP}"`);
   await seesAsText(terminal.locator('.notice'), MARKUP);
+  // Hot keys are sampled, and the node logs every command as slow.
+  await until('a hot key', async () => {
+    await Promise.all(Array.from({ length: 20 }, () => command('hostile', 'GET', MARKUP)));
+    return (await api('/v1/hot-keys')).keys.length > 0;
+  });
+  await seesAsText(card(page, 'Hot keys'), MARKUP);
+  await seesAsText(card(page, 'Slow commands'), `GET ${MARKUP}`);
   await run(page, 'PRINT k');
   await run(page, 'PANIC k');
   await sees(card(page, /^Commands/), '1 × trap');
@@ -94,7 +101,7 @@ async function keepsTextAsText(page) {
   await page.goto(`${origin}/#/guests?service=hostile`);
   await seesAsText(card(page, 'Log'), '<i id=pwn>hi');
   await page.locator('.trap summary').first().click();
-  await seesAsText(page.locator('main'), MARKUP);
+  await seesAsText(card(page, 'Traps').locator('pre'), MARKUP);
   await sees(card(page, 'Memory per vnode'), /iB in 16 vnodes/);
   await checkLayout(page, 'traps');
 
@@ -157,7 +164,7 @@ async function showsDifferences(page) {
 async function finalizes(page) {
   const rollout = card(page, 'Rollout');
   await startRollout(page, 'clerk-two');
-  await sees(rollout, 'Watched for');
+  await sees(rollout, 'watched for');
   await click(rollout, 'Advance');
   await confirm(page, 'Finalize');
   await sees(rollout.getByRole('heading'), 'finalized');

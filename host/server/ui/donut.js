@@ -10,7 +10,7 @@ const [INNER, OUTER] = [124, 172];
 
 /**
  * @typedef {object} Arc How one partition looks.
- * @property {string} owner
+ * @property {string} owner Empty if it is unknown.
  * @property {string} [next] The owner that it is moving to.
  * @property {string[]} [standIns] Present if the owner is not up.
  * @property {boolean} [dimmed]
@@ -116,6 +116,7 @@ export function donut(members, arcs, caption) {
           return svg('path', { d: band, class: `stand-in ${nodeStyle(members, node).colour}` });
         }),
         size <= LETTERS_MAX &&
+          owner !== '' &&
           svg('text', { ...point((INNER + OUTER) / 2, (from + to) / 2), class: 'letter' }, letter),
       ),
     );

@@ -26,7 +26,7 @@ import {
 
 const LOG_ENTRIES = 200;
 const TRAPS_MAX = 10;
-const BARS_MAX = 256;
+const [BARS_MIN, BARS_MAX] = [64, 256];
 const VNODES_MAX_AGE_MS = 2000;
 
 /** @param {Api.Service} service */
@@ -68,7 +68,12 @@ function nodeTable(members, service, reports) {
       .get(member.name)
       ?.value?.vnodes.filter((vnode) => vnode.service === service.name);
     const name = nodeName(members, member.name);
-    const component = guest ? code(digest(guest.digest)) : badge('warn', 'missing');
+    const component = guest
+      ? [
+          code(digest(guest.digest)),
+          guest.next_digest && h('div', {}, '→ ', code(digest(guest.next_digest))),
+        ]
+      : badge('warn', 'missing');
     if (!vnodes)
       return [name, component, member.up ? NONE : badge('bad', 'unreachable'), NONE, NONE, NONE];
     const versions = [...new Set(vnodes.map((vnode) => vnode.version))].sort();
@@ -130,7 +135,7 @@ function memoryChart(members, vnodes) {
       'svg',
       {
         class: 'memory',
-        viewBox: `0 0 ${shown.length * 10} 100`,
+        viewBox: `0 0 ${Math.max(shown.length, BARS_MIN) * 10} 100`,
         preserveAspectRatio: 'none',
         role: 'img',
         'aria-label': summary,
@@ -159,7 +164,12 @@ function trapList(logs) {
     h(
       'details',
       { class: 'trap', 'data-key': `${trap.time} ${origin(trap)}` },
-      h('summary', {}, soft(`${clock(trap.time)} ${origin(trap)} `), trap.message.split('\n', 1)),
+      h(
+        'summary',
+        {},
+        soft(`${clock(trap.time)} ${origin(trap)} `),
+        h('div', {}, trap.message.split('\n', 1)),
+      ),
       h('pre', {}, trap.message),
     ),
   );
@@ -198,12 +208,13 @@ export function guestsPage(store) {
   const [head, body] = [h('div', { class: 'section-head' }), h('div', { class: 'stack' })];
   let loadedService = '';
 
-  function loadVnodes() {
+  /** @param {Api.Service} service */
+  function loadVnodes(service) {
+    // Versions change quickly during a rollout.
+    const maxAge = service.versions?.rollout?.state === 'running' ? 0 : VNODES_MAX_AGE_MS;
     const nodes = store.members.filter((member) => member.up);
     reports = new Map(nodes.map(({ name }) => [name, reports.get(name) ?? new Resource()]));
-    return [...reports].map(([name, report]) =>
-      report.load(url`/v1/vnodes?node=${name}`, VNODES_MAX_AGE_MS),
-    );
+    return [...reports].map(([name, report]) => report.load(url`/v1/vnodes?node=${name}`, maxAge));
   }
 
   async function load() {
@@ -211,7 +222,7 @@ export function guestsPage(store) {
     const service = selectedService(store);
     if (!service) return;
     const path = url`/v1/services/${service.name}/logs?limit=${LOG_ENTRIES}`;
-    await Promise.all([logs.load(path), rollout.load(service), ...loadVnodes()]);
+    await Promise.all([logs.load(path), rollout.load(service), ...loadVnodes(service)]);
     loadedService = service.name;
   }
 

@@ -124,9 +124,9 @@ function render() {
       { class: 'bar' },
       h(
         'a',
-        { class: 'brand', href: link('overview') },
+        { class: 'brand', 'aria-label': 'vnode host', href: link('overview') },
         h('img', { src: '/ui/icon.svg', alt: '' }),
-        'vnode host',
+        h('span', {}, 'vnode host'),
       ),
       h('nav', { 'aria-label': 'Pages' }, shown && tabs),
       h(
@@ -183,6 +183,8 @@ async function run() {
   authentication.addEventListener('unauthorized', () => shown && showLogin());
   addEventListener('hashchange', () => shown && openPage());
   document.addEventListener('visibilitychange', refresh);
+  // Charts are canvases, which do not follow the style sheet.
+  matchMedia('(prefers-color-scheme: dark)').addEventListener('change', render);
   await session.load('/v1/session');
   if (session.value?.access_control && !session.value.user) showLogin();
   else openPage();

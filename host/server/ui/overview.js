@@ -294,7 +294,11 @@ export function overviewPage(store) {
             null,
             events.length
               ? timeline(events)
-              : empty('Nothing has happened since this node started.'),
+              : empty(
+                  store.isFeedRefused
+                    ? 'The node refused its events. They need read access to all services.'
+                    : 'Nothing has happened since this node started.',
+                ),
           ),
         ),
       );

@@ -73,12 +73,12 @@ function progress(rollout) {
     h(
       'p',
       {},
-      gate && !rollout.paused && [h('b', {}, `Gate: ${gate.state}. `), prose(gate.text), ' '],
+      gate && !rollout.paused && [h('b', {}, `Gate (${gate.state}): `), prose(gate.text)],
       soaked &&
         soft(
-          `Watched for ${duration(gate.watched_milliseconds / 1000)} of ${duration(rollout.soak_milliseconds / 1000)}. `,
+          ` · watched for ${duration(gate.watched_milliseconds / 1000)} of ${duration(rollout.soak_milliseconds / 1000)}`,
         ),
-      waits_for.length > 0 && soft(`Waiting for ${waits_for.join(', ')}.`),
+      waits_for.length > 0 && soft(` · waiting for ${waits_for.join(', ')}`),
     ),
     h(
       'p',
@@ -108,7 +108,7 @@ function stageTable({ gate, from, to }) {
     {},
     h('h3', {}, 'In this stage'),
     table(
-      ['Partitions on', '>Commands', '>Errors', '>Traps', '>p99'],
+      ['Version', '>Commands', '>Errors', '>Traps', '>p99'],
       [row(`${from.version} (old)`, gate.old), row(`${to.version} (new)`, gate.new)],
     ),
   );
@@ -149,8 +149,8 @@ const examples = ({ from, to }, { commands }) =>
           code(`${command} ${example.key}`),
           soft(example.what === 'reply' ? ' replies differently' : ' writes differently'),
         ),
-        h('div', { class: 'old' }, h('span', {}, `− old ${from.version}`), code(example.shadow)),
-        h('div', { class: 'new' }, h('span', {}, `+ new ${to.version}`), code(example.running)),
+        h('div', { class: 'old' }, h('span', {}, `old ${from.version}`), code(example.shadow)),
+        h('div', { class: 'new' }, h('span', {}, `new ${to.version}`), code(example.running)),
       ),
   );
 
@@ -288,7 +288,7 @@ export function rolloutCard(store) {
       isOpen(rollout) ? progress(rollout) : notice('bad', `Reason: ${rollout.why}`),
       h(
         'div',
-        { class: 'columns' },
+        { class: 'comparison' },
         h(
           'div',
           {},

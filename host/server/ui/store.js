@@ -7,7 +7,7 @@ const SAMPLES_MAX = 900;
 const EVENTS_MAX = 1000;
 export const HISTORY_MAX = 100;
 const EVENT_KINDS = ['member', 'claimant', 'plan', 'transfer', 'rollout', 'trap'];
-const RECONNECT_MS = 5_000;
+const RECONNECT_MS = 30_000;
 
 export class Store {
   /** @type {Resource<Api.Status>} */
@@ -89,10 +89,14 @@ export class Store {
     this.endedTransfers = this.endedTransfers.slice(-HISTORY_MAX);
   }
 
+  get isFeedRefused() {
+    return this.#feed?.readyState === EventSource.CLOSED;
+  }
+
   /** Opens the event stream unless it is open. A browser does not retry after an error status. */
   follow() {
-    const isClosed = this.#feed?.readyState === EventSource.CLOSED;
-    if (this.#feed && !(isClosed && performance.now() > this.#connectedAt + RECONNECT_MS)) return;
+    if (this.#feed && !(this.isFeedRefused && performance.now() > this.#connectedAt + RECONNECT_MS))
+      return;
     this.#feed = new EventSource('/v1/events');
     this.#connectedAt = performance.now();
     for (const kind of EVENT_KINDS) {

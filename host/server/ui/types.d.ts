@@ -39,7 +39,7 @@ declare namespace Api {
     location: string | null;
     weight: number;
     addresses: { resp: string; http: string };
-    guests: { name: string; version: string; digest: string }[];
+    guests: { name: string; version: string; digest: string; next_digest?: string | null }[];
   }
   interface Change {
     action: string;
