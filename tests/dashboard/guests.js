@@ -90,9 +90,8 @@ async function keepsTextAsText(page) {
   // Hot keys are sampled, and the node logs every command as slow.
   await until('a hot key', async () => {
     await Promise.all(Array.from({ length: 20 }, () => command('hostile', 'GET', MARKUP)));
-    return (await api('/v1/hot-keys')).keys.length > 0;
+    return (await card(page, 'Hot keys').innerText()).includes(MARKUP);
   });
-  await seesAsText(card(page, 'Hot keys'), MARKUP);
   await seesAsText(card(page, 'Slow commands'), `GET ${MARKUP}`);
   await run(page, 'PRINT k');
   await run(page, 'PANIC k');

@@ -40,8 +40,8 @@ fn an_operator_grows_a_cluster_and_sees_a_node_fail() {
 
 #[test]
 fn an_operator_deploys_and_rolls_back_and_hostile_text_stays_text() {
-    let any_pace = ["--rollout-time-percent", "1000000"];
-    let node = Starter::three(&[SMALL, &any_pace].concat()).start();
+    let flags = ["--rollout-time-percent=1000000", "--slowlog-threshold=0s"];
+    let node = Starter::three(&[SMALL, &flags].concat()).start();
     if let Some(mut command) = scenario("guests", &node) {
         succeeds(command.arg(root().join("target/guests")));
     }

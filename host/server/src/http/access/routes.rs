@@ -46,8 +46,9 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET", "/v1/events", AllServices(Read)),
     ("GET", "/v1/hot-keys", AllServices(Read)),
     ("GET", "/v1/services/{service}/logs", Service(Read)),
-    // These three quote keys and replies.
+    // These four quote keys and replies.
     ("GET", "/v1/services/{service}/rollouts/current", Service(Read)),
+    ("GET", "/v1/services/{service}/rollouts/current/differences", Service(Read)),
     ("GET", "/v1/services/{service}/rollouts/current/writes", Service(Read)),
     ("GET", "/v1/services/{service}/shadow", Service(Read)),
     // A failed HTTP request may quote a secret from the configuration.
