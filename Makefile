@@ -124,6 +124,12 @@ libraries: nodes
 	@tests/libraries/install.sh
 	@$(PROCESS_TESTS) -- --ignored --nocapture redis::libraries::
 
+# Backups in S3, against SeaweedFS, which needs micromamba. `make soak` includes it.
+.PHONY: s3-test
+s3-test: nodes
+	@echo "== backups in S3"
+	@$(PROCESS_TESTS) -- --ignored backup::s3::
+
 # The long runs: more seeds, longer fault schedules, and the tests marked `#[ignore = "soak"]`.
 soak: nodes conformance-guests tools
 	@SIM_SEEDS=$${SIM_SEEDS:-6} $(MAKE) --no-print-directory simulate

@@ -9,6 +9,7 @@
 )]
 
 mod access;
+mod backup;
 mod bench;
 mod capacity;
 mod chat;

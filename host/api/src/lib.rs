@@ -10,6 +10,7 @@
 
 mod encoding;
 
+pub mod backup;
 pub mod changes;
 pub mod cluster;
 pub mod command;

@@ -1,1 +1,27 @@
-//! Online backup and restore, to a directory or S3.
+//! The client's side of backups: their format, their storage, and the order of the steps. The nodes
+//! only stream rows. See `docs/design/backup.md`.
+//!
+//! - [`mod@format`] encodes and decodes manifests, chunks and pages, without I/O.
+//! - [`Repository`] keeps them in a directory or in S3.
+//! - [`create()`] takes a backup, with `segments` storing only what has changed and `hold` keeping
+//!   messages back.
+//! - [`verify`] reads a backup, and [`restore()`] loads it.
+//! - [`lines`] is the JSON Lines format of exports.
+#![allow(clippy::disallowed_methods, reason = "not simulated")]
+
+mod cluster;
+mod create;
+mod error;
+pub mod format;
+mod hold;
+pub mod lines;
+mod pace;
+mod repository;
+mod restore;
+mod segments;
+
+pub use self::cluster::{Cluster, ClusterError, Progress};
+pub use self::create::{CreateOptions, create};
+pub use self::error::Error;
+pub use self::repository::{Listed, Repository};
+pub use self::restore::{RestoreOptions, restore, verify};

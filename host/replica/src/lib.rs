@@ -15,8 +15,10 @@
 //! - `surplus` detects rows of ranges that the partition does not replicate.
 //! - `log`, `overwrite`, `memo` and `internal` serve strong services: positions, copying without
 //!   merging, replies for safe retries, and the rows that hold those.
+//! - `backup` reads rows for a backup, and stages those of a restore.
 //! - `id` and `gaps` name replicas and list those that are incomplete.
 
+mod backup;
 mod changes;
 pub mod cursor;
 mod error;
@@ -43,6 +45,7 @@ mod trees;
 mod watch;
 mod writer;
 
+pub use self::backup::{Read, RowPage};
 pub use self::error::ReplicaError;
 pub use self::expiry::ExpirySchedule;
 pub use self::gaps::Gaps;

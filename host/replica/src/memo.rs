@@ -42,7 +42,7 @@ impl Memo {
 }
 
 /// Whether the key of an internal row is that of a memo. Other rows have no position as their dot.
-fn is_memo(key: &[u8]) -> bool {
+pub(crate) fn is_memo(key: &[u8]) -> bool {
     let name = key.strip_prefix(internal::PREFIX);
     name.is_some_and(|name| name.iter().all(u8::is_ascii_hexdigit))
 }

@@ -7,6 +7,7 @@ use vnode_ring::{Dot, Hlc, ObjectRef, PartitionId, RingSize, encode_successor};
 use vnode_store::{Batch, Commit, Liveness, Mark, Page, RowKey, Scan, Store, StoreError, Visit};
 
 use crate::ReplicaError;
+use crate::backup::Watches;
 use crate::changes::ChangeTracker;
 use crate::expiry::Expiry;
 use crate::internal::{counted, deletes_private};
@@ -56,6 +57,7 @@ pub struct Replica {
     pub(crate) tasks: Index,
     pub(crate) watched: Watched,
     pub(crate) stamps: Stamps,
+    pub(crate) watches: Watches,
     private_deletions: u64,
     /// What the last command has published.
     pub(crate) published: Vec<Publication>,
@@ -93,6 +95,7 @@ impl Replica {
             tasks: Index::default(),
             watched: Watched::default(),
             stamps: Stamps::default(),
+            watches: Watches::default(),
             private_deletions: 0,
             published: Vec::new(),
         };
@@ -297,6 +300,7 @@ impl Replica {
             .update(self.ring_size, &self.staged, self.store.as_mut())?;
         self.changes.record_batch(&self.staged);
         self.stamps.note_batch(&self.staged);
+        self.watches.note_batch(&self.staged);
         self.private_deletions += u64::from(deletes_private(&self.staged));
         self.expiry.note_batch(self.partition, &self.staged);
         let commit = self.store.apply(&self.staged)?;
@@ -334,6 +338,7 @@ impl Replica {
         self.clear_digests();
         self.tasks.clear();
         self.stamps.clear();
+        self.watches.clear();
         self.store.drop_rows(max_rows)
     }
 

@@ -25,6 +25,17 @@ impl Replica {
         {
             return Ok(false);
         }
+        self.stage_values(row, earlier, now_ms).map(|()| true)
+    }
+
+    /// The same, whatever the row holds.
+    pub(crate) fn stage_values(
+        &mut self,
+        row: RowKey<'_>,
+        earlier: Option<&[u8]>,
+        now_ms: u64,
+    ) -> Result<(), ReplicaError> {
+        let current = self.store.get(row)?.map(ObjectRef::parse).transpose()?;
         let before = current.is_some_and(|object| object.is_live());
         let latest = current.map(|object| object.hlc()).unwrap_or_default();
         let mut object = current.map(|object| object.to_object()).unwrap_or_default();
@@ -46,6 +57,6 @@ impl Replica {
         }
         let live = crate::internal::counted(row.key, Liveness { before, after });
         self.staged.put_with(row, live, |out| object.encode(out))?;
-        Ok(true)
+        Ok(())
     }
 }

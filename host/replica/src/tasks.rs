@@ -6,8 +6,10 @@
 //! - This file writes tasks, and `task` defines them.
 //! - `index` and `queues` find those that are due, and `agenda` tells the node's dispatcher.
 //! - `inbox` lets a receiver recognise a message that it has had.
+//! - `hold` keeps messages back during a backup.
 
 mod agenda;
+mod hold;
 mod inbox;
 mod index;
 mod queues;
@@ -22,6 +24,8 @@ use vnode_ring::strong::{decode, encode};
 use vnode_store::{RowKey, Scan};
 
 pub use self::agenda::{Agenda, Schedule};
+pub use self::hold::HoldStep;
+pub(crate) use self::hold::is_hold;
 pub use self::inbox::{Receipt, Ticket};
 pub(crate) use self::index::Index;
 pub use self::index::Listing;
@@ -134,6 +138,10 @@ impl Replica {
         let Some(task) = self.task_at(version)? else {
             return Ok(());
         };
+        let is_delivery = version.id.kind == Kind::Message && settlement == Settlement::Succeeded;
+        if is_delivery && self.keeps_delivered(version.id.hash)? {
+            return Ok(());
+        }
         let (mut id, mut last_seq) = (version.id, None);
         let mut changes = Changes::from([(id, None)]);
         let next = match settlement {

@@ -1,5 +1,6 @@
 //! Tests of a whole [`Replica`] on the memory store, without a guest.
 
+mod backup;
 mod expiry;
 mod key_counts;
 mod strong;

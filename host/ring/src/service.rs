@@ -5,6 +5,7 @@
 
 mod endpoints;
 mod error;
+mod restore;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::endpoints::Endpoints;
 pub use self::error::ServiceError;
+pub use self::restore::Restoration;
 pub use self::settings::{CONFIG_BYTES_MAX, Change, Limits, Mode, N_MAX, Placement, Settings};
 use crate::rollout::{Release, RolloutEvent, Versions};
 use crate::strong::MemberId;
@@ -52,6 +54,10 @@ pub struct Entry {
     upgrade: Option<Upgrade>,
     /// The numbers of the members that were told to delete earlier generations.
     purged_on: BTreeSet<u64>,
+    /// See [`Entry::sender_generation`].
+    restored_generation: Option<u32>,
+    /// The id of the restore that is loading its rows, or was interrupted doing so.
+    pub restore: Option<u64>,
 }
 
 /// The state of a service.
@@ -142,6 +148,11 @@ pub enum ServiceEvent {
     Converted(String, u64, Vec<MemberId>),
     /// A node has a version of the service that can leave timers or messages.
     UsesTasks(String),
+    /// An operator adds a service of a backup, without rows.
+    RestoreBegun(Restoration),
+    /// The restore with this id has loaded the rows of these services. Each gets its short names,
+    /// or stays removed if it has `None`.
+    RestoreFinished(u64, BTreeMap<String, Option<BTreeSet<String>>>),
 }
 
 /// The name under which a service's rows are stored and sent. It changes with every purge, so a
@@ -254,6 +265,9 @@ impl Services {
         if known.is_some_and(|entry| entry.state == State::Serving) {
             return Err(ServiceError::Exists(name.clone()));
         }
+        if known.is_some_and(|entry| entry.restore.is_some()) {
+            return Err(ServiceError::Restoring(name.clone()));
+        }
         if let Some(last) = versions.get(name).map(Versions::current)
             && (release.schema_reads_from > last.schema_reads_from
                 || release.schema_writes < last.schema_writes)
@@ -285,6 +299,7 @@ impl Services {
         if let Some(kept) = known.filter(|known| known.is_hosted()) {
             entry.id = kept.id;
             entry.has_tasks = kept.has_tasks;
+            entry.restored_generation = kept.restored_generation;
             entry.settings = entry
                 .settings
                 .succeeding(&kept.settings)
@@ -338,6 +353,8 @@ impl Services {
             short_names: self.unclaimed(name, &deployment.commands),
             upgrade: None,
             purged_on: BTreeSet::new(),
+            restored_generation: None,
+            restore: None,
         })
     }
 
@@ -371,6 +388,7 @@ impl Services {
         entry.generation += 1;
         entry.settings = Settings::default();
         entry.purged_on = members;
+        (entry.restored_generation, entry.restore) = (None, None);
         Ok(())
     }
 

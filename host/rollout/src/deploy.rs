@@ -230,7 +230,7 @@ impl RolloutManager {
         Ok(epoch)
     }
 
-    async fn require_cluster_services(&self) -> Result<(), DeployError> {
+    pub(crate) async fn require_cluster_services(&self) -> Result<(), DeployError> {
         if !self.has_cluster_services() {
             return Err(DeployError::OldMembers);
         }
@@ -239,7 +239,7 @@ impl RolloutManager {
     }
 
     /// Checks the limits in a change against this node's own, and that the guest starts.
-    async fn check_settings(
+    pub(crate) async fn check_settings(
         &self,
         guest: &Arc<Guest>,
         name: &str,
@@ -297,7 +297,7 @@ impl RolloutManager {
     }
 
     /// Has the other members fetch and compile a component. One that does not answer does so later.
-    async fn prepare_others(&self, release: &Release) -> Result<(), DeployError> {
+    pub(crate) async fn prepare_others(&self, release: &Release) -> Result<(), DeployError> {
         let (view, request) = (self.runtime.view(), Rpc::Prepare(release.clone()));
         let others = view
             .nodes()
@@ -322,7 +322,7 @@ impl RolloutManager {
     }
 
     /// Waits until a service is converted, and until the ranges of a strong one serve.
-    async fn await_strong(&self, name: &str) -> Result<(), DeployError> {
+    pub(crate) async fn await_strong(&self, name: &str) -> Result<(), DeployError> {
         let is_done = |view: &Arc<View>| {
             let mode = view
                 .map()
@@ -343,7 +343,7 @@ impl RolloutManager {
     }
 
     /// Waits until every member that is up has applied the map of this epoch to a service.
-    async fn await_applied(&self, service: &str, epoch: u64) -> Result<(), DeployError> {
+    pub(crate) async fn await_applied(&self, service: &str, epoch: u64) -> Result<(), DeployError> {
         let (deadline, first) = (Instant::now() + APPLY_WITHIN, self.runtime.view());
         let request = Rpc::Applied(service.to_owned(), epoch);
         for node in first.nodes() {

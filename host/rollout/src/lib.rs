@@ -12,6 +12,7 @@ pub mod deploy;
 mod differences;
 pub mod driver;
 mod guard;
+mod restore;
 pub mod schemas;
 pub mod services;
 pub mod shadows;

@@ -11,6 +11,7 @@
 //! For a strong service, [`strong`] takes the place of steps 2 and 4. What commands leave for
 //! later is carried out by [`tasks`] and [`pubsub`].
 
+pub mod backup;
 pub mod blocking;
 pub mod client;
 pub mod clock;

@@ -8,6 +8,7 @@
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 
 mod access;
+mod backups;
 mod body;
 mod changes;
 mod cluster;
@@ -94,6 +95,7 @@ pub fn router(shared: Arc<Shared>) -> Router {
 /// The handlers and their documentation. `routes!` only accepts a documented handler.
 fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
     let component_limit = DefaultBodyLimit::max(component_bytes_max);
+    let rows_limit = DefaultBodyLimit::max(vnode_backup::format::CHUNK_BYTES_MAX);
     OpenApiRouter::default()
         .routes(routes!(dashboard::dashboard))
         .routes(routes!(dashboard::dashboard_file))
@@ -145,5 +147,14 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
             session::log_in,
             session::log_out
         ))
+        .routes(routes!(backups::backup_catalog))
+        .routes(routes!(backups::backup_component))
+        .routes(routes!(backups::read_rows))
+        .routes(routes!(backups::hold_messages))
+        .routes(routes!(backups::restore::offer_component).layer(component_limit))
+        .routes(routes!(backups::restore::begin_restore))
+        .routes(routes!(backups::restore::load_rows).layer(rows_limit))
+        .routes(routes!(backups::restore::finish_restore))
+        .routes(routes!(backups::restore::import_rows).layer(rows_limit))
         .routes(routes!(openapi::openapi))
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use super::backup::Backup;
 use super::bench_args::Bench;
 use super::import::Import;
 use super::language::Language;
@@ -194,7 +195,7 @@ pub enum Command {
         /// Where the pages go, such as ~/.local/share/man/man1
         dir: PathBuf,
     },
-    /// Copy the keys of a running Redis or Valkey into a service
+    /// Copy the keys of an export, or of a running Redis or Valkey, into a service
     Import(Import),
     /// Print the log lines and traps of a service's guest, from all nodes
     Logs(LogsArgs),
@@ -203,6 +204,14 @@ pub enum Command {
     /// Manage users and tokens; the CLI logs in with VNODE_TOKEN, or VNODE_USER and VNODE_PASSWORD
     #[command(subcommand)]
     User(User),
+    /// Print the keys of a service as JSON Lines
+    Export {
+        /// The service
+        service: String,
+    },
+    /// Back up a running cluster to a directory or S3, and restore it
+    #[command(subcommand)]
+    Backup(Backup),
 }
 
 /// A command of a guest.

@@ -235,6 +235,28 @@ impl Client {
         self.upload(ureq::Agent::post, path, query, bytes)
     }
 
+    /// The binary response to a POST of `body`, or to a GET without one.
+    pub(super) fn download(
+        &self,
+        path: &str,
+        query: &impl Serialize,
+        body: Option<&[u8]>,
+    ) -> Result<Vec<u8>, ClientError> {
+        let (url, query) = (format!("{}{path}", self.endpoint), query_pairs(query));
+        let sent = match body {
+            Some(body) => self.agent.post(&url).query_pairs(query).send(body),
+            None => self.agent.get(&url).query_pairs(query).call(),
+        };
+        match sent {
+            Ok(mut response) if response.status().is_success() => {
+                let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
+                body.read_to_vec()
+                    .map_err(|error| self.explain(&url, error))
+            }
+            failed => self.answer(&url, failed).map(|_| Vec::new()),
+        }
+    }
+
     /// The response to a PUT of bytes.
     pub(super) fn put_bytes(
         &self,

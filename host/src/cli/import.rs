@@ -1,9 +1,11 @@
 //! `host import`: copies a running Redis or Valkey into a service that has Redis's commands.
 //!
 //! `source` reads, `target` writes and retries, `plan` sizes the steps, `copy` runs them, `ledger`
-//! records unfinished keys in the target, and `summary` counts the outcomes.
+//! records unfinished keys in the target, and `summary` counts the outcomes. `file` imports an
+//! export instead.
 
 mod copy;
+mod file;
 mod ledger;
 mod link;
 mod plan;
@@ -48,14 +50,14 @@ const LINE_EVERY: Duration = Duration::from_secs(2);
 /// The arguments of `host import`.
 #[derive(Args, Debug)]
 pub struct Import {
-    /// The server to copy: `redis://[USER:PASSWORD@]HOST:PORT[/DB]`. The password may also be in
-    /// REDISCLI_AUTH
-    #[arg(value_name = "URL")]
+    /// A file of `host export`, or the server to copy: `redis://[USER:PASSWORD@]HOST:PORT[/DB]`.
+    /// The password may also be in REDISCLI_AUTH
+    #[arg(value_name = "FILE|URL")]
     source: SourceUrl,
-    /// The service that receives the keys
-    #[arg(long, value_name = "NAME", default_value = "redis", value_parser = super::service_args::name)]
-    service: String,
-    /// Overwrite keys that exist in the service, instead of skipping them
+    /// The service that receives the keys [default: the one that the file names, or redis]
+    #[arg(long, value_name = "NAME", value_parser = super::service_args::name)]
+    service: Option<String>,
+    /// Overwrite keys that exist in the service; otherwise a copy skips them, and a file is refused
     #[arg(long)]
     replace: bool,
     /// RESP address of a node to write to; repeatable [default: the addresses that the members
@@ -64,11 +66,21 @@ pub struct Import {
     node: Vec<String>,
 }
 
+impl Import {
+    /// The service that a server is copied into.
+    fn service(&self) -> &str {
+        self.service.as_deref().unwrap_or("redis")
+    }
+}
+
 pub(super) fn run(session: &mut Session<'_>, args: &Import) -> anyhow::Result<Exit> {
+    if let Some(path) = args.source.as_file() {
+        return file::run(session, path, args);
+    }
     let timeout = session.timeout().unwrap_or(ANSWER);
     let url = args.source.parse(std::env::var("REDISCLI_AUTH").ok())?;
     let client = session.client()?;
-    check_service(&client, &args.service)?;
+    check_service(&client, args.service())?;
     let source = Source::open(url, timeout)?;
     let interrupt = Interrupt::watch()?;
     let target = Target::open(&client, args, source.info(), timeout, interrupt.clone())?;
@@ -125,10 +137,10 @@ fn check_service(client: &Client, name: &str) -> anyhow::Result<()> {
 
 /// Set by SIGINT or SIGTERM, so that the import stops between two steps and prints its summary.
 #[derive(Clone, Default)]
-struct Interrupt(Arc<AtomicBool>);
+pub(super) struct Interrupt(Arc<AtomicBool>);
 
 impl Interrupt {
-    fn watch() -> std::io::Result<Self> {
+    pub(super) fn watch() -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_io()
             .build()?;
@@ -158,8 +170,12 @@ impl Interrupt {
         Ok(flag)
     }
 
+    pub(super) fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
     fn check(&self) -> Result<(), Failure> {
-        match self.0.load(Ordering::Relaxed) {
+        match self.is_set() {
             true => Err(Failure::new("the import was interrupted").next(RUN_AGAIN)),
             false => Ok(()),
         }

@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 
 mod args;
+mod backup;
 mod bench;
 mod bench_args;
 mod build;
@@ -15,6 +16,7 @@ mod cluster;
 mod dead_letters;
 mod deploy;
 mod dev;
+mod export;
 pub mod guest;
 mod import;
 mod json_error;
@@ -194,6 +196,8 @@ impl Invocation {
             Some(Command::Service(command)) => deploy::run(session, command),
             Some(Command::Import(args)) => import::run(session, args),
             Some(Command::User(command)) => users::run(session, command),
+            Some(Command::Export { service }) => export::run(session, service),
+            Some(Command::Backup(command)) => backup::run(session, command),
             Some(Command::Guest(command)) => guest_command(session, command),
             Some(Command::Config(args::Settings::Default)) => settings::default(session),
             Some(Command::Config(args::Settings::Check { file })) => settings::check(session, file),

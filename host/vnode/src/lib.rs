@@ -11,6 +11,7 @@
 //! - [`tag`] extends a quorum read to the rows that a command does not declare.
 //! - [`strong`] replicates the range of a strong service.
 //! - [`tasks`] hands out timers and messages, and [`origin`] marks the commands that they run.
+//! - [`backup`] reads rows for a backup, and stores those of a restore.
 //! - [`transaction`] runs several commands in one commit.
 //! - `life` starts, restarts, upgrades and stops the guest.
 //! - [`replica`] serves other replicas, `resize` copies rows to the vnodes of a resized ring, and
@@ -21,6 +22,7 @@
 //! state is kept. None of the commands in that call was applied, so each vnode retries its own.
 
 pub mod args;
+pub mod backup;
 mod batch;
 pub mod call;
 pub mod caller;
@@ -279,6 +281,10 @@ impl Vnode {
             self.serve_tasks(*request, replies);
             return Some(Ran::All);
         }
+        if let Some(request) = mailbox.pop_front_if(|front| front.work == Work::Backup) {
+            self.serve_backup(*request, replies);
+            return Some(Ran::All);
+        }
         self.note_use();
         if self.needs_start() {
             return Some(Ran::Left(mailbox.drain(..).collect()));
@@ -313,7 +319,7 @@ impl Vnode {
         request.alone
             || matches!(
                 request.work,
-                Work::Once | Work::Claim | Work::Tasks | Work::Watch
+                Work::Once | Work::Claim | Work::Tasks | Work::Watch | Work::Backup
             )
             || Origin::of(request).is_some()
             || Transaction::is_in(request)
@@ -349,6 +355,10 @@ impl Vnode {
         }
         if request.work == Work::Tasks {
             self.serve_tasks(*request, replies);
+            return None;
+        }
+        if request.work == Work::Backup {
+            self.serve_backup(*request, replies);
             return None;
         }
         match self.strong {

@@ -166,7 +166,8 @@ impl Vnode {
         while let Some(front) = mailbox.pop_front_if(|front| !front.work.runs()) {
             match front.work {
                 Work::Command | Work::Each | Work::Once | Work::Claim => {}
-                Work::Notify | Work::Tasks | Work::Watch => {}
+                Work::Notify | Work::Tasks | Work::Watch | Work::Backup => {}
+                Work::Rows => self.serve_backup(*front, replies),
                 Work::Replicate => {
                     let partition = self.partition;
                     replies.fail(front.reply_to, &Failure::Moving { partition });

@@ -162,6 +162,10 @@ pub enum Work {
     Tasks,
     /// Give the stamp of a key, for a [`Transaction`](super::transaction::Transaction): one word.
     Watch,
+    /// Serve a [`BackupRequest`](super::backup::BackupRequest) for the range: one word.
+    Backup,
+    /// The same for a read of this very replica.
+    Rows,
 }
 
 impl Work {
@@ -172,7 +176,8 @@ impl Work {
             Work::Command | Work::Each | Work::Look => false,
             Work::Merge | Work::Forget | Work::Reap => false,
             Work::Once | Work::Claim | Work::Replicate | Work::Notify | Work::Tasks => false,
-            Work::Watch => false,
+            Work::Watch | Work::Backup => false,
+            Work::Rows => true,
         }
     }
 
@@ -200,7 +205,13 @@ impl Work {
     pub fn runs(self) -> bool {
         matches!(
             self,
-            Work::Command | Work::Each | Work::Once | Work::Claim | Work::Tasks | Work::Watch
+            Work::Command
+                | Work::Each
+                | Work::Once
+                | Work::Claim
+                | Work::Tasks
+                | Work::Watch
+                | Work::Backup
         )
     }
 }

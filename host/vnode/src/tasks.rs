@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 use vnode_replica::Replica;
 use vnode_replica::tasks::{Kind, Listing, Settlement, TaskId, TaskVersion};
 use vnode_ring::strong::{decode, encode};
+use vnode_store::Commit;
 use vnode_wasm::Refusal;
 
 use crate::Vnode;
@@ -43,20 +44,31 @@ impl Vnode {
             Ok(())
         });
         let answer = [DONE, &encode(&listing)].concat();
+        self.answer_committed(request, committed, &answer, replies);
+        self.hold(terms, replies);
+    }
+
+    /// Answers a request that has run no guest, once what it has committed is replicated.
+    pub(crate) fn answer_committed(
+        &mut self,
+        request: Request,
+        committed: Result<Option<Commit>, Failure>,
+        answer: &[u8],
+        replies: &mut Replies,
+    ) {
         match committed {
             Ok(Some(commit)) if request.consistency.n > 1 => {
                 let of = (request.range, request.consistency, request.arrived);
                 let mut written = self.written(of, commit);
-                written.replies.add(request.reply_to, &answer);
+                written.replies.add(request.reply_to, answer);
                 replies.written.push(written);
             }
             Ok(_) => {
-                replies.answer(request.reply_to, None, false, &answer);
+                replies.answer(request.reply_to, None, false, answer);
                 replies.rest_on(self.replica().and_then(|replica| replica.last_commit()));
             }
             Err(failure) => replies.fail(request.reply_to, &failure),
         }
-        self.hold(terms, replies);
     }
 }
 

@@ -25,6 +25,9 @@ const LISTED_BYTES_MAX: usize = 1024 * 1024;
 /// No backoff is so long. A message that is due even later was delayed by a clock that was ahead.
 const DELAY_MAX_MS: u64 = 61_000;
 
+/// How often a range whose messages are held back is asked again.
+const HELD_POLL_MS: u64 = 250;
+
 /// Some tasks of a range.
 #[derive(Debug, Default, Encode, Decode)]
 pub struct Listing {
@@ -47,6 +50,8 @@ struct RangeIndex {
     reached: Vec<u8>,
     /// Until then a queue may lack its first task, so nothing may run.
     is_complete: bool,
+    /// A backup has held its messages back, and they have not all been delivered since.
+    is_behind: bool,
 }
 
 fn turn_of(key: &[u8], object: Option<&[u8]>) -> Turn {
@@ -112,6 +117,12 @@ impl Replica {
         index.map_or(0, |index| index.queues.len_of(id))
     }
 
+    /// Whether the messages of the tag with this hash may have piled up during a backup.
+    pub fn is_behind(&self, hash: u64) -> bool {
+        let index = self.tasks.ranges.get(&self.ring_size.range_of(hash));
+        index.is_some_and(|index| index.is_behind)
+    }
+
     /// The next tasks that may run at `now_ms`. Unless they change, they are not offered again
     /// before `lease_ms` have passed.
     pub fn take_tasks(
@@ -120,6 +131,17 @@ impl Replica {
         now_ms: u64,
         lease_ms: u64,
     ) -> Result<Listing, ReplicaError> {
+        if kind == Kind::Message {
+            let is_held = self.is_held(range, now_ms)?;
+            let index = self.tasks.ranges.entry(range).or_default();
+            index.is_behind = is_held || index.is_behind && index.queues.next(kind).is_some();
+            if is_held {
+                return Ok(Listing {
+                    tasks: Vec::new(),
+                    more_at_ms: Some(now_ms.saturating_add(HELD_POLL_MS)),
+                });
+            }
+        }
         let leased = Turn::At(now_ms.saturating_add(lease_ms));
         let lease = |queues: &mut Queues, id| queues.set(id, leased);
         let horizon_ms = now_ms.saturating_add(DELAY_MAX_MS.max(lease_ms + 1));

@@ -7,7 +7,7 @@ use vnode_ring::strong::encode;
 
 use super::strong::primary;
 use super::{NOW_MS, merge, range, replica, row, write};
-use crate::tasks::{Action, Deferred, Invocation, Kind, Settlement, StoredTask, Ticket};
+use crate::tasks::{Action, Deferred, HoldStep, Invocation, Kind, Settlement, StoredTask, Ticket};
 use crate::{MEMO_RETENTION, Memo, Replica};
 
 const LEASE_MS: u64 = 50;
@@ -195,4 +195,33 @@ fn the_stored_form_of_a_task_does_not_change() {
         encode(&task),
         b"\x01\x07\xfc\x40\x42\x0f\0\0\0\0\x01\0\x01t\x07\x01\x0a\x03RUN\x01\x01k"
     );
+}
+
+#[test]
+fn a_hold_keeps_messages_in_their_outbox_and_cannot_be_renewed_once_one_has_left() {
+    let mut replica = primary();
+    let hold = |replica: &mut Replica, step, now_ms| {
+        let is_done = replica.stage_hold(range(), (7, step), now_ms).unwrap();
+        replica.commit().unwrap();
+        is_done
+    };
+    defer(
+        &mut replica,
+        &[message(1, "a"), message(1, "b"), timer(0, None)],
+    );
+    let in_flight = take(&mut replica, Kind::Message, NOW_MS);
+    assert!(hold(&mut replica, HoldStep::Begin, NOW_MS));
+    assert!(hold(&mut replica, HoldStep::Renew, NOW_MS));
+    settle(&mut replica, &in_flight[0], Settlement::Succeeded, NOW_MS);
+    assert!(take(&mut replica, Kind::Message, NOW_MS + LEASE_MS).is_empty());
+    assert_eq!(take(&mut replica, Kind::Timer, NOW_MS).len(), 1);
+
+    // It is late, but nothing has been handed out.
+    assert!(hold(&mut replica, HoldStep::Renew, NOW_MS + 60_000));
+    assert_eq!(
+        args(&take(&mut replica, Kind::Message, NOW_MS + 120_000)),
+        [b"a"]
+    );
+    replica.commit().unwrap();
+    assert!(!hold(&mut replica, HoldStep::Renew, NOW_MS + 60_000));
 }

@@ -36,14 +36,16 @@ impl ClusterMap {
     pub(super) fn apply_service_event(&mut self, event: &ServiceEvent) -> Result<(), MapError> {
         match event {
             ServiceEvent::Deployed(deployment) => {
-                resize::check_none(self)?;
-                let name = &deployment.name;
-                // A member is about to have it adopted, and may have rows.
-                let mut members = self.members.values();
-                if self.services.get(name).is_none() && members.any(|one| self.runs(one, name)) {
-                    return Err(ServiceError::Exists(name.clone()).into());
-                }
+                self.check_addition(&deployment.name)?;
                 self.services.deploy(deployment, &mut self.versions)?;
+            }
+            ServiceEvent::RestoreBegun(restoration) => {
+                self.check_addition(&restoration.deployment.name)?;
+                self.services
+                    .begin_restore(restoration, &mut self.versions)?;
+            }
+            ServiceEvent::RestoreFinished(id, services) => {
+                self.services.finish_restore(*id, services)?;
             }
             ServiceEvent::Adopted(services) => {
                 resize::check_none(self)?;
@@ -141,6 +143,16 @@ impl ClusterMap {
                     self.add_converted(name, n);
                 }
             }
+        }
+        Ok(())
+    }
+
+    fn check_addition(&self, name: &str) -> Result<(), MapError> {
+        resize::check_none(self)?;
+        // A member is about to have it adopted, and may have rows.
+        let mut members = self.members.values();
+        if self.services.get(name).is_none() && members.any(|one| self.runs(one, name)) {
+            return Err(ServiceError::Exists(name.to_owned()).into());
         }
         Ok(())
     }

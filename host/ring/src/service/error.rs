@@ -55,4 +55,13 @@ pub enum ServiceError {
          most {NAMES_MAX} names; purge a service or reuse a name"
     )]
     TooMany,
+    /// The service has only some of its rows.
+    #[error(
+        "the restore of {0} has not finished; run `host backup restore` again, or delete the \
+         service with `host service remove {0} --purge --yes`"
+    )]
+    Restoring(String),
+    /// The service is not part of the restore that names it.
+    #[error("{0} is no longer part of this restore; it was replaced or is finished")]
+    OtherRestore(String),
 }

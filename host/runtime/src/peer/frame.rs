@@ -217,6 +217,8 @@ impl<'a> Reader<'a> {
             [13] => Work::Replicate,
             [14] => Work::Tasks,
             [15] => Work::Watch,
+            [16] => Work::Backup,
+            [17] => Work::Rows,
             _ => return Err(BadFrame("a request is for no known work")),
         };
         let [flags] = self.array()?;
@@ -460,6 +462,8 @@ pub(crate) fn put_command(
             Work::Replicate => 13,
             Work::Tasks => 14,
             Work::Watch => 15,
+            Work::Backup => 16,
+            Work::Rows => 17,
             // It never leaves its node.
             Work::Notify => u8::MAX,
         };

@@ -94,7 +94,9 @@ impl Executor {
     fn holder_of(&self, request: &Request) -> Option<Holder> {
         let n = request.consistency.n.into();
         match request.work {
-            Work::Command | Work::Look | Work::Tasks => self.runner_of(request.range, n),
+            Work::Command | Work::Look | Work::Tasks | Work::Backup => {
+                self.runner_of(request.range, n)
+            }
             _ => {
                 let mut holders = self.view.holders(request.range, n).iter();
                 let own = holders.find(|holder| holder.partition == request.partition);

@@ -8,6 +8,7 @@ use vnode::tasks::TaskRequest;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::Target;
 use vnode_replica::tasks::{Action, Invocation, Settlement, StoredTask, TaskId, Ticket, digest};
+use vnode_ring::service::{Entry, storage_name};
 
 use super::{ask, http};
 use crate::Runtime;
@@ -77,7 +78,7 @@ async fn attempt(
         Action::Message { service: to, run } => {
             let receiver = receiver(runtime, to)?;
             let ticket = task.is_sequenced.then(|| Ticket {
-                stream: stream_of(service, id),
+                stream: stream_of(runtime, service, id),
                 seq: id.seq,
                 nonce: id.nonce,
                 attempt: task.attempts,
@@ -94,7 +95,7 @@ async fn attempt(
             if !service.settings().endpoints.allows(&request.url) {
                 return Err(Failed::Rejected("the endpoint is no longer allowed".into()));
             }
-            let key = format!("{:016x}{:016x}", stream_of(service, id), id.nonce);
+            let key = format!("{:016x}{:016x}", stream_of(runtime, service, id), id.nonce);
             let response = http::send(request.clone(), key).await;
             let http::Response { status, body } = response.map_err(Failed::Rejected)?;
             match on_response {
@@ -111,9 +112,16 @@ async fn attempt(
 }
 
 /// Names a queue in the whole cluster. A service that is purged and deployed again has other ones.
-fn stream_of(service: &Service, id: TaskId) -> u64 {
+fn stream_of(runtime: &Runtime, service: &Service, id: TaskId) -> u64 {
+    let view = runtime.view();
+    // Another generation is that of a later service with the same name.
+    let entry = view.map().services().stored_as(service.storage_name());
+    let generation = entry.map_or(service.generation(), Entry::sender_generation);
     let queue = [id.hash, id.queue].map(u64::to_le_bytes);
-    digest(service.storage_name().as_bytes(), queue.as_flattened())
+    digest(
+        storage_name(service.name(), generation).as_bytes(),
+        queue.as_flattened(),
+    )
 }
 
 fn receiver<'a>(runtime: &'a Runtime, name: &str) -> Result<&'a Service, Failed> {

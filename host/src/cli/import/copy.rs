@@ -73,7 +73,7 @@ impl Copier {
         let limits = target.limits()?;
         let ledger = Ledger::open(&mut target, &interrupt)?;
         let copier = Self {
-            summary: Summary::new(&source.name, source.database, source.info(), &args.service),
+            summary: Summary::new(&source.name, source.database, source.info(), args.service()),
             source,
             target,
             limits,

@@ -32,6 +32,11 @@ impl fmt::Debug for SourceUrl {
 }
 
 impl SourceUrl {
+    /// The file that the text names instead, if there is one.
+    pub(super) fn as_file(&self) -> Option<&std::path::Path> {
+        Some(std::path::Path::new(&self.0)).filter(|path| path.is_file())
+    }
+
     /// `password` applies if the URL has none.
     pub(super) fn parse(&self, password: Option<String>) -> Result<ConnectionInfo, Failure> {
         let scheme = self.0.split_once("://").map(|(scheme, _)| scheme);
@@ -42,7 +47,9 @@ impl SourceUrl {
         // An unescaped `?` or `#` would turn the start of a password into the port.
         let is_plain = matches!(scheme, Some("redis" | "valkey")) && !self.0.contains(['?', '#']);
         let url = self.0.parse::<ConnectionInfo>().ok().filter(|_| is_plain);
-        let url = url.ok_or_else(|| Failure::usage("the source is not a Redis URL").next(FORM))?;
+        let url = url.ok_or_else(|| {
+            Failure::usage("the source is not a Redis URL or an existing file").next(FORM)
+        })?;
         let mut settings = url.redis_settings().clone().set_skip_set_lib_name();
         if let Some(password) = password.filter(|password| !password.is_empty())
             && settings.password().is_none()

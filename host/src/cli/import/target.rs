@@ -80,7 +80,7 @@ impl Target {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let mut target = Self {
             run_id: format!("import-{:x}-{:x}", now.as_nanos(), std::process::id()),
-            service: args.service.clone(),
+            service: args.service().to_owned(),
             members: members.iter().map(|member| member.name.clone()).collect(),
             addresses,
             tls: trust::resp_tls(client)?,

@@ -19,6 +19,8 @@ use crate::{Refusal, TypedCommand};
 const EFFECTS_MAX: usize = 1024;
 /// The messages from one tag to one receiver, or its requests to one URL, with their dead letters.
 const QUEUE_MAX: usize = 1000;
+/// The same for messages that a backup has held back, so that it fails no commands.
+const HELD_QUEUE_MAX: usize = 100_000;
 /// The shortest period of a timer.
 const PERIOD_MIN_MS: u64 = 10;
 /// The parts of a publication.
@@ -323,7 +325,13 @@ impl VnodeState {
         let pending = pending.filter(|(of, one)| {
             Some(*of) == owner && matches!(one, Deferred::Add(to, _) if *to == queue)
         });
-        if stored + pending.count() >= QUEUE_MAX {
+        let is_behind =
+            |owner| matches!(action, Action::Message { .. }) && self.replica.is_behind(owner);
+        let most = match owner.is_some_and(is_behind) {
+            true => HELD_QUEUE_MAX,
+            false => QUEUE_MAX,
+        };
+        if stored + pending.count() >= most {
             return Err(EffectError::Backlog.into());
         }
         self.defer(Deferred::Add(queue, action), bytes)

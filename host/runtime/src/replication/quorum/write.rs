@@ -44,7 +44,7 @@ impl Replicator {
                 let why = "WATCH needs a strong service, and this one is causal again";
                 return port.queue_failure(request.reply_to, &Failure::Usage(why.into()));
             }
-            Work::Tasks if port.replicator().read_only => {
+            Work::Tasks | Work::Backup if port.replicator().read_only => {
                 return match failover::next_remote_primary(port, &request) {
                     Some(holder) => failover::forward(port, request, &holder),
                     None => port.run_locally(request),

@@ -1,0 +1,141 @@
+//! The steps of a backup, a restore, an export and an import. The CLI drives them.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use vnode_ring::service::Settings;
+use vnode_ring::{HashId, Release};
+
+/// The `code` of a problem after which a service must be read again from its start.
+pub const INTERRUPTED: &str = "INTERRUPTED";
+
+/// A binary body.
+#[derive(Debug, ToSchema)]
+#[schema(value_type = String, format = Binary)]
+pub struct Binary(pub Vec<u8>);
+
+/// What there is to back up.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Catalog {
+    /// The id of the cluster.
+    pub cluster: String,
+    /// How its ring hashes keys.
+    #[schema(value_type = String)]
+    pub hash: HashId,
+    /// The services that have rows, removed ones included.
+    pub services: Vec<CatalogEntry>,
+}
+
+/// A service of a catalog.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct CatalogEntry {
+    /// What a backup keeps of it.
+    pub definition: ServiceDefinition,
+    /// Rises when it is purged.
+    pub generation: u32,
+    /// Whether its guest sees all siblings of a key, and not only the latest.
+    pub keeps_siblings: bool,
+    /// Whether a restore of it has begun and not finished.
+    pub is_restoring: bool,
+    /// Why it cannot be backed up now.
+    pub obstacle: Option<String>,
+    /// Why the nodes that are up may lack acknowledged writes.
+    pub shortfall: Option<String>,
+}
+
+/// A service without its rows. This is part of the backup format.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ServiceDefinition {
+    /// Its name.
+    pub name: String,
+    /// The version of its guest.
+    #[schema(value_type = Object)]
+    pub release: Release,
+    /// Its replication, limits and configuration.
+    #[schema(value_type = Object)]
+    pub settings: Settings,
+    /// The commands that it answers without its name in front.
+    pub short_names: BTreeSet<String>,
+    /// Whether an operator has removed it and kept its rows.
+    pub is_removed: bool,
+    /// Whether it may have timers, messages or HTTP requests.
+    pub has_tasks: bool,
+    /// Identifies it to the receivers of its messages.
+    pub sender_generation: u32,
+}
+
+/// The query of a read.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields, default)]
+pub struct ReadQuery {
+    /// A random number, the same for all pages. With it, each tag is read atomically, and pages
+    /// may correct earlier rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub reader: Option<u64>,
+    /// About how large the page should be, up to 1 MiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub bytes: Option<u64>,
+}
+
+/// The query of a load.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct LoadQuery {
+    /// The id of the restore.
+    pub restore: u64,
+}
+
+/// Holds back the messages of services, or lets them go.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HoldRequest {
+    /// A random number, the same for all steps.
+    pub id: u64,
+    /// The step.
+    pub action: HoldAction,
+    /// The senders.
+    pub services: Vec<String>,
+}
+
+/// A step of a hold. It lapses 30 seconds after the last one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum HoldAction {
+    /// Starts it.
+    Begin,
+    /// Prolongs it, and fails if it has been broken since it began.
+    Renew,
+    /// Ends it.
+    End,
+}
+
+/// Begins or finishes a restore.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreRequest {
+    /// A random number, the same for all steps.
+    pub id: u64,
+    /// How the ring of the backup hashed keys.
+    #[schema(value_type = String)]
+    pub hash: HashId,
+    /// The services of the backup.
+    pub services: Vec<ServiceDefinition>,
+    /// Whether to delete the services that have the same names.
+    #[serde(default)]
+    pub replace: bool,
+}
+
+/// The answer to a step that has no result.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct StepDone {
+    /// Always true.
+    pub done: bool,
+}

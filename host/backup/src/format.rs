@@ -1,0 +1,268 @@
+//! The bytes of a backup. Everything here is pure, and takes any input.
+//!
+//! ```text
+//! manifest  "vnode-backup 1 " SHA-256 of the JSON in hex "\n" JSON
+//! chunk     "VNBK" 1:u8 zstd(content)         named by the SHA-256 of its content
+//! rows      (hash:u64 flags:u8 key length:u16 object length:u32 key object)*     big-endian
+//! page      length:u32 position  length:u32 corrections  rows                    little-endian
+//! ```
+
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Write;
+use std::io::Read;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use vnode_api::backup::ServiceDefinition;
+use vnode_ring::{HashId, ObjectRef};
+use vnode_store::{Change, Changes, KEY_BYTES_MAX, OBJECT_BYTES_MAX};
+
+/// The version that is written, and the only one that is read.
+pub const VERSION: u8 = 1;
+/// The limit on a chunk's content: a full segment and one row of the largest size.
+pub const CHUNK_BYTES_MAX: usize = OBJECT_BYTES_MAX + 8 * 1024 * 1024;
+/// The limit on a manifest, which is enough for about a terabyte of rows.
+pub const MANIFEST_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// The most chunks of one segment.
+pub const CHAIN_MAX: usize = 8;
+
+const MANIFEST_MAGIC: &str = "vnode-backup";
+const CHUNK_MAGIC: &[u8] = b"VNBK";
+const ZSTD_LEVEL: i32 = 1;
+
+/// Why bytes are not what they should be.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FormatError {
+    /// They are of a later release.
+    #[error("its format is {0}, and this host reads {VERSION}; use a newer host")]
+    Version(u8),
+    /// They have changed.
+    #[error("its checksum does not match")]
+    Checksum,
+    /// Anything else.
+    #[error("{0}")]
+    Malformed(String),
+}
+
+fn malformed(why: impl ToString) -> FormatError {
+    FormatError::Malformed(format!("{:.200}", why.to_string()))
+}
+
+/// One finished backup. It is written last.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Manifest {
+    /// Sorts by the time at which it began.
+    pub id: String,
+    /// When it began, in RFC 3339.
+    pub started_at: String,
+    /// The id of the cluster.
+    pub cluster: String,
+    /// How the ring hashed keys.
+    pub hash: HashId,
+    /// The bytes that it added to its repository.
+    pub written_bytes: u64,
+    /// Why it may lack acknowledged writes, if that was allowed.
+    pub shortfalls: Vec<String>,
+    /// The services, in the order in which they were deployed.
+    pub services: Vec<ServiceBackup>,
+}
+
+/// One service of a backup.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ServiceBackup {
+    /// Everything but its rows.
+    pub definition: ServiceDefinition,
+    /// Its guest.
+    pub component: Chunk,
+    /// The rows in the segments, the host's own included.
+    pub rows: u64,
+    /// Consecutive runs of rows. In each, a chunk overrides the ones before it.
+    pub segments: Vec<Vec<Chunk>>,
+    /// What changed in large tags while they were read. It is loaded last, in order.
+    pub corrections: Vec<Chunk>,
+}
+
+/// Names a chunk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Chunk {
+    /// The SHA-256 of its content, in hexadecimal.
+    pub digest: String,
+    /// The size of its content.
+    pub bytes: u64,
+    /// The size of its file.
+    pub stored_bytes: u64,
+}
+
+impl ServiceBackup {
+    /// The chunks that hold rows.
+    pub fn row_chunks(&self) -> impl Iterator<Item = &Chunk> {
+        self.segments.iter().flatten().chain(&self.corrections)
+    }
+
+    /// All its chunks.
+    pub fn chunks(&self) -> impl Iterator<Item = &Chunk> {
+        self.row_chunks().chain([&self.component])
+    }
+
+    /// The size of their files.
+    pub fn stored_bytes(&self) -> u64 {
+        self.chunks()
+            .fold(0, |sum, chunk| chunk.stored_bytes.saturating_add(sum))
+    }
+}
+
+/// The SHA-256 of some bytes, in hexadecimal.
+pub fn digest(bytes: &[u8]) -> String {
+    Sha256::digest(bytes)
+        .iter()
+        .fold(String::new(), |mut hex, byte| {
+            // Writing to a string cannot fail.
+            let _ = write!(hex, "{byte:02x}");
+            hex
+        })
+}
+
+/// The file of a manifest.
+pub fn encode_manifest(manifest: &Manifest) -> Result<Vec<u8>, FormatError> {
+    let json = serde_json::to_string(manifest).map_err(malformed)? + "\n";
+    let file = format!(
+        "{MANIFEST_MAGIC} {VERSION} {}\n{json}",
+        digest(json.as_bytes())
+    );
+    match file.len() <= MANIFEST_BYTES_MAX {
+        true => Ok(file.into_bytes()),
+        false => Err(malformed("the manifest is too large")),
+    }
+}
+
+/// The inverse of [`encode_manifest`].
+pub fn decode_manifest(file: &[u8]) -> Result<Manifest, FormatError> {
+    let foreign = || malformed("it is not a manifest");
+    let text = std::str::from_utf8(file).map_err(|_| foreign())?;
+    let (head, json) = text.split_once('\n').ok_or_else(foreign)?;
+    let mut words = head.splitn(3, ' ');
+    let version = (words.next() == Some(MANIFEST_MAGIC)).then(|| words.next()?.parse::<u8>().ok());
+    match version.flatten().ok_or_else(foreign)? {
+        VERSION if words.next() == Some(digest(json.as_bytes()).as_str()) => {}
+        VERSION => return Err(FormatError::Checksum),
+        other => return Err(FormatError::Version(other)),
+    }
+    let manifest: Manifest = serde_json::from_str(json).map_err(malformed)?;
+    manifest.services.iter().try_for_each(check_service)?;
+    Ok(manifest)
+}
+
+fn check_service(service: &ServiceBackup) -> Result<(), FormatError> {
+    // A digest becomes part of a path.
+    let is_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    let is_valid = |chunk: &Chunk| chunk.digest.len() == 64 && chunk.digest.bytes().all(is_hex);
+    let is_sound = service.chunks().all(is_valid)
+        && service
+            .segments
+            .iter()
+            .all(|chain| chain.len() <= CHAIN_MAX)
+        && service.component.digest == service.definition.release.digest
+        && vnode_protocol::descriptor::check_service_name(&service.definition.name).is_ok();
+    is_sound
+        .then_some(())
+        .ok_or_else(|| malformed("the entry of a service is invalid"))
+}
+
+/// The name and the file of a chunk with this content.
+pub fn encode_chunk(content: &[u8]) -> Result<(Chunk, Vec<u8>), FormatError> {
+    if content.len() > CHUNK_BYTES_MAX {
+        return Err(malformed("a chunk is too large"));
+    }
+    let packed = zstd::bulk::compress(content, ZSTD_LEVEL).map_err(malformed)?;
+    let file = [CHUNK_MAGIC, &[VERSION], &packed].concat();
+    let chunk = Chunk {
+        digest: digest(content),
+        bytes: content.len() as u64,
+        stored_bytes: file.len() as u64,
+    };
+    Ok((chunk, file))
+}
+
+/// The content of a chunk's file, if it is what the manifest says.
+pub fn decode_chunk(file: &[u8], chunk: &Chunk) -> Result<Vec<u8>, FormatError> {
+    let packed = match file.strip_prefix(CHUNK_MAGIC).and_then(<[u8]>::split_first) {
+        Some((&VERSION, packed)) => packed,
+        Some((&other, _)) => return Err(FormatError::Version(other)),
+        None => return Err(malformed("it is not a chunk")),
+    };
+    let mut content = Vec::new();
+    let decoder = zstd::stream::read::Decoder::with_buffer(packed).map_err(malformed)?;
+    let most = chunk.bytes.min(CHUNK_BYTES_MAX as u64 - 1) + 1;
+    decoder
+        .take(most)
+        .read_to_end(&mut content)
+        .map_err(malformed)?;
+    match content.len() as u64 == chunk.bytes && digest(&content) == chunk.digest {
+        true => Ok(content),
+        false => Err(FormatError::Checksum),
+    }
+}
+
+/// The rows of a chunk or a page. One without an object is a removal.
+pub fn decode_rows(bytes: &[u8]) -> Result<Vec<Change<'_>>, FormatError> {
+    let (mut changes, mut rows) = (Changes::new(bytes), Vec::new());
+    for change in changes.by_ref() {
+        let object_bytes = change.object.map_or(0, <[u8]>::len);
+        if change.row.key.len() > KEY_BYTES_MAX || object_bytes > OBJECT_BYTES_MAX {
+            return Err(malformed("a row is too large"));
+        }
+        if change
+            .object
+            .is_some_and(|object| ObjectRef::parse(object).is_err())
+        {
+            return Err(malformed("a row has an invalid object"));
+        }
+        rows.push(change);
+    }
+    match changes.is_whole() {
+        true => Ok(rows),
+        false => Err(malformed("its last row is cut short")),
+    }
+}
+
+/// What a node answers to a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Page<'a> {
+    /// The position of the next page; empty after the last.
+    pub next: &'a [u8],
+    /// Later states of rows of this or an earlier page, oldest first.
+    pub corrections: &'a [u8],
+    /// The next rows, in order.
+    pub rows: &'a [u8],
+}
+
+impl<'a> Page<'a> {
+    /// As it is sent.
+    pub fn encode(&self) -> Vec<u8> {
+        let [next, corrections] = [self.next, self.corrections]
+            .map(|part| u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes());
+        [&next, self.next, &corrections, self.corrections, self.rows].concat()
+    }
+
+    /// The inverse. It does not look at the rows.
+    pub fn decode(bytes: &'a [u8]) -> Result<Page<'a>, FormatError> {
+        let part = |bytes: &'a [u8]| {
+            let (length, rest) = bytes.split_first_chunk()?;
+            rest.split_at_checked(u32::from_le_bytes(*length) as usize)
+        };
+        let page = part(bytes).and_then(|(next, rest)| {
+            let (corrections, rows) = part(rest)?;
+            Some(Page {
+                next,
+                corrections,
+                rows,
+            })
+        });
+        page.ok_or_else(|| malformed("a page is cut short"))
+    }
+}

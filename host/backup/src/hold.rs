@@ -1,0 +1,51 @@
+//! Keeps the messages of services back while some work runs.
+
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
+
+use vnode_api::backup::{HoldAction, HoldRequest};
+
+use crate::error::random_id;
+use crate::{Cluster, Error};
+
+/// A sixth of the time for which a hold lasts.
+const RENEW_EVERY: Duration = Duration::from_secs(5);
+
+/// Runs `work`, and fails unless no message of these services has left an outbox meanwhile.
+pub(crate) fn while_held(
+    cluster: &dyn Cluster,
+    services: &[String],
+    work: impl FnOnce() -> Result<(), Error>,
+) -> Result<(), Error> {
+    if services.is_empty() {
+        return work();
+    }
+    let id = random_id()?;
+    let take = |action| {
+        let services = services.to_vec();
+        cluster
+            .hold(&HoldRequest {
+                id,
+                action,
+                services,
+            })
+            .map_err(Error::from)
+    };
+    let outcome = take(HoldAction::Begin).and_then(|()| {
+        let (running, ended) = channel::<()>();
+        std::thread::scope(|scope| {
+            std::thread::Builder::new().spawn_scoped(scope, move || {
+                while ended.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
+                    // The last renewal finds out whether a failure here has mattered.
+                    drop(take(HoldAction::Renew));
+                }
+            })?;
+            let _running = running;
+            work()
+        })?;
+        take(HoldAction::Renew)
+    });
+    // If this fails, the hold lapses.
+    drop(take(HoldAction::End));
+    outcome
+}

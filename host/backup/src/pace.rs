@@ -1,0 +1,51 @@
+//! Limits the rate of a transfer, and reports its progress.
+
+use std::time::{Duration, Instant};
+
+use crate::{Error, Progress};
+
+/// The longest sleep without a report.
+const SLEEP_MAX: Duration = Duration::from_millis(200);
+
+pub(crate) struct Pacer<'a, 'b> {
+    /// 0 is no limit.
+    bytes_per_second: u64,
+    progress: &'a mut Progress<'b>,
+    bytes: u64,
+    /// When the last pause ended. Time that a stall has lost is not made up.
+    resumed: Instant,
+}
+
+impl<'a, 'b> Pacer<'a, 'b> {
+    pub(crate) fn new(bytes_per_second: u64, progress: &'a mut Progress<'b>) -> Self {
+        Pacer {
+            bytes_per_second,
+            progress,
+            bytes: 0,
+            resumed: Instant::now(),
+        }
+    }
+
+    /// A page size that keeps the pauses short.
+    pub(crate) fn page_bytes(&self) -> Option<u64> {
+        (self.bytes_per_second > 0).then_some(self.bytes_per_second / 16)
+    }
+
+    /// Counts bytes, and waits until they have had their time.
+    pub(crate) fn pass(&mut self, service: &str, bytes: usize) -> Result<(), Error> {
+        self.bytes += bytes as u64;
+        let micros = (bytes as u64 * 1_000_000).checked_div(self.bytes_per_second);
+        let until = self.resumed + Duration::from_micros(micros.unwrap_or(0));
+        loop {
+            if (self.progress)(service, self.bytes).is_break() {
+                return Err(Error::Interrupted);
+            }
+            let now = Instant::now();
+            if now >= until {
+                self.resumed = now;
+                return Ok(());
+            }
+            std::thread::sleep((until - now).min(SLEEP_MAX));
+        }
+    }
+}

@@ -1,0 +1,336 @@
+//! The backups at one destination, and the chunks that they share.
+//!
+//! ```text
+//! backups/ID.unfinished     exists while a backup is taken, and stays if that fails
+//! backups/ID.manifest
+//! chunks/XX/DIGEST
+//! ```
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::DirBuilderExt;
+use std::time::Duration;
+
+use object_store::aws::AmazonS3Builder;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{ClientOptions, ObjectStore, ObjectStoreExt, RetryConfig};
+
+use crate::Error;
+use crate::format::{self, CHUNK_BYTES_MAX, Chunk, FormatError, MANIFEST_BYTES_MAX, Manifest};
+
+const MANIFEST: &str = "manifest";
+const UNFINISHED: &str = "unfinished";
+/// Time for one request to S3, which may carry the largest chunk.
+const REQUEST_WITHIN: Duration = Duration::from_secs(300);
+const RETRIES_MAX: usize = 6;
+
+/// A directory or a prefix in a bucket.
+pub struct Repository {
+    runtime: tokio::runtime::Runtime,
+    store: Box<dyn ObjectStore>,
+    prefix: Path,
+    name: String,
+    /// S3 quotes parts of a request in some errors.
+    secrets: Vec<String>,
+}
+
+/// A backup that has been begun.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// Its id.
+    pub id: String,
+    /// Whether it has a manifest.
+    pub is_finished: bool,
+}
+
+impl Repository {
+    /// Opens a directory, or `s3://BUCKET[/PREFIX]` with the settings that `env` gives. With
+    /// `create`, a directory is made if there is none.
+    pub fn open(
+        destination: &str,
+        create: bool,
+        env: impl Fn(&str) -> Option<String>,
+    ) -> Result<Repository, Error> {
+        let env = |name: &str| env(name).filter(|value| !value.is_empty());
+        let (store, prefix) = match destination.split_once("://") {
+            Some(("s3", rest)) => open_bucket(rest, &env)?,
+            Some(_) => return Err(unusable("the destination has an unknown scheme")),
+            None => (open_directory(destination, create)?, Path::default()),
+        };
+        let secrets = ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"].map(env);
+        Ok(Repository {
+            runtime: tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?,
+            store,
+            prefix,
+            name: destination.trim_end_matches('/').to_owned(),
+            secrets: secrets.into_iter().flatten().collect(),
+        })
+    }
+
+    /// All backups, oldest first.
+    pub fn list(&self) -> Result<Vec<Listed>, Error> {
+        let folder = self.path("backups");
+        let listed = self
+            .runtime
+            .block_on(self.store.list_with_delimiter(Some(&folder)));
+        let mut found = BTreeMap::<String, bool>::new();
+        for object in listed
+            .map_err(|error| self.failed("backups", &error))?
+            .objects
+        {
+            let name = object
+                .location
+                .filename()
+                .and_then(|name| name.rsplit_once('.'));
+            if let Some((id, kind @ (MANIFEST | UNFINISHED))) = name.filter(|(id, _)| is_id(id)) {
+                *found.entry(id.to_owned()).or_default() |= kind == MANIFEST;
+            }
+        }
+        let listed = |(id, is_finished)| Listed { id, is_finished };
+        Ok(found.into_iter().map(listed).collect())
+    }
+
+    /// The backup with this id, or else the last one that was finished.
+    pub fn find(&self, id: Option<&str>) -> Result<Manifest, Error> {
+        let all = self.list()?;
+        let found = all
+            .iter()
+            .rfind(|one| id.map_or(one.is_finished, |id| id == one.id));
+        let why = match (found, id) {
+            (Some(found), _) if found.is_finished => return self.manifest(&found.id),
+            (Some(found), _) => format!("the backup {} is unfinished", found.id),
+            (None, Some(id)) => format!("there is no backup {id:.64?}"),
+            (None, None) if all.is_empty() => "there is no backup".into(),
+            (None, None) => "there are only unfinished backups".into(),
+        };
+        let place = self.name.clone();
+        Err(Error::Absent { place, why })
+    }
+
+    /// The manifest of a finished backup.
+    pub fn manifest(&self, id: &str) -> Result<Manifest, Error> {
+        let file = format!("backups/{id}.{MANIFEST}");
+        let manifest = format::decode_manifest(&self.get(&file, MANIFEST_BYTES_MAX)?);
+        let manifest = manifest.and_then(|manifest| match manifest.id == id {
+            true => Ok(manifest),
+            false => Err(FormatError::Malformed("it is of another backup".into())),
+        });
+        manifest.map_err(|why| self.damaged(&file, why))
+    }
+
+    pub(crate) fn begin(&self, id: &str) -> Result<(), Error> {
+        self.put(&format!("backups/{id}.{UNFINISHED}"), Vec::new())
+    }
+
+    pub(crate) fn finish(&self, manifest: &Manifest) -> Result<(), Error> {
+        let file = format!("backups/{}.{MANIFEST}", manifest.id);
+        let bytes = format::encode_manifest(manifest).map_err(|why| self.failed(&file, &why))?;
+        self.put(&file, bytes)?;
+        // The manifest decides, so keys that may not delete are enough.
+        let marker = self.path(&format!("backups/{}.{UNFINISHED}", manifest.id));
+        drop(self.runtime.block_on(self.store.delete(&marker)));
+        Ok(())
+    }
+
+    /// Stores a chunk. That replaces a damaged file of the same name.
+    pub(crate) fn put_chunk(&self, content: &[u8]) -> Result<Chunk, Error> {
+        let (chunk, file) =
+            format::encode_chunk(content).map_err(|why| self.failed("chunks", &why))?;
+        self.put(&file_of(&chunk), file).map(|()| chunk)
+    }
+
+    /// The verified content of a chunk.
+    pub(crate) fn chunk(&self, chunk: &Chunk) -> Result<Vec<u8>, Error> {
+        let file = file_of(chunk);
+        // Content that does not compress grows a little.
+        let bytes = self.get(&file, CHUNK_BYTES_MAX + CHUNK_BYTES_MAX / 64)?;
+        format::decode_chunk(&bytes, chunk).map_err(|why| self.damaged(&file, why))
+    }
+
+    /// The same, for a chunk that must hold rows.
+    pub(crate) fn rows(&self, chunk: &Chunk) -> Result<Vec<u8>, Error> {
+        let content = self.chunk(chunk)?;
+        format::decode_rows(&content).map_err(|why| self.damaged(&file_of(chunk), why))?;
+        Ok(content)
+    }
+
+    fn put(&self, file: &str, bytes: Vec<u8>) -> Result<(), Error> {
+        let put = self
+            .runtime
+            .block_on(self.store.put(&self.path(file), bytes.into()));
+        put.map(drop).map_err(|error| self.failed(file, &error))
+    }
+
+    fn get(&self, file: &str, bytes_max: usize) -> Result<bytes::Bytes, Error> {
+        let got = self.runtime.block_on(async {
+            let found = self.store.get(&self.path(file)).await?;
+            match found.meta.size <= bytes_max as u64 {
+                true => found.bytes().await.map(Some),
+                false => Ok(None),
+            }
+        });
+        let why = match got {
+            Ok(Some(bytes)) => return Ok(bytes),
+            Ok(None) => "a file is too large",
+            Err(object_store::Error::NotFound { .. }) => "a file is missing",
+            Err(error) => return Err(self.failed(file, &error)),
+        };
+        Err(self.damaged(file, FormatError::Malformed(why.into())))
+    }
+
+    fn path(&self, file: &str) -> Path {
+        self.prefix
+            .parts()
+            .chain(Path::from(file).parts())
+            .collect()
+    }
+
+    fn failed(&self, file: &str, error: &dyn std::error::Error) -> Error {
+        let hide = |why: String, secret: &String| why.replace(secret, "***");
+        Error::Storage {
+            place: format!("{}/{file}", self.name),
+            why: self.secrets.iter().fold(error.to_string(), hide),
+        }
+    }
+
+    fn damaged(&self, file: &str, why: FormatError) -> Error {
+        let place = format!("{}/{file}", self.name);
+        Error::Damaged { place, why }
+    }
+}
+
+fn is_id(id: &str) -> bool {
+    id.len() <= 64
+        && id
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte))
+}
+
+fn file_of(Chunk { digest, .. }: &Chunk) -> String {
+    format!("chunks/{digest:.2}/{digest}")
+}
+
+fn unusable(why: impl ToString) -> Error {
+    Error::Destination {
+        why: why.to_string(),
+        next: "name a directory, or write s3://BUCKET/PREFIX",
+    }
+}
+
+fn open_directory(path: &str, create: bool) -> Result<Box<dyn ObjectStore>, Error> {
+    let failed = |why: &dyn std::error::Error| Error::Storage {
+        place: path.to_owned(),
+        why: format!("cannot open the directory: {why}"),
+    };
+    if path.is_empty() {
+        return Err(unusable("the destination is empty"));
+    }
+    if create {
+        // A backup has every value and the services' configuration.
+        let made = std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(path);
+        made.map_err(|error| failed(&error))?;
+    }
+    std::fs::read_dir(path).map_err(|error| failed(&error))?;
+    let store = LocalFileSystem::new_with_prefix(path).map_err(|error| failed(&error))?;
+    Ok(Box::new(store.with_fsync(true)))
+}
+
+fn open_bucket(
+    url: &str,
+    env: &impl Fn(&str) -> Option<String>,
+) -> Result<(Box<dyn ObjectStore>, Path), Error> {
+    let (bucket, prefix) = url.split_once('/').unwrap_or((url, ""));
+    let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    let prefix = Path::parse(prefix).ok();
+    let prefix = prefix.filter(|_| !bucket.is_empty() && bucket.bytes().all(is_name));
+    let prefix = prefix.ok_or_else(|| unusable("the bucket or the prefix is invalid"))?;
+    // Without keys, the library would ask the instance metadata service for some.
+    let (Some(key), Some(secret)) = (env("AWS_ACCESS_KEY_ID"), env("AWS_SECRET_ACCESS_KEY")) else {
+        return Err(Error::Destination {
+            why: "an s3:// destination needs keys".into(),
+            next: "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+        });
+    };
+    let [token, region, endpoint] =
+        ["AWS_SESSION_TOKEN", "AWS_REGION", "AWS_ENDPOINT_URL"].map(env);
+    // The library panics on a header or a URL that is not valid.
+    let is_plain = |text: &String| text.bytes().all(|byte| byte.is_ascii_graphic());
+    let is_url = |url: &String| {
+        let parsed = reqwest::Url::parse(url);
+        parsed.is_ok_and(|url| matches!(url.scheme(), "http" | "https") && url.password().is_none())
+    };
+    if !(token.iter().chain(&endpoint).chain([&key]).all(is_plain)
+        && region.iter().all(|region| region.bytes().all(is_name))
+        && endpoint.iter().all(is_url))
+    {
+        return Err(Error::Destination {
+            why: "an AWS_ variable is invalid".into(),
+            next: "remove spaces and line breaks, and write AWS_ENDPOINT_URL as https://HOST:PORT",
+        });
+    }
+    // It is installed already if this fails.
+    drop(rustls::crypto::ring::default_provider().install_default());
+    let options = ClientOptions::new()
+        .with_timeout(REQUEST_WITHIN)
+        .with_allow_http(
+            endpoint
+                .as_ref()
+                .is_some_and(|url| url.starts_with("http://")),
+        );
+    let mut builder = AmazonS3Builder::new()
+        .with_bucket_name(bucket)
+        .with_access_key_id(key)
+        .with_secret_access_key(secret)
+        .with_client_options(options)
+        .with_retry(RetryConfig {
+            max_retries: RETRIES_MAX,
+            ..RetryConfig::default()
+        });
+    if let Some(token) = token {
+        builder = builder.with_token(token);
+    }
+    if let Some(region) = region {
+        builder = builder.with_region(region);
+    }
+    if let Some(endpoint) = endpoint {
+        builder = builder.with_endpoint(endpoint);
+    }
+    Ok((Box::new(builder.build().map_err(unusable)?), prefix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Opening sends nothing.
+    fn refusal(destination: &str, settings: &[(&str, &str)]) -> String {
+        let env = |name: &str| {
+            settings
+                .iter()
+                .find(|one| one.0 == name)
+                .map(|one| one.1.into())
+        };
+        Repository::open(destination, false, env)
+            .err()
+            .unwrap()
+            .to_string()
+    }
+
+    #[test]
+    fn s3_needs_explicit_and_valid_settings() {
+        let keys = [("AWS_ACCESS_KEY_ID", "k"), ("AWS_SECRET_ACCESS_KEY", "s")];
+        assert!(refusal("s3://bucket", &[]).contains("needs keys"));
+        assert!(refusal("s3://bucket", &keys[..1]).contains("needs keys"));
+        assert!(refusal("s3://", &keys).contains("invalid"));
+        assert!(refusal("s3://bucket/../up", &keys).contains("invalid"));
+        assert!(!refusal("s3://key:secret@bucket", &keys).contains("secret"));
+        assert!(refusal("gs://bucket", &keys).contains("unknown scheme"));
+        let settings = [keys[0], keys[1], ("AWS_ENDPOINT_URL", "127.0.0.1:1")];
+        assert!(refusal("s3://bucket", &settings).contains("AWS_ENDPOINT_URL"));
+    }
+}

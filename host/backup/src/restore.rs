@@ -1,0 +1,104 @@
+//! Verifies a backup, and loads it into a cluster.
+
+use vnode_api::backup::{Catalog, LoadQuery, RestoreRequest};
+
+use crate::error::random_id;
+use crate::format::Manifest;
+use crate::pace::Pacer;
+use crate::segments::fold;
+use crate::{Cluster, Error, Progress, Repository};
+
+/// How a backup is restored.
+#[derive(Clone, Copy, Debug)]
+pub struct RestoreOptions {
+    /// The limit on the rows that are loaded; 0 is none.
+    pub bytes_per_second: u64,
+    /// Delete the services that have the names of those in the backup.
+    pub replace: bool,
+}
+
+/// Reads every file of a backup, and checks its checksum and its rows.
+pub fn verify(
+    repository: &Repository,
+    manifest: &Manifest,
+    progress: &mut Progress<'_>,
+) -> Result<(), Error> {
+    let mut pacer = Pacer::new(0, progress);
+    for service in &manifest.services {
+        repository.chunk(&service.component)?;
+        for chunk in service.row_chunks() {
+            pacer.pass(&service.definition.name, repository.rows(chunk)?.len())?;
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the services of a backup. The cluster is not changed before all of it is verified.
+/// `progress` hears of the verification and of the loading.
+pub fn restore(
+    cluster: &dyn Cluster,
+    (repository, manifest): (&Repository, &Manifest),
+    options: RestoreOptions,
+    progress: [&mut Progress<'_>; 2],
+) -> Result<(), Error> {
+    let [verifying, loading] = progress;
+    if !options.replace {
+        check_unused(&cluster.catalog()?, manifest)?;
+    }
+    verify(repository, manifest, verifying)?;
+    for service in &manifest.services {
+        cluster.offer(&repository.chunk(&service.component)?)?;
+    }
+    let definitions = manifest.services.iter().map(|one| one.definition.clone());
+    let request = RestoreRequest {
+        id: random_id()?,
+        hash: manifest.hash,
+        services: definitions.collect(),
+        replace: options.replace,
+    };
+    cluster.begin_restore(&request)?;
+
+    let query = LoadQuery {
+        restore: request.id,
+    };
+    let mut pacer = Pacer::new(options.bytes_per_second, loading);
+    for service in &manifest.services {
+        let name = &service.definition.name;
+        let mut load = |rows: &[u8]| {
+            cluster.load(name, &query, rows)?;
+            pacer.pass(name, rows.len())
+        };
+        for chain in &service.segments {
+            let contents = chain.iter().map(|chunk| repository.rows(chunk));
+            load(fold(&contents.collect::<Result<Vec<_>, _>>()?).as_bytes())?;
+        }
+        for chunk in &service.corrections {
+            load(&repository.rows(chunk)?)?;
+        }
+    }
+    Ok(cluster.finish_restore(&request)?)
+}
+
+/// Refuses to delete a service, unless it is left from an interrupted restore.
+fn check_unused(catalog: &Catalog, manifest: &Manifest) -> Result<(), Error> {
+    let is_restored = |name: &&str| {
+        manifest
+            .services
+            .iter()
+            .any(|one| one.definition.name == *name)
+    };
+    let existing = catalog.services.iter().filter(|entry| !entry.is_restoring);
+    let existing = existing.map(|entry| entry.definition.name.as_str());
+    let existing = Vec::from_iter(existing.filter(is_restored));
+    match existing.is_empty() {
+        true => Ok(()),
+        false => Err(Error::Refused {
+            why: format!(
+                "restoring {} deletes these services with their rows: {}",
+                manifest.id,
+                existing.join(", ")
+            ),
+            next: "nothing was changed; add --yes to confirm",
+        }),
+    }
+}

@@ -1,0 +1,234 @@
+//! Cuts the rows of a service into segments, and stores only what differs from the last backup.
+//!
+//! Rows come in order, so each segment is compared with one segment of that backup. An unchanged
+//! one keeps its chunks, and a slightly changed one gets a chunk with the difference.
+
+use std::collections::BTreeMap;
+
+use vnode_store::{Batch, Change, Changes, RowKey};
+
+use crate::format::{CHAIN_MAX, Chunk};
+use crate::{Error, Repository};
+
+/// The size of a new segment. An old one may grow to four times that.
+const SEGMENT_BYTES: usize = 1024 * 1024;
+
+/// The rows of a segment, given the contents of its chunks.
+pub(crate) fn fold(contents: &[Vec<u8>]) -> Batch {
+    let changes = contents.iter().flat_map(|content| Changes::new(content));
+    let mut latest = BTreeMap::new();
+    latest.extend(changes.map(|change| (change.row, change.object)));
+    let mut rows = Batch::new();
+    for (row, object) in latest {
+        object
+            .into_iter()
+            .for_each(|object| rows.pass_on(row, object));
+    }
+    rows
+}
+
+/// The changes that turn `old` into `new`.
+fn difference(old: &Batch, new: &Batch) -> Batch {
+    let mut old = BTreeMap::from_iter(old.changes().map(|change| (change.row, change.object)));
+    let mut changes = Batch::new();
+    for change in new.changes() {
+        if old.remove(&change.row) != Some(change.object) {
+            append(&mut changes, change.row, change.object);
+        }
+    }
+    old.into_keys()
+        .for_each(|row| append(&mut changes, row, None));
+    changes
+}
+
+/// Adds a row that has been checked against the limits of a store.
+fn append(batch: &mut Batch, row: RowKey<'_>, object: Option<&[u8]>) {
+    match object {
+        Some(object) => batch.pass_on(row, object),
+        None => drop(batch.remove(row, false)),
+    }
+}
+
+/// A segment of the last backup.
+struct Earlier<'a> {
+    chain: &'a [Chunk],
+    rows: Batch,
+    /// The hash and key of its last row.
+    last: (u64, Vec<u8>),
+}
+
+/// What a [`SegmentWriter`] has stored.
+#[derive(Default)]
+pub(crate) struct Stored {
+    pub(crate) rows: u64,
+    pub(crate) segments: Vec<Vec<Chunk>>,
+    pub(crate) corrections: Vec<Chunk>,
+    pub(crate) written_bytes: u64,
+}
+
+pub(crate) struct SegmentWriter<'a> {
+    repository: &'a Repository,
+    /// The segments of the last backup after `earlier`.
+    ahead: &'a [Vec<Chunk>],
+    earlier: Option<Earlier<'a>>,
+    rows: Batch,
+    corrections: Batch,
+    stored: Stored,
+}
+
+impl<'a> SegmentWriter<'a> {
+    pub(crate) fn new(repository: &'a Repository, earlier: &'a [Vec<Chunk>]) -> Self {
+        SegmentWriter {
+            repository,
+            ahead: earlier,
+            earlier: None,
+            rows: Batch::new(),
+            corrections: Batch::new(),
+            stored: Stored::default(),
+        }
+    }
+
+    /// Adds the next row.
+    pub(crate) fn push(&mut self, Change { row, object, .. }: Change<'_>) -> Result<(), Error> {
+        let is_past =
+            |earlier: &Earlier<'_>| (row.hash, row.key) > (earlier.last.0, &earlier.last.1[..]);
+        while self.earlier.as_ref().is_none_or(is_past)
+            && let Some((chain, ahead)) = self.ahead.split_first()
+        {
+            self.cut()?;
+            (self.earlier, self.ahead) = (self.load(chain)?, ahead);
+        }
+        let grown = |earlier: &Earlier<'_>| earlier.rows.as_bytes().len() / 2 * 3;
+        let most = self.earlier.as_ref().map_or(0, grown);
+        if self.rows.as_bytes().len() >= most.clamp(SEGMENT_BYTES, 4 * SEGMENT_BYTES) {
+            self.cut()?;
+        }
+        append(&mut self.rows, row, object);
+        self.stored.rows += 1;
+        Ok(())
+    }
+
+    /// Adds a later state of a row.
+    pub(crate) fn correct(&mut self, change: Change<'_>) -> Result<(), Error> {
+        if self.corrections.as_bytes().len() >= SEGMENT_BYTES {
+            self.cut_corrections()?;
+        }
+        append(&mut self.corrections, change.row, change.object);
+        Ok(())
+    }
+
+    pub(crate) fn finish(mut self) -> Result<Stored, Error> {
+        self.cut()?;
+        self.cut_corrections()?;
+        Ok(self.stored)
+    }
+
+    /// `None` for a damaged segment, which no new backup may rely on.
+    fn load(&self, chain: &'a [Chunk]) -> Result<Option<Earlier<'a>>, Error> {
+        let contents = chain.iter().map(|chunk| self.repository.rows(chunk));
+        let rows = match contents.collect::<Result<Vec<_>, _>>() {
+            Err(Error::Damaged { .. }) => return Ok(None),
+            contents => fold(&contents?),
+        };
+        let last = rows
+            .changes()
+            .last()
+            .map(|last| (last.row.hash, last.row.key.to_vec()));
+        Ok(last.map(|last| Earlier { chain, rows, last }))
+    }
+
+    fn cut(&mut self) -> Result<(), Error> {
+        let rows = std::mem::replace(&mut self.rows, Batch::new());
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let extended = self.earlier.as_ref().and_then(|earlier| {
+            let changes = difference(&earlier.rows, &rows);
+            let chained = earlier.chain.iter().skip(1).map(|chunk| chunk.bytes);
+            let chained = chained.sum::<u64>() + changes.as_bytes().len() as u64;
+            let is_cheap =
+                earlier.chain.len() < CHAIN_MAX && chained < rows.as_bytes().len() as u64 / 2;
+            (changes.is_empty() || is_cheap).then(|| (earlier.chain.to_vec(), changes))
+        });
+        let (mut chain, new) = extended.unwrap_or((Vec::new(), rows));
+        if !new.is_empty() {
+            chain.push(self.put(&new)?);
+        }
+        self.stored.segments.push(chain);
+        Ok(())
+    }
+
+    fn cut_corrections(&mut self) -> Result<(), Error> {
+        let rows = std::mem::replace(&mut self.corrections, Batch::new());
+        if !rows.is_empty() {
+            let chunk = self.put(&rows)?;
+            self.stored.corrections.push(chunk);
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, rows: &Batch) -> Result<Chunk, Error> {
+        let chunk = self.repository.put_chunk(rows.as_bytes())?;
+        self.stored.written_bytes += chunk.stored_bytes;
+        Ok(chunk)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lines::tests::object;
+
+    fn batch(rows: &BTreeMap<u64, u64>) -> Batch {
+        let mut batch = Batch::new();
+        for (hash, value) in rows {
+            let (hash, key) = (*hash, &b"k"[..]);
+            batch.pass_on(
+                RowKey { hash, key },
+                &object(format!("{value:01000}").as_bytes()),
+            );
+        }
+        batch
+    }
+
+    #[test]
+    fn every_generation_reads_back_as_it_was_written() {
+        let folder = tempfile::tempdir().unwrap();
+        let repository =
+            Repository::open(folder.path().to_str().unwrap(), false, |_| None).unwrap();
+        let mut rows = BTreeMap::from_iter((0..3000).map(|nth| (nth * 100, 0)));
+        let mut earlier = Vec::new();
+        for generation in 0..16 {
+            match generation {
+                0 | 1 => {}
+                // A whole segment goes, and then one grows beyond its limit.
+                12 => rows.retain(|hash, _| !(90_000..220_000).contains(hash)),
+                13 => rows.extend((1..3000).map(|hash| (hash, 1))),
+                14 => rows.clear(),
+                _ => {
+                    rows.retain(|hash, _| hash % 9973 != generation * 100);
+                    rows.extend((0..30).map(|nth| (nth * 10_000 + generation % 2, generation)));
+                }
+            }
+            let (wanted, mut writer) = (batch(&rows), SegmentWriter::new(&repository, &earlier));
+            wanted
+                .changes()
+                .for_each(|change| writer.push(change).unwrap());
+            let stored = writer.finish().unwrap();
+            let mut found = Vec::<u8>::new();
+            for chain in &stored.segments {
+                let contents =
+                    Vec::from_iter(chain.iter().map(|one| repository.rows(one).unwrap()));
+                found.extend(fold(&contents).as_bytes());
+                assert!(chain.len() <= CHAIN_MAX);
+            }
+            assert!(found == wanted.as_bytes(), "generation {generation}");
+            match generation {
+                1 => assert_eq!(stored.written_bytes, 0),
+                2 => assert!(stored.segments.iter().all(|chain| chain.len() == 2)),
+                _ => {}
+            }
+            earlier = stored.segments;
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Watched reads, and rows that are loaded.
+
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
+use vnode_protocol::descriptor::MergePolicy::LastWrite;
+use vnode_store::Changes;
+
+use super::strong::primary;
+use super::{foreign, object, replica, row, values, write};
+use crate::{Read, cursor};
+
+const ROWS: u16 = 24;
+
+fn read(from: Vec<u8>, page: u64) -> Read {
+    let (to_hash, watch) = (row(ROWS).hash, Some((7, page)));
+    Read {
+        from,
+        to_hash,
+        watch,
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_watched_span_ends_up_as_it_is_at_its_last_page(
+        writes in prop::collection::vec(prop::collection::vec((0..ROWS, any::<bool>()), 0..8), 12),
+    ) {
+        let (mut source, mut copy) = (primary(), BTreeMap::new());
+        let value = |nth: usize| format!("{nth:020000}");
+        (0..ROWS).for_each(|nth| write(&mut source, row(nth), Some(&value(0))));
+        let mut next = Some(cursor::encode(row(0).hash, b""));
+        for (number, writes) in writes.iter().enumerate() {
+            let Some(from) = next.take() else { break };
+            for (nth, is_put) in writes {
+                write(&mut source, row(*nth), is_put.then_some(&value(number)));
+            }
+            let page = source.read_rows(&read(from, number as u64)).unwrap().unwrap();
+            for change in Changes::new(&page.rows).chain(Changes::new(&page.changed)) {
+                copy.insert(change.row.hash, change.object.map(<[u8]>::to_vec));
+            }
+            next = page.next;
+        }
+        prop_assert!(next.is_none());
+        for row in (0..ROWS).map(row) {
+            prop_assert!(copy.remove(&row.hash).flatten() == object(&mut source, row));
+        }
+    }
+}
+
+#[test]
+fn a_page_that_is_asked_for_twice_loses_the_watch() {
+    let (mut source, from) = (primary(), cursor::encode(row(0).hash, b""));
+    let mut has = |page| {
+        source
+            .read_rows(&read(from.clone(), page))
+            .unwrap()
+            .is_some()
+    };
+    assert_eq!(
+        [1, 0, 1, 1, 2].map(&mut has),
+        [false, true, true, false, false]
+    );
+}
+
+#[test]
+fn a_causal_replica_replicates_a_restored_row_each_time_and_keeps_the_later_state() {
+    let (mut replica, [old, new]) = (
+        replica(),
+        [1, 2].map(|seq| foreign(9, seq, 1, Some(&seq.to_string()))),
+    );
+    for object in [&new, &new, &old] {
+        replica
+            .stage_restored(row(1), Some(object), LastWrite)
+            .unwrap();
+        assert!(replica.commit().unwrap().is_some());
+        assert_eq!(values(&mut replica, row(1)), ["2"]);
+    }
+}

@@ -1,0 +1,128 @@
+//! A node's part in backups: it reads the rows of the whole cluster, holds messages back, and
+//! stores rows. It keeps no state, since the CLI drives every step.
+//!
+//! - [`read`] walks over the rows of a service, and `merge` combines those of causal replicas.
+
+mod merge;
+pub mod read;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use vnode::args::CommandArgs;
+use vnode::backup::{BackupAnswer, BackupRequest};
+use vnode::failure::Failure;
+use vnode::request::{Consistency, Work};
+use vnode::service::Service;
+pub use vnode_replica::tasks::HoldStep;
+use vnode_ring::strong::encode;
+use vnode_ring::{PartitionId, RingSize};
+use vnode_store::{Batch, Change, RowKey};
+
+use crate::router::submit::{Submission, submit};
+use crate::{Runtime, join_all};
+
+/// Bytes of rows in one commit of a restore or an import.
+const COMMIT_BYTES: usize = 256 * 1024;
+
+/// Takes a step of a hold in every range of a service. Returns false if some range has lost the
+/// hold, or has no room for it.
+pub async fn hold(
+    runtime: &Runtime,
+    service: &Service,
+    id: u64,
+    step: HoldStep,
+) -> Result<bool, Failure> {
+    let (request, consistency) = (BackupRequest::Hold(id, step), service.consistency());
+    let ranges = runtime.ring_size().partitions();
+    let asked = ranges.map(|range| ask(runtime, service, range, &request, consistency));
+    let mut answers = join_all(asked.collect()).await.into_iter();
+    answers.try_fold(true, |all, answer| {
+        Ok(matches!(answer?, BackupAnswer::Done) && all)
+    })
+}
+
+/// Stores rows of a backup, in order, and returns once all replicas have them on disk.
+pub async fn restore(
+    runtime: &Runtime,
+    service: &Service,
+    rows: &[Change<'_>],
+) -> Result<(), Failure> {
+    store(runtime, service, rows, BackupRequest::Restore).await
+}
+
+/// The same, but writes their values as a client would.
+pub async fn import(
+    runtime: &Runtime,
+    service: &Service,
+    rows: &[Change<'_>],
+) -> Result<(), Failure> {
+    store(runtime, service, rows, BackupRequest::Import).await
+}
+
+async fn store(
+    runtime: &Runtime,
+    service: &Service,
+    rows: &[Change<'_>],
+    request: fn(Vec<u8>) -> BackupRequest,
+) -> Result<(), Failure> {
+    let mut consistency = service.consistency();
+    if !service.is_strong() {
+        // Waiting for the slowest replica also keeps it from falling behind.
+        (consistency.w, consistency.dw) = (consistency.n, consistency.n);
+    }
+    let store_range = |(range, commits): (PartitionId, Vec<Batch>)| async move {
+        for commit in commits {
+            let request = request(commit.as_bytes().to_vec());
+            ask(runtime, service, range, &request, consistency).await?;
+        }
+        Ok(())
+    };
+    let ranges = commits(runtime.ring_size(), rows).into_iter();
+    let stored = join_all(ranges.map(store_range).collect()).await;
+    stored.into_iter().collect()
+}
+
+/// Divides rows into the commits of each range. A commit may change a row only once.
+fn commits(size: RingSize, rows: &[Change<'_>]) -> BTreeMap<PartitionId, Vec<Batch>> {
+    let mut commits = BTreeMap::<_, Vec<Batch>>::new();
+    let mut in_last = BTreeMap::<_, BTreeSet<RowKey<'_>>>::new();
+    for Change { row, object, .. } in rows {
+        let range = size.range_of(row.hash);
+        let (commits, seen) = (
+            commits.entry(range).or_default(),
+            in_last.entry(range).or_default(),
+        );
+        let has_room = |last: &Batch| last.as_bytes().len() < COMMIT_BYTES;
+        if !commits.last().is_some_and(has_room) || seen.contains(row) {
+            commits.push(Batch::new());
+            seen.clear();
+        }
+        seen.insert(*row);
+        if let Some(last) = commits.last_mut() {
+            merge::append(last, *row, *object);
+        }
+    }
+    commits
+}
+
+/// Sends a request to the vnode that runs a range's commands.
+async fn ask(
+    runtime: &Runtime,
+    service: &Service,
+    range: PartitionId,
+    request: &BackupRequest,
+    consistency: Consistency,
+) -> Result<BackupAnswer, Failure> {
+    let submission = Submission {
+        service: service.index.into(),
+        command: 0,
+        work: Work::Backup,
+        id: runtime.router.next_id(),
+        range,
+        hash: 0,
+        words: CommandArgs::one(encode(request).into()),
+        consistency,
+        is_traced: false,
+    };
+    BackupAnswer::of(&submit(runtime, submission, false).await?)
+}

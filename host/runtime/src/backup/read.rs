@@ -1,0 +1,347 @@
+//! Walks over the rows of a service in ring order, whichever nodes hold them.
+//!
+//! A strong range is read from its primary, and a causal one from every vnode that may have rows of
+//! it. Pages end between tags. A tag that fills a page, or a service with single placement, is read
+//! as an *open span*, whose sources report what changes behind the cursor.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use tokio::time::Instant;
+use vnode::args::CommandArgs;
+use vnode::backup::{BackupAnswer, BackupRequest};
+use vnode::failure::Failure;
+use vnode::request::Work;
+use vnode::service::Service;
+use vnode_replica::{Read, RowPage, cursor};
+use vnode_ring::service::Mode;
+use vnode_ring::strong::encode;
+use vnode_ring::{HashId, MemberStatus, NodeName, ObjectError, ObjectRef, PartitionId, Role, View};
+use vnode_store::Batch;
+
+use super::ask;
+use super::merge::{append, merge};
+use crate::replication::replicas::{self, To};
+use crate::replication::state::Survey;
+use crate::{Runtime, join_all};
+
+/// A page is returned after this long, even if it is not full.
+const PAGE_WITHIN: Duration = Duration::from_secs(1);
+/// The limit on what an encoded position may allocate.
+const POSITION_BYTES_MAX: usize = 256 * 1024;
+
+/// Where a walk goes on. The default is its start.
+#[derive(Clone, Debug, Default, Encode, Decode)]
+pub struct Position {
+    from: Vec<u8>,
+    open: Option<OpenSpan>,
+}
+
+#[derive(Clone, Debug, Encode, Decode)]
+struct OpenSpan {
+    to_hash: u64,
+    next_page: u64,
+    /// They are fixed by the first page. A strong range has none.
+    sources: Vec<Source>,
+}
+
+/// A vnode of a causal service.
+#[derive(Clone, Debug, Encode, Decode)]
+struct Source {
+    node: String,
+    partition: u16,
+    is_owner: bool,
+}
+
+impl Position {
+    /// As the client keeps it.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        encode(self)
+    }
+
+    /// The inverse. No bytes are the start.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Position> {
+        if bytes.is_empty() {
+            return Some(Position::default());
+        }
+        let config = bincode::config::standard().with_limit::<POSITION_BYTES_MAX>();
+        let (position, read) = bincode::decode_from_slice(bytes, config).ok()?;
+        (read == bytes.len()).then_some(position)
+    }
+
+    fn at(hash: u64) -> Position {
+        Position {
+            from: cursor::encode(hash, b""),
+            open: None,
+        }
+    }
+
+    fn opening(first: u64, to_hash: u64) -> Position {
+        let open = Some(OpenSpan {
+            to_hash,
+            next_page: 0,
+            sources: Vec::new(),
+        });
+        Position {
+            open,
+            ..Position::at(first)
+        }
+    }
+}
+
+/// Some rows of a walk.
+#[derive(Default)]
+pub struct Page {
+    /// The next rows, in order.
+    pub rows: Batch,
+    /// Later states of rows of this or an earlier page, oldest first.
+    pub corrections: Batch,
+    /// `None` after the last page.
+    pub next: Option<Position>,
+}
+
+/// Why there is no page.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadError {
+    /// The walk has to start again.
+    #[error("a replica has changed while a large tag was read")]
+    Interrupted,
+    /// The same page can be asked for again.
+    #[error("{0}")]
+    Unavailable(String),
+    /// A stored object does not decode.
+    #[error(transparent)]
+    Damaged(#[from] ObjectError),
+}
+
+impl From<Failure> for ReadError {
+    fn from(failure: Failure) -> ReadError {
+        ReadError::Unavailable(failure.to_string())
+    }
+}
+
+/// One walk over one service.
+pub struct Walk<'a> {
+    /// The data plane.
+    pub runtime: &'a Runtime,
+    /// The service.
+    pub service: &'a Arc<Service>,
+    /// Names the walk, if each tag is to be read atomically.
+    pub reader: Option<u64>,
+    /// Says which nodes hold hints. A causal service needs one.
+    pub survey: Option<&'a Survey>,
+}
+
+impl Walk<'_> {
+    /// About so many bytes of rows.
+    pub async fn page(&self, mut at: Position, bytes: usize) -> Result<Page, ReadError> {
+        let (mut page, deadline) = (Page::default(), Instant::now() + PAGE_WITHIN);
+        let mut has_advanced = false;
+        loop {
+            match self.step(&at, &mut page).await {
+                Ok(None) => return Ok(page),
+                Ok(Some(next)) => (at, has_advanced) = (next, true),
+                Err(ReadError::Unavailable(_)) if has_advanced => break,
+                Err(error) => return Err(error),
+            }
+            let size = page.rows.as_bytes().len() + page.corrections.as_bytes().len();
+            if size >= bytes || Instant::now() >= deadline {
+                break;
+            }
+        }
+        page.next = Some(at);
+        Ok(page)
+    }
+
+    /// Adds one page of the vnodes to `out`, unless it fails, and returns the next position.
+    async fn step(&self, at: &Position, out: &mut Page) -> Result<Option<Position>, ReadError> {
+        let (view, placement) = (self.runtime.view(), &self.service.placement);
+        let size = view.ring().size();
+        let is_whole = self.reader.is_some() && placement.hash == HashId::Single;
+        if is_whole && at.open.is_none() {
+            let (first, last) = size.hash_range(size.range_of(placement.hash_of(b"")));
+            return Ok(Some(Position::opening(first, last)));
+        }
+        let range = size.range_of(cursor::row(&at.from).hash);
+        let (_, last) = size.hash_range(range);
+        let read = Read {
+            from: at.from.clone(),
+            to_hash: at.open.as_ref().map_or(last, |open| open.to_hash.min(last)),
+            watch: self.reader.zip(at.open.as_ref().map(|open| open.next_page)),
+        };
+        let sources = match at.open.as_ref().filter(|open| open.next_page > 0) {
+            Some(open) if open.sources.iter().all(|one| one.is_in(&view)) => open.sources.clone(),
+            Some(_) => return Err(ReadError::Interrupted),
+            None => self.sources(&view, range)?,
+        };
+        let pages = self.read(&view, range, &sources, &read).await?;
+
+        let mut rows = merge(pages.iter().map(|page| page.rows.as_slice()))?;
+        let changed = merge(pages.iter().map(|page| page.changed.as_slice()))?;
+        let mut next = pages.iter().filter_map(|page| page.next.clone()).min();
+        let cut = next.as_deref().map(cursor::row).map(|row| row.hash);
+        let cut = cut.filter(|_| self.reader.is_some() && at.open.is_none());
+        if let Some(hash) = cut {
+            next = Some(cursor::encode(hash, b""));
+        }
+        if let Some(next) = &next {
+            rows.retain(|row, _| *row < cursor::row(next));
+        }
+        if let Some(hash) = cut.filter(|_| rows.is_empty()) {
+            return Ok(Some(Position::opening(hash, hash)));
+        }
+        for (row, object) in &rows {
+            // In an open span, a tombstone has to outlast the correction of a lagging replica.
+            let is_dead = |object| ObjectRef::parse(object).is_ok_and(|one| one.is_deleted());
+            if at.open.is_some() || !object.as_deref().is_some_and(is_dead) {
+                append(&mut out.rows, *row, object.as_deref());
+            }
+        }
+        for (row, object) in &changed {
+            append(&mut out.corrections, *row, object.as_deref());
+        }
+
+        let Some(from) = next else {
+            if let Some((reader, _)) = read.watch {
+                let unwatch = BackupRequest::Unwatch(reader);
+                drop(self.ask_all(range, &sources, &unwatch).await);
+            }
+            let next = read.to_hash.checked_add(1).filter(|_| !is_whole);
+            return Ok(next.map(Position::at));
+        };
+        let open = at.open.as_ref().map(|open| OpenSpan {
+            to_hash: open.to_hash,
+            next_page: open.next_page.saturating_add(1),
+            sources,
+        });
+        Ok(Some(Position { from, open }))
+    }
+
+    /// The vnodes that are up and may have rows of a causal range.
+    fn sources(&self, view: &View, range: PartitionId) -> Result<Vec<Source>, ReadError> {
+        let survey = match (self.service.mode(), self.survey) {
+            (Mode::Strong, _) => return Ok(Vec::new()),
+            (Mode::Causal, Some(survey)) if view.map().resize().is_none() => survey,
+            _ => return Err(unavailable("a resize or a conversion is under way")),
+        };
+        let mut sources = Vec::new();
+        for nth in 0..self.service.n().min(view.ring().size().get()) {
+            let partition = view.ring().size().after(range, nth);
+            for (node, member) in view.map().members() {
+                let report = survey.reports.get(node).and_then(Option::as_ref);
+                let service = report.and_then(|one| one.services.get(self.service.storage_name()));
+                let has_hints = member.status != MemberStatus::Joining
+                    && service.is_some_and(|service| service.occupied.contains(&partition));
+                let is_owner = view.ring().is_owner(node, partition);
+                if view.is_up(node) && (is_owner || has_hints) {
+                    sources.push(Source {
+                        node: node.to_string(),
+                        partition: partition.id(),
+                        is_owner,
+                    });
+                }
+            }
+        }
+        match sources.iter().any(|source| source.is_owner) {
+            true => Ok(sources),
+            false => Err(self.no_replica(range)),
+        }
+    }
+
+    /// The page of each source.
+    async fn read(
+        &self,
+        view: &View,
+        range: PartitionId,
+        sources: &[Source],
+        read: &Read,
+    ) -> Result<Vec<RowPage>, ReadError> {
+        let request = BackupRequest::Read(read.clone());
+        let owners = sources.iter().filter(|source| source.is_owner).count();
+        // If all owners are up and none is complete, nobody has more than they and the hints.
+        let mut is_enough = sources.is_empty() || owners >= usize::from(self.service.n());
+        let mut pages = Vec::new();
+        for (answer, is_owner) in self.ask_all(range, sources, &request).await? {
+            let BackupAnswer::Page(page, is_complete) = answer else {
+                return Err(ReadError::Interrupted);
+            };
+            is_enough |= is_owner && is_complete;
+            pages.push(page);
+        }
+        let now = self.runtime.view();
+        if !sources.is_empty() && now.ring().owners() != view.ring().owners() {
+            return Err(unavailable("a partition has changed its owner"));
+        }
+        match is_enough {
+            true => Ok(pages),
+            false => Err(self.no_replica(range)),
+        }
+    }
+
+    /// Each answer, with whether it is from an owner.
+    async fn ask_all(
+        &self,
+        range: PartitionId,
+        sources: &[Source],
+        request: &BackupRequest,
+    ) -> Result<Vec<(BackupAnswer, bool)>, Failure> {
+        let Walk {
+            runtime, service, ..
+        } = *self;
+        if sources.is_empty() {
+            let answer = ask(runtime, service, range, request, service.consistency()).await?;
+            return Ok(vec![(answer, true)]);
+        }
+        let mut answers = Vec::new();
+        // Hints first: those that are handed off meanwhile are then found at their owners.
+        for is_owner in [false, true] {
+            let sources = sources.iter().filter(|one| one.is_owner == is_owner);
+            let asked = sources.map(|source| self.ask_source(range, source, request));
+            for answer in join_all(asked.collect()).await {
+                answers.push((answer?, is_owner));
+            }
+        }
+        Ok(answers)
+    }
+
+    async fn ask_source(
+        &self,
+        range: PartitionId,
+        source: &Source,
+        request: &BackupRequest,
+    ) -> Result<BackupAnswer, Failure> {
+        let node = NodeName::new(&source.node).map_err(|why| Failure::Usage(why.to_string()))?;
+        let role = match source.is_owner {
+            true => Role::Primary,
+            false => Role::Fallback,
+        };
+        let to = To::Vnode(&node, PartitionId::from_id(source.partition), role);
+        let words = CommandArgs::one(encode(request).into());
+        let reply = replicas::request(self.runtime, self.service, range, to, Work::Rows, words);
+        BackupAnswer::of(&reply.await?)
+    }
+
+    fn no_replica(&self, range: PartitionId) -> ReadError {
+        let name = self.service.name();
+        ReadError::Unavailable(format!(
+            "no complete replica of range {range} of {name} is up"
+        ))
+    }
+}
+
+impl Source {
+    /// Whether it can still be asked.
+    fn is_in(&self, view: &View) -> bool {
+        let partition = PartitionId::from_id(self.partition);
+        NodeName::new(&self.node).is_ok_and(|node| {
+            view.is_up(&node)
+                && view.ring().size().contains(partition)
+                && view.ring().is_owner(&node, partition) == self.is_owner
+        })
+    }
+}
+
+fn unavailable(why: &str) -> ReadError {
+    ReadError::Unavailable(why.into())
+}

@@ -1,0 +1,298 @@
+//! The steps of a backup or an export. A node only streams rows: the CLI has the destination.
+
+pub(super) mod restore;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::rejection::BytesRejection;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use vnode::service::Service;
+use vnode_api::backup::{
+    Binary, Catalog, CatalogEntry, HoldAction, HoldRequest, INTERRUPTED, ReadQuery,
+    ServiceDefinition, StepDone,
+};
+use vnode_handoff::survey::survey;
+use vnode_protocol::descriptor::MergePolicy;
+use vnode_ring::service::{Entry, Mode, Settings};
+use vnode_ring::{Versions, View};
+use vnode_rollout::deploy::DeployError;
+use vnode_runtime::backup::read::{Position, ReadError, Walk};
+use vnode_runtime::backup::{self, HoldStep};
+
+use super::body::Sent;
+use super::deploys::refused;
+use super::problem::Problem;
+use super::{Node, services};
+use crate::shared::Shared;
+
+const PAGE_BYTES_MAX: usize = 1024 * 1024;
+/// Time for the messages in flight to leave their outboxes. Those that need longer are sent again.
+const HOLD_GRACE: Duration = Duration::from_millis(250);
+const DONE: Json<StepDone> = Json(StepDone { done: true });
+
+/// List what a backup has to read
+#[utoipa::path(
+    get,
+    path = "/v1/backups/catalog",
+    tag = "backups",
+    responses(
+        (status = 200, description = "The services and their definitions", body = Catalog),
+        (status = 409, description = "Not every member is upgraded"),
+    ),
+)]
+pub(super) async fn backup_catalog(State(node): Node) -> Result<Json<Catalog>, Problem> {
+    require_upgraded(&node)?;
+    let adopted = node.rollouts().adopt().await;
+    if !adopted.map_err(|error| refused(error.into()))? {
+        return Err(unavailable(
+            "the cluster does not have this node's services yet",
+        ));
+    }
+    let view = node.runtime().view();
+    let hosted = view.map().services().hosted().into_iter();
+    let services = hosted.filter_map(|(name, entry)| {
+        Some(describe(
+            &node,
+            &view,
+            name,
+            (entry, view.map().versions().get(name)?),
+        ))
+    });
+    Ok(Json(Catalog {
+        cluster: view.map().cluster().to_string(),
+        hash: view.ring().hash(),
+        services: services.collect(),
+    }))
+}
+
+fn describe(
+    node: &Shared,
+    view: &View,
+    name: &str,
+    (entry, versions): (&Entry, &Versions),
+) -> CatalogEntry {
+    let (all, release) = (view.map().services(), versions.current());
+    let short_names = all.short_names().into_iter();
+    let short_names = short_names.filter(|(_, owner)| *owner == name);
+    let service = node.runtime().registry.service(name);
+    let policy = service.map(|service| service.base_version().guest.descriptor().merge);
+    let uses_effects = service.is_some_and(|service| {
+        let mut versions = service.guest_versions().into_iter();
+        versions.any(|version| version.guest.uses_effects())
+    });
+    let obstacle = if entry.restore.is_some() {
+        Some("its restore has not finished")
+    } else if view.map().resize().is_some() {
+        Some("the ring is being resized")
+    } else if entry.settings.mode == Mode::Converting {
+        Some("it is being converted to strong")
+    } else if versions
+        .under_way()
+        .is_some_and(|one| !one.to.leads_back_to(release))
+    {
+        Some("its rollout stores values that the old version cannot read")
+    } else {
+        None
+    };
+    CatalogEntry {
+        definition: ServiceDefinition {
+            name: name.to_owned(),
+            release: release.clone(),
+            settings: entry.settings.clone(),
+            short_names: short_names.map(|(short, _)| short.to_owned()).collect(),
+            is_removed: all.is_removed(name),
+            has_tasks: entry.has_tasks || uses_effects,
+            sender_generation: entry.sender_generation(),
+        },
+        generation: entry.generation,
+        keeps_siblings: policy != Some(MergePolicy::LastWrite),
+        is_restoring: entry.restore.is_some(),
+        obstacle: obstacle.map(str::to_owned),
+        shortfall: shortfall(view, &entry.settings),
+    }
+}
+
+/// Says if the owners of some causal range that are down could be a whole write quorum.
+fn shortfall(view: &View, settings: &Settings) -> Option<String> {
+    let (ring, w) = (view.ring(), settings.w);
+    let mut ranges = ring
+        .size()
+        .partitions()
+        .filter(|_| settings.mode == Mode::Causal);
+    ranges.find_map(|range| {
+        let owners = (0..settings.replicas()).map(|nth| ring.owner(ring.size().after(range, nth)));
+        let down = owners
+            .filter(|owner| !view.is_up(owner))
+            .map(|owner| owner.as_str());
+        let down = Vec::from_iter(BTreeSet::from_iter(down));
+        (down.len() >= w as usize).then(|| {
+            format!(
+                "with w={w}, a write may be only on nodes that are down: {}",
+                down.join(", ")
+            )
+        })
+    })
+}
+
+/// Get the component of a service
+#[utoipa::path(
+    get,
+    path = "/v1/backups/services/{service}/component",
+    tag = "backups",
+    params(("service" = String, Path, description = "The name of the service")),
+    responses(
+        (status = 200, description = "Its current version", body = Binary,
+            content_type = "application/octet-stream"),
+        (status = 404, description = "The service does not exist"),
+    ),
+)]
+pub(super) async fn backup_component(
+    State(node): Node,
+    Path(name): Path<String>,
+) -> Result<Vec<u8>, Problem> {
+    let (service, view) = (hosted(&node, &name)?, node.runtime().view());
+    let versions = view.map().versions().get(service.name());
+    let release = versions
+        .ok_or_else(|| services::not_found(&node, &name))?
+        .current();
+    node.rollouts()
+        .component_bytes(release)
+        .await
+        .map_err(unavailable)
+}
+
+/// Read a page of the rows of a service
+///
+/// The body is the position that the page before has returned, and empty at first.
+#[utoipa::path(
+    post,
+    path = "/v1/backups/services/{service}/read",
+    tag = "backups",
+    params(("service" = String, Path, description = "The name of the service"), ReadQuery),
+    request_body(content = Binary, content_type = "application/octet-stream"),
+    responses(
+        (status = 200, description = "A page in the backup format", body = Binary,
+            content_type = "application/octet-stream"),
+        (status = 404, description = "The service does not exist"),
+        (status = 409, description = "The service must be read again from its start"),
+        (status = 503, description = "Some range does not answer"),
+    ),
+)]
+pub(super) async fn read_rows(
+    State(node): Node,
+    Path(name): Path<String>,
+    Query(query): Query<ReadQuery>,
+    position: Result<Bytes, BytesRejection>,
+) -> Result<Vec<u8>, Problem> {
+    let service = hosted(&node, &name)?;
+    let position = position.ok().and_then(|bytes| Position::from_bytes(&bytes));
+    let position = position.ok_or_else(|| invalid("the body is not a position"))?;
+    let survey = match service.is_strong() {
+        true => None,
+        false => Some(survey(node.handoff()).await.map_err(unavailable)?),
+    };
+    let walk = Walk {
+        runtime: node.runtime(),
+        service: &service,
+        reader: query.reader,
+        survey: survey.as_ref(),
+    };
+    let bytes = query.bytes.and_then(|bytes| usize::try_from(bytes).ok());
+    let page = walk.page(position, bytes.unwrap_or(usize::MAX).min(PAGE_BYTES_MAX));
+    let page = page.await.map_err(|error| match error {
+        ReadError::Unavailable(why) => unavailable(why),
+        ReadError::Interrupted => Problem::new(StatusCode::CONFLICT, error.to_string())
+            .code(INTERRUPTED)
+            .hint("read the service again from its start"),
+        ReadError::Damaged(_) => Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+            .hint("check the disks of the nodes"),
+    })?;
+    let next = page.next.map(|next| next.to_bytes()).unwrap_or_default();
+    let page = vnode_backup::format::Page {
+        next: &next,
+        corrections: page.corrections.as_bytes(),
+        rows: page.rows.as_bytes(),
+    };
+    Ok(page.encode())
+}
+
+/// Hold back the messages of services during a backup
+#[utoipa::path(
+    post,
+    path = "/v1/backups/holds",
+    tag = "backups",
+    request_body = HoldRequest,
+    responses(
+        (status = 200, description = "Every range has taken the step", body = StepDone),
+        (status = 409, description = "The hold was broken, or too many backups are running"),
+        (status = 503, description = "Some range does not answer"),
+    ),
+)]
+pub(super) async fn hold_messages(
+    State(node): Node,
+    Sent(request): Sent<HoldRequest>,
+) -> Result<Json<StepDone>, Problem> {
+    let services = request.services.iter().map(|name| hosted(&node, name));
+    let services = services.collect::<Result<Vec<_>, _>>()?;
+    let take = |step| hold_all(&node, &services, request.id, step);
+    match request.action {
+        HoldAction::Begin => {
+            take(HoldStep::Begin).await?;
+            tokio::time::sleep(HOLD_GRACE).await;
+            take(HoldStep::Renew).await?;
+        }
+        HoldAction::Renew => take(HoldStep::Renew).await?,
+        HoldAction::End => take(HoldStep::End).await?,
+    }
+    Ok(DONE)
+}
+
+async fn hold_all(
+    node: &Shared,
+    services: &[Arc<Service>],
+    id: u64,
+    step: HoldStep,
+) -> Result<(), Problem> {
+    for service in services {
+        let held = backup::hold(node.runtime(), service, id, step).await;
+        if !held.map_err(unavailable)? {
+            let name = service.name();
+            let detail = match step {
+                HoldStep::Begin => format!("too many backups hold the messages of {name}"),
+                _ => format!("the messages of {name} were not held back for the whole backup"),
+            };
+            return Err(Problem::new(StatusCode::CONFLICT, detail).hint("start the backup again"));
+        }
+    }
+    Ok(())
+}
+
+/// Older nodes would close their links at the requests of a backup.
+fn require_upgraded(node: &Shared) -> Result<(), Problem> {
+    match node.rollouts().has_cluster_services() {
+        true => Ok(()),
+        false => Err(refused(DeployError::OldMembers)),
+    }
+}
+
+/// A service that has rows, even if it is removed.
+fn hosted(node: &Shared, name: &str) -> Result<Arc<Service>, Problem> {
+    require_upgraded(node)?;
+    let service = node.runtime().registry.service(name).cloned();
+    service.ok_or_else(|| services::not_found(node, name))
+}
+
+fn unavailable(why: impl ToString) -> Problem {
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, why.to_string())
+        .hint("try again; `host status` shows what is down")
+}
+
+fn invalid(why: impl Into<String>) -> Problem {
+    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why)
+        .hint("`host backup`, `host export` and `host import` use these routes")
+}

@@ -1,0 +1,252 @@
+//! The steps of a restore or an import.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::rejection::BytesRejection;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode_api::backup::{Binary, LoadQuery, RestoreRequest, StepDone};
+use vnode_api::rollout::Component;
+use vnode_backup::format::decode_rows;
+use vnode_protocol::descriptor::check_service_name;
+use vnode_ring::service::{Deployment, Restoration, ServiceError};
+use vnode_ring::{ObjectRef, View, is_private};
+use vnode_runtime::backup;
+use vnode_store::Change;
+
+use super::super::body::Sent;
+use super::super::deploys::{component, refused, unfit};
+use super::super::problem::Problem;
+use super::super::{Node, services};
+use super::{DONE, hosted, invalid, unavailable};
+use crate::capacity::Capacity;
+use crate::shared::Shared;
+
+/// Room for the definitions of as many services as a cluster can have.
+const DEFINITIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Upload a component that a restore will name
+///
+/// The nodes keep it for five minutes.
+#[utoipa::path(
+    post,
+    path = "/v1/backups/components",
+    tag = "backups",
+    request_body(content = inline(Component), content_type = "application/wasm"),
+    responses(
+        (status = 200, description = "The nodes can run it", body = StepDone),
+        (status = 422, description = "The component is invalid"),
+    ),
+)]
+pub(in crate::http) async fn offer_component(
+    State(node): Node,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Json<StepDone>, Problem> {
+    let bytes = component(body)?;
+    let guest = node.rollouts().load(bytes.clone()).await.map_err(unfit)?;
+    node.rollouts()
+        .offer(&guest, bytes)
+        .await
+        .map_err(refused)?;
+    Ok(DONE)
+}
+
+/// Begin a restore
+///
+/// The services are added without rows, and do not serve until the restore is finished.
+#[utoipa::path(
+    post,
+    path = "/v1/backups/restore",
+    tag = "backups",
+    request_body = RestoreRequest,
+    responses(
+        (status = 200, description = "The rows can be loaded", body = StepDone),
+        (status = 409, description = "A service exists, or the ring has another hash"),
+        (status = 422, description = "A definition is invalid"),
+    ),
+)]
+pub(in crate::http) async fn begin_restore(
+    State(node): Node,
+    Sent(request): Sent<RestoreRequest, DEFINITIONS_BYTES_MAX>,
+) -> Result<Json<StepDone>, Problem> {
+    node.rollouts()
+        .adopt()
+        .await
+        .map_err(|error| refused(error.into()))?;
+    check_target(&node, &node.runtime().view(), &request)?;
+    let services = request.services.into_iter().map(|service| Restoration {
+        id: request.id,
+        deployment: Deployment {
+            name: service.name,
+            release: service.release,
+            commands: BTreeSet::new(),
+            settings: service.settings,
+        },
+        sender_generation: service.sender_generation,
+        has_tasks: service.has_tasks,
+    });
+    let begun = node.rollouts().begin_restore(services.collect());
+    begun.await.map_err(refused)?;
+    Ok(DONE)
+}
+
+fn check_target(node: &Shared, view: &View, request: &RestoreRequest) -> Result<(), Problem> {
+    if request.hash != view.ring().hash() {
+        let detail = "the backup is of a ring that hashes keys differently";
+        return Err(Problem::new(StatusCode::CONFLICT, detail)
+            .hint("nothing was changed; start the new cluster with the --hash of the old one"));
+    }
+    let mut names = BTreeSet::from_iter(node.serving().into_iter().map(|one| one.name()));
+    for service in &request.services {
+        let name = &service.name;
+        check_service_name(name).map_err(|error| invalid(error.to_string()))?;
+        let known = view.map().services().get(name);
+        if !request.replace && known.is_some_and(|one| one.is_hosted() && one.restore.is_none()) {
+            let detail = format!("the cluster already has a service named {name}");
+            return Err(Problem::new(StatusCode::CONFLICT, detail)
+                .hint("nothing was changed; add --yes to delete it with its rows"));
+        }
+        names.insert(name);
+    }
+    let vnodes = names.len() * view.ring().partitions_of(view.me()).count();
+    let checked = Capacity::of_process().check(&node.config, vnodes);
+    checked.map_err(|shortage| invalid(shortage.to_string()).hint(shortage.hint()))
+}
+
+/// Load rows of a backup into a service that is being restored
+#[utoipa::path(
+    post,
+    path = "/v1/backups/services/{service}/load",
+    tag = "backups",
+    params(("service" = String, Path, description = "The name of the service"), LoadQuery),
+    request_body(content = Binary, content_type = "application/octet-stream"),
+    responses(
+        (status = 200, description = "All replicas have them on disk", body = StepDone),
+        (status = 409, description = "This restore is not under way"),
+        (status = 422, description = "The rows are invalid"),
+        (status = 503, description = "Some range does not answer; the request can be repeated"),
+    ),
+)]
+pub(in crate::http) async fn load_rows(
+    State(node): Node,
+    Path(name): Path<String>,
+    Query(query): Query<LoadQuery>,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Json<StepDone>, Problem> {
+    let (service, view) = (hosted(&node, &name)?, node.runtime().view());
+    let entry = view.map().services().get(service.name());
+    if !entry.is_some_and(|entry| entry.restore == Some(query.restore) && service.is_of(entry)) {
+        let detail = ServiceError::OtherRestore(service.name().into()).to_string();
+        return Err(Problem::new(StatusCode::CONFLICT, detail).hint("run one restore at a time"));
+    }
+    let body = rows_in(body)?;
+    let rows = decode_rows(&body).map_err(|error| invalid(error.to_string()))?;
+    backup::restore(node.runtime(), &service, &rows)
+        .await
+        .map_err(not_stored)?;
+    Ok(DONE)
+}
+
+/// Finish a restore
+#[utoipa::path(
+    post,
+    path = "/v1/backups/restore/finish",
+    tag = "backups",
+    request_body = RestoreRequest,
+    responses(
+        (status = 200, description = "Every node that is up serves the services", body = StepDone),
+        (status = 409, description = "This restore is not under way"),
+    ),
+)]
+pub(in crate::http) async fn finish_restore(
+    State(node): Node,
+    Sent(request): Sent<RestoreRequest, DEFINITIONS_BYTES_MAX>,
+) -> Result<Json<StepDone>, Problem> {
+    let services = request.services.into_iter();
+    let services = services.map(|one| (one.name, (!one.is_removed).then_some(one.short_names)));
+    let finished = node
+        .rollouts()
+        .finish_restore(request.id, services.collect());
+    finished.await.map_err(refused)?;
+    Ok(DONE)
+}
+
+/// Write rows into a service, past its guest
+///
+/// Their values and deadlines replace those of the same keys.
+#[utoipa::path(
+    post,
+    path = "/v1/backups/services/{service}/import",
+    tag = "backups",
+    params(("service" = String, Path, description = "The name of the service")),
+    request_body(content = Binary, content_type = "application/octet-stream"),
+    responses(
+        (status = 200, description = "All replicas have them on disk", body = StepDone),
+        (status = 404, description = "The service does not exist"),
+        (status = 422, description = "The rows are invalid, and none was written"),
+        (status = 503, description = "Some range does not answer; the request can be repeated"),
+    ),
+)]
+pub(in crate::http) async fn import_rows(
+    State(node): Node,
+    Path(name): Path<String>,
+    body: Result<Bytes, BytesRejection>,
+) -> Result<Json<StepDone>, Problem> {
+    super::require_upgraded(&node)?;
+    let (service, body) = (services::find(&node, &name)?, rows_in(body)?);
+    let mut rows = decode_rows(&body).map_err(|error| invalid(error.to_string()))?;
+    for change in &mut rows {
+        change.row.hash = service.placement.hash_of(change.row.key);
+        check_imported(&service, change).map_err(|why| {
+            let key = change.row.key.escape_ascii().to_string();
+            invalid(format!("the row \"{key:.80}\" {why}")).hint("correct or remove its line")
+        })?;
+    }
+    backup::import(node.runtime(), &service, &rows)
+        .await
+        .map_err(not_stored)?;
+    Ok(DONE)
+}
+
+fn check_imported(service: &Service, change: &Change<'_>) -> Result<(), String> {
+    let version = service.base_version();
+    let (schemas, limits) = (version.guest.descriptor(), version.guest.limits());
+    let schemas = schemas.schema_reads_from..=schemas.schema_writes;
+    let object = change
+        .object
+        .and_then(|object| ObjectRef::parse(object).ok());
+    let key = change.row.key;
+    if !is_private(key) && key.len() > limits.key_bytes_max {
+        return Err("has a key above key_bytes_max".into());
+    }
+    for version in object.ok_or("has no value")?.versions() {
+        let content = version.content();
+        if content.value.ok_or("has no value")?.len() > limits.value_bytes_max {
+            return Err("has a value above value_bytes_max".into());
+        }
+        if !schemas.contains(&content.schema) {
+            return Err(format!(
+                "has schema {}, which the guest does not read",
+                content.schema
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn rows_in(body: Result<Bytes, BytesRejection>) -> Result<Bytes, Problem> {
+    body.map_err(|rejection| Problem::new(rejection.status(), rejection.body_text()))
+}
+
+fn not_stored(failure: Failure) -> Problem {
+    match failure.code() {
+        "OOM" => Problem::new(StatusCode::INSUFFICIENT_STORAGE, failure.to_string())
+            .code("OOM")
+            .hint("raise --memory-max or add nodes, and run the command again"),
+        _ => unavailable(failure),
+    }
+}

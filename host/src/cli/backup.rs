@@ -1,0 +1,289 @@
+//! `host backup`: takes, lists, verifies and restores backups. `remote` makes the requests.
+
+pub(super) mod remote;
+
+use std::ops::ControlFlow;
+
+use bytesize::ByteSize;
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use vnode_backup::format::Manifest;
+use vnode_backup::{CreateOptions, Error, Listed, Repository, RestoreOptions};
+
+use self::remote::Remote;
+use super::client::ClientError;
+use super::import::Interrupt;
+use super::output::{Session, warn};
+use super::progress::Bar;
+use super::report::{Exit, Failure};
+use super::table::{Table, count, optional, size};
+
+/// The commands of `host backup`.
+#[derive(Debug, Subcommand)]
+pub enum Backup {
+    /// Back up all services while they serve; only changes since the last backup are stored
+    Create {
+        /// Where the backups are.
+        #[command(flatten)]
+        at: Destination,
+        /// Bytes of rows to read per second; 0 means no limit
+        #[arg(long, value_name = "SIZE", default_value = "32MiB")]
+        rate: ByteSize,
+        /// Go on even if acknowledged writes may be only on nodes that are down
+        #[arg(long)]
+        allow_incomplete: bool,
+    },
+    /// List the backups at a destination
+    List(Destination),
+    /// Read a backup completely and check it
+    Verify(Chosen),
+    /// Replace the services of a backup with their backed-up state
+    Restore {
+        /// The backup.
+        #[command(flatten)]
+        chosen: Chosen,
+        /// Delete the services that have the same names, with their rows
+        #[arg(long)]
+        yes: bool,
+        /// Bytes of rows to load per second; 0 means no limit
+        #[arg(long, value_name = "SIZE", default_value = "0")]
+        rate: ByteSize,
+    },
+}
+
+/// Where backups are kept.
+#[derive(Args, Debug)]
+pub struct Destination {
+    /// A directory, or `s3://BUCKET/PREFIX` with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and
+    /// optionally AWS_REGION and AWS_ENDPOINT_URL
+    #[arg(value_name = "DEST")]
+    destination: String,
+}
+
+/// One backup.
+#[derive(Args, Debug)]
+pub struct Chosen {
+    #[command(flatten)]
+    at: Destination,
+    /// Which backup [default: the last one that was finished]
+    #[arg(long)]
+    id: Option<String>,
+}
+
+/// What is printed of a backup.
+#[derive(Default, Serialize)]
+struct Summary {
+    id: String,
+    /// `finished`, `unfinished` or `damaged`.
+    state: &'static str,
+    started_at: Option<String>,
+    cluster: Option<String>,
+    services: Vec<ServiceSummary>,
+    stored_bytes: Option<u64>,
+    written_bytes: Option<u64>,
+    shortfalls: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct ServiceSummary {
+    name: String,
+    rows: u64,
+    stored_bytes: u64,
+}
+
+impl Summary {
+    fn of(manifest: &Manifest) -> Summary {
+        let services = Vec::from_iter(manifest.services.iter().map(|service| ServiceSummary {
+            name: service.definition.name.clone(),
+            rows: service.rows,
+            stored_bytes: service.stored_bytes(),
+        }));
+        let sizes = services.iter().map(|service| service.stored_bytes);
+        Summary {
+            id: manifest.id.clone(),
+            state: "finished",
+            started_at: Some(manifest.started_at.clone()),
+            cluster: Some(manifest.cluster.clone()),
+            stored_bytes: Some(sizes.fold(0, u64::saturating_add)),
+            written_bytes: Some(manifest.written_bytes),
+            shortfalls: manifest.shortfalls.clone(),
+            services,
+        }
+    }
+
+    fn rows(&self) -> u64 {
+        let rows = self.services.iter().map(|service| service.rows);
+        rows.fold(0, u64::saturating_add)
+    }
+}
+
+pub(super) fn run(session: &mut Session<'_>, command: &Backup) -> anyhow::Result<Exit> {
+    let (verb, outcome) = match command {
+        Backup::List(at) => return list(session, at),
+        Backup::Verify(chosen) => ("verified", verify(session, chosen)),
+        Backup::Create {
+            at,
+            rate,
+            allow_incomplete,
+        } => {
+            let options = CreateOptions {
+                bytes_per_second: rate.as_u64(),
+                allow_incomplete: *allow_incomplete,
+            };
+            ("created", create(session, at, options))
+        }
+        Backup::Restore { chosen, yes, rate } => {
+            let options = RestoreOptions {
+                bytes_per_second: rate.as_u64(),
+                replace: *yes,
+            };
+            ("restored", restore(session, chosen, options))
+        }
+    };
+    let summary = Summary::of(&outcome.map_err(explained)?);
+    for shortfall in &summary.shortfalls {
+        warn(&shortfall.escape_debug().to_string());
+    }
+    if session.wants_json() {
+        session.print_json(&summary)?;
+        return Ok(Exit::Ok);
+    }
+    let [stored, written] =
+        [summary.stored_bytes, summary.written_bytes].map(Option::unwrap_or_default);
+    let new = match command {
+        Backup::Create { .. } => format!(" ({} new)", size(written)),
+        _ => String::new(),
+    };
+    let (id, rows, stored) = (&summary.id, summary.rows(), size(stored));
+    let services = count(summary.services.len(), "service");
+    session.print(&format!(
+        "{verb} {id}: {services}, {rows} rows, {stored}{new}\n"
+    ))?;
+    Ok(Exit::Ok)
+}
+
+fn create(
+    session: &Session<'_>,
+    at: &Destination,
+    options: CreateOptions,
+) -> Result<Manifest, Error> {
+    let (remote, repository) = (Remote::new(session).map_err(boxed)?, at.open(true)?);
+    // An interrupted backup lets the messages go that it holds back.
+    let (bar, interrupt) = (Bar::new(session, "backing up"), Interrupt::watch()?);
+    let mut show = shown(&bar, "backing up");
+    vnode_backup::create(
+        &remote,
+        &repository,
+        options,
+        &mut |service, bytes| match interrupt.is_set() {
+            true => ControlFlow::Break(()),
+            false => show(service, bytes),
+        },
+    )
+}
+
+fn verify(session: &Session<'_>, chosen: &Chosen) -> Result<Manifest, Error> {
+    let ((repository, manifest), bar) = (chosen.open()?, Bar::new(session, "verifying"));
+    vnode_backup::verify(&repository, &manifest, &mut shown(&bar, "verifying"))?;
+    Ok(manifest)
+}
+
+fn restore(
+    session: &Session<'_>,
+    chosen: &Chosen,
+    options: RestoreOptions,
+) -> Result<Manifest, Error> {
+    let (remote, (repository, manifest)) = (Remote::new(session).map_err(boxed)?, chosen.open()?);
+    let bar = Bar::new(session, "verifying");
+    let [mut verifying, mut loading] = ["verifying", "restoring"].map(|verb| shown(&bar, verb));
+    let backup = (&repository, &manifest);
+    vnode_backup::restore(&remote, backup, options, [&mut verifying, &mut loading])?;
+    Ok(manifest)
+}
+
+fn list(session: &mut Session<'_>, at: &Destination) -> anyhow::Result<Exit> {
+    let (repository, mut backups) = (at.open(false).map_err(explained)?, Vec::new());
+    for Listed { id, is_finished } in repository.list().map_err(explained)? {
+        let state = match is_finished.then(|| repository.manifest(&id)) {
+            Some(Ok(manifest)) => {
+                backups.push(Summary::of(&manifest));
+                continue;
+            }
+            Some(Err(Error::Damaged { .. })) => "damaged",
+            Some(Err(error)) => return Err(explained(error)),
+            None => "unfinished",
+        };
+        backups.push(Summary {
+            id,
+            state,
+            ..Summary::default()
+        });
+    }
+    if session.wants_json() {
+        session.print_json(&serde_json::json!({ "backups": backups }))?;
+        return Ok(Exit::Ok);
+    }
+    let mut table = Table::new(&["ID", "STATE", "SERVICES", "ROWS", "SIZE", "NEW"]);
+    for one in &backups {
+        let names = Vec::from_iter(one.services.iter().map(|service| service.name.as_str()));
+        table.row([
+            one.id.clone(),
+            one.state.into(),
+            optional(one.stored_bytes.map(|_| names.join(","))),
+            optional(one.stored_bytes.map(|_| one.rows())),
+            optional(one.stored_bytes.map(size)),
+            optional(one.written_bytes.map(size)),
+        ]);
+    }
+    match backups.is_empty() {
+        true => session.print("no backups\n"),
+        false => session.print(&table.to_string()),
+    }?;
+    Ok(Exit::Ok)
+}
+
+impl Destination {
+    fn open(&self, create: bool) -> Result<Repository, Error> {
+        Repository::open(&self.destination, create, |name| std::env::var(name).ok())
+    }
+}
+
+impl Chosen {
+    fn open(&self) -> Result<(Repository, Manifest), Error> {
+        let repository = self.at.open(false)?;
+        let manifest = repository.find(self.id.as_deref())?;
+        if self.id.is_none()
+            && let Some(last) = repository.list()?.pop().filter(|last| !last.is_finished)
+        {
+            warn(&format!(
+                "the backup {} is unfinished; using {}",
+                last.id, manifest.id
+            ));
+        }
+        Ok((repository, manifest))
+    }
+}
+
+fn shown<'a>(bar: &'a Bar, verb: &'static str) -> impl FnMut(&str, u64) -> ControlFlow<()> + 'a {
+    move |service, bytes| {
+        bar.spin(&format!("{verb} {service}, {} so far", size(bytes)));
+        ControlFlow::Continue(())
+    }
+}
+
+fn boxed(error: ClientError) -> Error {
+    Error::Cluster(error.into())
+}
+
+/// Gives an error the type that decides its exit code.
+fn explained(error: Error) -> anyhow::Error {
+    match error {
+        Error::Cluster(error) => match error.downcast::<ClientError>() {
+            Ok(error) => (*error).into(),
+            Err(other) => anyhow::Error::from_boxed(other),
+        },
+        Error::Destination { why, next } => Failure::usage(why).next(next).into(),
+        Error::Refused { why, next } => Failure::refused(why).next(next).into(),
+        other => other.into(),
+    }
+}

@@ -1,0 +1,140 @@
+//! The routes under `/v1/backups`, with retries while the cluster gets over a failure.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use vnode_api::backup::{
+    Catalog, HoldAction, HoldRequest, INTERRUPTED, LoadQuery, ReadQuery, RestoreRequest,
+};
+use vnode_backup::{Cluster, ClusterError};
+
+use crate::cli::client::{Client, ClientError};
+use crate::cli::output::Session;
+
+/// Time for one answer. Nodes may have to compile a component or delete a service first.
+const ANSWER_WITHIN: Duration = Duration::from_secs(300);
+/// How long a request is repeated.
+const RETRY_FOR: Duration = Duration::from_secs(30);
+const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+pub(in crate::cli) struct Remote {
+    client: Client,
+    retry_for: Duration,
+    /// Until then, a node that cannot be reached is a wrong address.
+    has_answered: AtomicBool,
+}
+
+impl Remote {
+    pub(in crate::cli) fn new(session: &Session<'_>) -> Result<Remote, ClientError> {
+        Ok(Remote {
+            client: session.client_within(session.timeout().unwrap_or(ANSWER_WITHIN))?,
+            retry_for: session.timeout().unwrap_or(RETRY_FOR),
+            has_answered: AtomicBool::new(false),
+        })
+    }
+
+    pub(in crate::cli) fn fetch_catalog(&self) -> Result<Catalog, ClientError> {
+        self.retry(|| self.client.fetch("/v1/backups/catalog"))
+    }
+
+    /// An encoded page of the rows of a service.
+    pub(in crate::cli) fn page(
+        &self,
+        service: &str,
+        query: &ReadQuery,
+        position: &[u8],
+    ) -> Result<Vec<u8>, ClientError> {
+        let path = route(service, "read");
+        self.retry(|| self.client.download(&path, query, Some(position)))
+    }
+
+    pub(in crate::cli) fn import(&self, service: &str, rows: &[u8]) -> Result<(), ClientError> {
+        let path = route(service, "import");
+        self.retry(|| self.client.post_bytes(&path, &(), rows))
+            .map(drop)
+    }
+
+    fn retry<T>(&self, request: impl Fn() -> Result<T, ClientError>) -> Result<T, ClientError> {
+        let started = Instant::now();
+        loop {
+            match request() {
+                Err(error @ ClientError::Unreachable { .. })
+                    if !self.has_answered.load(Ordering::Relaxed) =>
+                {
+                    return Err(error);
+                }
+                Err(error) if error.is_passing() && started.elapsed() < self.retry_for => {
+                    std::thread::sleep(RETRY_AFTER);
+                }
+                outcome => {
+                    self.has_answered.store(true, Ordering::Relaxed);
+                    return outcome;
+                }
+            }
+        }
+    }
+}
+
+/// The name is one that a node or a checked manifest has given.
+fn route(service: &str, action: &str) -> String {
+    format!("/v1/backups/services/{service}/{action}")
+}
+
+impl Cluster for Remote {
+    fn catalog(&self) -> Result<Catalog, ClusterError> {
+        Ok(self.fetch_catalog()?)
+    }
+
+    fn component(&self, service: &str) -> Result<Vec<u8>, ClusterError> {
+        let path = route(service, "component");
+        Ok(self.retry(|| self.client.download(&path, &(), None))?)
+    }
+
+    fn read(
+        &self,
+        service: &str,
+        query: &ReadQuery,
+        position: &[u8],
+    ) -> Result<Option<Vec<u8>>, ClusterError> {
+        match self.page(service, query, position) {
+            Err(ClientError::Refused { body, .. })
+                if body.get("code").is_some_and(|code| code == INTERRUPTED) =>
+            {
+                Ok(None)
+            }
+            page => Ok(Some(page?)),
+        }
+    }
+
+    fn hold(&self, request: &HoldRequest) -> Result<(), ClusterError> {
+        let post = || self.client.post("/v1/backups/holds", request).map(drop);
+        Ok(match request.action {
+            HoldAction::End => post(),
+            HoldAction::Begin | HoldAction::Renew => self.retry(post),
+        }?)
+    }
+
+    fn offer(&self, component: &[u8]) -> Result<(), ClusterError> {
+        self.retry(|| {
+            self.client
+                .post_bytes("/v1/backups/components", &(), component)
+        })?;
+        Ok(())
+    }
+
+    fn begin_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError> {
+        self.retry(|| self.client.post("/v1/backups/restore", request))?;
+        Ok(())
+    }
+
+    fn load(&self, service: &str, query: &LoadQuery, rows: &[u8]) -> Result<(), ClusterError> {
+        let path = route(service, "load");
+        self.retry(|| self.client.post_bytes(&path, query, rows))?;
+        Ok(())
+    }
+
+    fn finish_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError> {
+        self.retry(|| self.client.post("/v1/backups/restore/finish", request))?;
+        Ok(())
+    }
+}

@@ -1,0 +1,86 @@
+//! `host export`: prints the keys of a service as JSON Lines.
+
+use std::io::{BufWriter, Write};
+use std::ops::ControlFlow;
+use std::time::SystemTime;
+
+use vnode_api::backup::{Catalog, CatalogEntry, ReadQuery};
+use vnode_backup::format::{Page, decode_rows};
+use vnode_backup::lines::{self, Header};
+use vnode_ring::Object;
+
+use super::backup::remote::Remote;
+use super::output::Session;
+use super::report::{Exit, Failure};
+
+pub(super) fn run(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
+    let remote = Remote::new(session)?;
+    let catalog = remote.fetch_catalog()?;
+    let entry = find(&catalog, name)?;
+    if let Some(shortfall) = &entry.shortfall {
+        super::output::warn(&format!(
+            "the export may lack acknowledged writes: {shortfall}"
+        ));
+    }
+    let mut out = BufWriter::new(&mut *session.out);
+    writeln!(out, "{}", serde_json::to_string(&header(&catalog, entry))?)?;
+    for_each_line(&remote, entry, |line| {
+        writeln!(out, "{line}").map(ControlFlow::Continue)
+    })?;
+    writeln!(out, "{}", lines::END)?;
+    out.flush()?;
+    Ok(Exit::Ok)
+}
+
+/// A service whose rows are all there.
+pub(super) fn find<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a CatalogEntry, Failure> {
+    let mut all = catalog.services.iter();
+    match all.find(|entry| entry.definition.name.eq_ignore_ascii_case(name)) {
+        Some(entry) if entry.is_restoring => Err(Failure::refused(format!(
+            "the restore of {name} has not finished"
+        ))
+        .next("run `host backup restore` again")),
+        Some(entry) => Ok(entry),
+        None => Err(Failure::new(format!("there is no service {name:.64?}"))
+            .next("`host service list` shows the services, and `host service deploy` adds one")),
+    }
+}
+
+pub(super) fn header(catalog: &Catalog, entry: &CatalogEntry) -> Header {
+    Header {
+        vnode_export: lines::VERSION,
+        service: entry.definition.name.clone(),
+        hash: entry.definition.settings.placement.hash(catalog.hash),
+    }
+}
+
+/// Visits the line of each key, until the visitor stops.
+pub(super) fn for_each_line(
+    remote: &Remote,
+    entry: &CatalogEntry,
+    mut visit: impl FnMut(String) -> std::io::Result<ControlFlow<()>>,
+) -> anyhow::Result<()> {
+    let mut position = Vec::new();
+    loop {
+        let answer = remote.page(&entry.definition.name, &ReadQuery::default(), &position)?;
+        let now_ms = u64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_millis())?;
+        let page = Page::decode(&answer)?;
+        for change in decode_rows(page.rows)? {
+            let object = change
+                .object
+                .map(Object::decode)
+                .transpose()?
+                .unwrap_or_default();
+            let line = lines::encode_row(change.row.key, &object, now_ms, entry.keeps_siblings);
+            if let Some(line) = line
+                && visit(line)?.is_break()
+            {
+                return Ok(());
+            }
+        }
+        if page.next.is_empty() {
+            return Ok(());
+        }
+        position = page.next.to_vec();
+    }
+}

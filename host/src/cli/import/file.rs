@@ -1,0 +1,197 @@
+//! `host import FILE`: writes the rows of an export into a service. The file is read twice, so that
+//! a bad line is found before anything is written.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Read};
+use std::ops::ControlFlow;
+use std::path::Path;
+
+use vnode_api::backup::CatalogEntry;
+use vnode_backup::lines::{Header, Line, decode_line};
+use vnode_ring::{ObjectRef, is_private};
+use vnode_store::{Batch, KEY_BYTES_MAX, OBJECT_BYTES_MAX, RowKey};
+
+use super::Import;
+use crate::cli::backup::remote::Remote;
+use crate::cli::export;
+use crate::cli::output::Session;
+use crate::cli::progress::Bar;
+use crate::cli::report::{Exit, Failure};
+use crate::cli::table::count;
+
+/// Room for the largest value, even if JSON escapes every byte of it.
+const LINE_BYTES_MAX: u64 = 7 * OBJECT_BYTES_MAX as u64;
+const REQUEST_BYTES: usize = 1024 * 1024;
+const UNCHANGED: &str = "nothing was imported; correct or remove that line";
+
+pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyhow::Result<Exit> {
+    if !args.node.is_empty() {
+        return Err(Failure::usage("--node goes with a Redis URL, and not with a file").into());
+    }
+    let header = match Lines::open(path)?.next()? {
+        Some(Line::Header(header)) => Some(header),
+        _ => None,
+    };
+    let name = args
+        .service
+        .as_ref()
+        .or(header.as_ref().map(|one| &one.service));
+    let name = name.ok_or_else(|| {
+        Failure::usage("the file does not name its service").next("add --service NAME")
+    })?;
+    let remote = Remote::new(session)?;
+    let catalog = remote.fetch_catalog()?;
+    let target = export::find(&catalog, name)?;
+    let is_origin = header.as_ref() == Some(&export::header(&catalog, target));
+    let total = check(path, header.as_ref(), target, is_origin)?;
+    if !args.replace {
+        check_empty(&remote, target)?;
+    }
+
+    let (name, bar) = (&target.definition.name, Bar::new(session, "importing"));
+    let (mut lines, mut rows, mut done) = (Lines::open(path)?, Batch::new(), 0);
+    loop {
+        let line = lines.next()?;
+        if let Some(Line::Row(key, object)) = &line {
+            // The node hashes the key.
+            rows.pass_on(RowKey { hash: 0, key }, object);
+        }
+        if line.is_none() || rows.as_bytes().len() >= REQUEST_BYTES {
+            remote.import(name, rows.as_bytes()).map_err(|error| {
+                anyhow::Error::new(error).context(format!(
+                    "the import stopped after {}; running it again needs --replace",
+                    count(done, "row")
+                ))
+            })?;
+            done += rows.len();
+            rows.clear();
+            bar.count(done, total, "rows");
+        }
+        if line.is_none() {
+            break;
+        }
+    }
+    drop(bar);
+    match session.wants_json() {
+        true => session.print_json(&serde_json::json!({ "service": name, "rows": done })),
+        false => session.print(&format!("imported {} into {name}\n", count(done, "row"))),
+    }?;
+    Ok(Exit::Ok)
+}
+
+/// Reads the whole file, and returns the number of its rows.
+fn check(
+    path: &Path,
+    header: Option<&Header>,
+    target: &CatalogEntry,
+    is_origin: bool,
+) -> Result<usize, Failure> {
+    let (mut lines, mut rows, mut has_ended) = (Lines::open(path)?, 0, false);
+    let release = &target.definition.release;
+    let schemas = release.schema_reads_from..=release.schema_writes;
+    if header.is_some() {
+        lines.next()?;
+    }
+    while let Some(line) = lines.next()? {
+        let (key, object) = match line {
+            _ if has_ended => return Err(lines.bad("a line follows the end mark")),
+            Line::Header(_) => return Err(lines.bad("only the first line can be a header")),
+            Line::Row(key, object) => (key, object),
+            Line::End => {
+                has_ended = true;
+                continue;
+            }
+        };
+        if is_private(&key) && !is_origin {
+            let why = "a private row fits only the service name, placement and hash of its export";
+            return Err(lines
+                .bad(why)
+                .next("nothing was imported; deploy the service as it was"));
+        }
+        let versions = ObjectRef::parse(&object)
+            .into_iter()
+            .flat_map(|one| one.versions());
+        let mut found = versions.map(|version| version.content().schema);
+        if let Some(schema) = found.find(|schema| !schemas.contains(schema)) {
+            return Err(lines.bad(&format!(
+                "the guest does not read values of schema {schema}"
+            )));
+        }
+        rows += 1;
+    }
+    if header.is_some() && !has_ended {
+        let failure = lines.bad("the export is cut short: its end mark is missing");
+        return Err(failure.next("nothing was imported; export the service again"));
+    }
+    Ok(rows)
+}
+
+fn check_empty(remote: &Remote, target: &CatalogEntry) -> anyhow::Result<()> {
+    let mut has_keys = false;
+    export::for_each_line(remote, target, |_| {
+        has_keys = true;
+        Ok(ControlFlow::Break(()))
+    })?;
+    match has_keys {
+        true => Err(
+            Failure::refused(format!("{} has keys already", target.definition.name))
+                .next("nothing was imported; add --replace to overwrite those that the file has")
+                .into(),
+        ),
+        false => Ok(()),
+    }
+}
+
+struct Lines<'a> {
+    path: &'a Path,
+    reader: BufReader<File>,
+    number: u64,
+    buffer: Vec<u8>,
+}
+
+impl<'a> Lines<'a> {
+    fn open(path: &'a Path) -> Result<Self, Failure> {
+        let file = File::open(path).map_err(|error| {
+            Failure::new(format!("cannot read the file: {error}")).place(path.display())
+        })?;
+        Ok(Lines {
+            path,
+            reader: BufReader::new(file),
+            number: 0,
+            buffer: Vec::new(),
+        })
+    }
+
+    /// The next line that is not blank.
+    fn next(&mut self) -> Result<Option<Line>, Failure> {
+        loop {
+            self.buffer.clear();
+            let mut limited = (&mut self.reader).take(LINE_BYTES_MAX);
+            let read = limited.read_until(b'\n', &mut self.buffer);
+            if read.map_err(|error| self.bad(&error.to_string()))? == 0 {
+                return Ok(None);
+            }
+            self.number += 1;
+            let text = self.buffer.strip_prefix("\u{feff}".as_bytes());
+            let text = text.unwrap_or(&self.buffer).trim_ascii();
+            if text.is_empty() {
+                continue;
+            }
+            return match decode_line(text).map_err(|why| self.bad(&why))? {
+                Line::Row(key, object)
+                    if key.len() > KEY_BYTES_MAX || object.len() > OBJECT_BYTES_MAX =>
+                {
+                    Err(self.bad("the row is too large"))
+                }
+                line => Ok(Some(line)),
+            };
+        }
+    }
+
+    fn bad(&self, why: &str) -> Failure {
+        let place = format!("{}, line {}", self.path.display(), self.number);
+        Failure::new(why.replace(char::is_control, " "))
+            .place(place)
+            .next(UNCHANGED)
+    }
+}

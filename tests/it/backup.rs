@@ -1,0 +1,95 @@
+//! Backups of running clusters, restores, exports and imports, through the command line.
+
+mod consistency;
+mod export;
+mod s3;
+mod storage;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use serde_json::Value;
+use tests::{Node, Starter, eventually};
+
+/// A node in memory with only the key-value guest.
+fn kv_node() -> Node {
+    Starter::new(&["--vnode", "kv", "--storage", "memory", "--ring-size", "8"]).start()
+}
+
+/// What a command prints as JSON.
+fn json(node: &Node, args: &[&str]) -> Value {
+    let output = node.cli(&[&["--format", "json"], args].concat());
+    assert!(
+        output.status.success(),
+        "{args:?}: {}",
+        tests::text(&output)
+    );
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+fn export(node: &Node, service: &str) -> String {
+    let output = node.cli(&["export", service]);
+    assert!(output.status.success(), "{}", tests::text(&output));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The rows of an export.
+fn rows(node: &Node, service: &str) -> Vec<Value> {
+    let export = export(node, service);
+    let lines = export
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).unwrap());
+    lines.filter(|line| line.get("key").is_some()).collect()
+}
+
+/// Imports so many keys with a prefix, and values that compress to about half.
+fn fill(node: &Node, service: &str, (prefix, keys, value_bytes): (&str, u64, usize)) {
+    let (file, mut dice) = (
+        tempfile::NamedTempFile::new().unwrap(),
+        tests::dice::Dice::new(keys),
+    );
+    let lines = (0..keys).map(|nth| {
+        let value =
+            String::from_iter((0..value_bytes / 4).map(|_| format!("{:04x}", dice.index(1 << 16))));
+        format!("{{\"key\":\"{prefix}{nth}\",\"value\":\"{value}\"}}\n")
+    });
+    std::fs::write(&file, String::from_iter(lines)).unwrap();
+    node.must(&[
+        "import",
+        tests::arg(&file.path()),
+        "--service",
+        service,
+        "--replace",
+    ]);
+}
+
+fn manifest(destination: &Path, id: &Value) -> Value {
+    let file = destination.join(format!("backups/{}.manifest", id.as_str().unwrap()));
+    let text = std::fs::read_to_string(file).unwrap();
+    serde_json::from_str(text.split_once('\n').unwrap().1).unwrap()
+}
+
+/// Runs `step` with rising numbers while `work` runs. `work` can ask how many steps are done.
+fn under_load<T>(mut step: impl FnMut(u64) + Send, work: impl FnOnce(&dyn Fn() -> u64) -> T) -> T {
+    struct Stop<'a>(&'a AtomicBool);
+    impl Drop for Stop<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, Ordering::SeqCst);
+        }
+    }
+    let (done, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        let _stop = Stop(&is_over);
+        scope.spawn(|| {
+            while !is_over.load(Ordering::SeqCst) {
+                step(done.load(Ordering::SeqCst));
+                done.fetch_add(1, Ordering::SeqCst);
+                std::thread::sleep(crate::strong::PACE);
+            }
+        });
+        eventually("the load", || {
+            (done.load(Ordering::SeqCst) >= 20).then_some(())
+        });
+        work(&|| done.load(Ordering::SeqCst))
+    })
+}

@@ -1,0 +1,236 @@
+//! What a backup holds when clients write, messages travel and nodes fail while it is taken.
+
+use std::collections::BTreeSet;
+
+use tests::dice::Dice;
+use tests::resp::{Reply, line};
+use tests::{Cluster, Node, eventually};
+
+use super::{fill, json, kv_node, manifest, rows, under_load};
+use crate::strong::{SMALL, await_in_sync, deploy, in_memory, retry};
+
+const WALLETS: usize = 24;
+const EACH: i64 = 1_000;
+
+fn seated(nodes: usize, flags: &[&str]) -> Cluster {
+    let cluster = Cluster::of(nodes, flags);
+    cluster.seated();
+    cluster
+}
+
+fn balance(node: &Node, wallet: &str) -> i64 {
+    retry(node, &format!("BALANCE {wallet}")).items()[0].int()
+}
+
+/// Waits until the messages that were restored have arrived, and returns the total of all wallets.
+fn settled_total(node: &Node) -> i64 {
+    // Once a range has sent something, the metric counts all its messages.
+    let names = Vec::from_iter((0..WALLETS).map(|nth| format!("w{nth}")));
+    let before = balance(node, "sink");
+    for name in &names {
+        retry(node, &format!("DEPOSIT {name} 1"));
+        retry(node, &format!("TRANSFER {name} 1 sink"));
+    }
+    eventually("the transfers", || {
+        (balance(node, "sink") >= before + WALLETS as i64).then_some(())
+    });
+    let pending = r#"vnode_tasks_pending{service="wallet",kind="message"}"#;
+    eventually("no messages", || {
+        (node.metric(pending) == Some(0.0)).then_some(())
+    });
+    let dead = node.json("/v1/services/wallet/dead-letters");
+    assert_eq!(dead["dead_letters"], serde_json::json!([]));
+    names.iter().map(|name| balance(node, name)).sum()
+}
+
+#[test]
+fn a_backup_with_a_node_down_restores_every_acknowledged_write_into_another_cluster() {
+    let (mut old, folder) = (seated(3, SMALL), tempfile::tempdir().unwrap());
+    let at = folder.path().to_str().unwrap().to_owned();
+    deploy(old.node(1), "courier", &["--set", "motto=onward"]);
+    await_in_sync(&old);
+    fill(old.node(1), "kv", ("filler", 2_000, 100));
+    for command in [
+        "KV.SET gone 1",
+        "KV.SET mortal 1 EX 9000",
+        "TIMER k t 9000000 0 NOTE k late",
+    ] {
+        assert_eq!(retry(old.node(1), command), Reply::ok(), "{command}");
+    }
+    old.kill(3);
+    old.agree();
+    retry(old.node(1), "KV.DEL gone");
+
+    let node = old.node(1);
+    let write = |nth| assert_eq!(retry(node, &format!("KV.SET live{nth} {nth}")), Reply::ok());
+    let acknowledged = under_load(write, |done| {
+        let acknowledged = done();
+        old.node(2)
+            .must(&["backup", "create", &at, "--rate", "512KiB"]);
+        acknowledged
+    });
+    old.kill(2);
+    eventually("a refusal", || {
+        let is_alone = tests::up(&old.node(1).json("/v1/cluster")).len() == 1;
+        is_alone.then_some(())
+    });
+    old.node(1).refuses(
+        &["backup", "create", &at],
+        &["may lack", "--allow-incomplete"],
+    );
+    drop(old);
+
+    let new = seated(2, &["--ring-size", "8"]);
+    new.node(1).refuses(
+        &["backup", "restore", &at],
+        &["deletes these services", "--yes"],
+    );
+    new.node(1).must(&["backup", "restore", &at, "--yes"]);
+    let node = new.node(2);
+    let keys = Vec::from_iter(
+        rows(node, "kv")
+            .into_iter()
+            .map(|row| row["key"].to_string()),
+    );
+    assert_eq!(keys.len(), BTreeSet::from_iter(&keys).len());
+    assert_eq!(
+        keys.iter().filter(|key| key.contains("filler")).count(),
+        2_000
+    );
+    for nth in 0..acknowledged {
+        assert_eq!(
+            retry(node, &format!("GET live{nth}")).text(),
+            nth.to_string()
+        );
+    }
+    assert_eq!(retry(node, "GET gone"), Reply::Nil);
+    assert!((1..=9000).contains(&retry(node, "KV.TTL mortal").int()));
+    assert!(
+        node.json("/v1/services/courier")
+            .to_string()
+            .contains("motto")
+    );
+    let timers = r#"vnode_tasks_pending{service="courier",kind="timer"}"#;
+    eventually("the timer", || {
+        (new.nodes()
+            .filter_map(|node| node.metric(timers))
+            .sum::<f64>()
+            == 1.0)
+            .then_some(())
+    });
+}
+
+#[test]
+fn the_total_of_all_wallets_is_exact_in_a_backup_with_messages_in_flight() {
+    let (old, folder) = (seated(3, &in_memory()), tempfile::tempdir().unwrap());
+    let (node, at) = (old.node(1), folder.path().to_str().unwrap());
+    // Messages name their sender's generation, which will differ in the new cluster.
+    deploy(node, "wallet", &[]);
+    node.must(&["service", "remove", "wallet", "--purge", "--yes"]);
+    deploy(node, "wallet", &[]);
+    await_in_sync(&old);
+    // Reading these takes time between any sender and receiver.
+    fill(node, "wallet", ("filler", 500, 400));
+    for nth in 0..WALLETS {
+        retry(node, &format!("DEPOSIT w{nth} {EACH}"));
+    }
+    let (mut dice, mut client) = (Dice::new(1), node.client());
+    let transfer = |_| {
+        let [from, to] = [(); 2].map(|()| dice.index(WALLETS));
+        client.run(&format!("TRANSFER w{from} {} w{to}", 1 + dice.index(50)));
+    };
+    let ids = under_load(transfer, |_| {
+        [2, 3].map(|nth| json(old.node(nth), &["backup", "create", at, "--rate", "512KiB"]))
+    });
+    drop(old);
+
+    let node = kv_node();
+    for backup in ids {
+        let id = backup["id"].as_str().unwrap();
+        node.must(&["backup", "restore", at, "--id", id, "--yes"]);
+        assert_eq!(settled_total(&node), WALLETS as i64 * EACH);
+    }
+}
+
+#[test]
+fn held_messages_wait_through_a_failover_and_fail_no_command() {
+    let mut cluster = seated(3, &in_memory());
+    deploy(cluster.node(1), "wallet", &[]);
+    await_in_sync(&cluster);
+    let hold = |node: &Node, id: u64, action: &str| {
+        let body = format!(r#"{{"id": {id}, "action": "{action}", "services": ["wallet"]}}"#);
+        eventually("an answer", || {
+            Some(node.post("/v1/backups/holds", &body).0).filter(|status| *status != 503)
+        })
+    };
+    retry(cluster.node(1), "DEPOSIT ann 5000");
+    assert_eq!(hold(cluster.node(1), 7, "begin"), 200);
+    // More than a queue takes at other times.
+    let mut client = cluster.node(1).client();
+    for _ in 0..11 {
+        let replies = client.pipeline(&vec![line("TRANSFER ann 1 bob"); 100]);
+        assert!(
+            replies.iter().all(|reply| matches!(reply, Reply::Int(_))),
+            "{replies:?}"
+        );
+        assert_eq!(hold(cluster.node(1), 7, "renew"), 200);
+    }
+    let replicas = cluster
+        .node(1)
+        .json("/v1/ring/preflist?service=wallet&key=ann");
+    let primary = replicas["replicas"][0]["node"].as_str().unwrap();
+    let primary = (1..=3)
+        .find(|nth| primary.starts_with(&format!("node{nth}")))
+        .unwrap();
+    cluster.kill(primary);
+
+    let node = cluster.node(primary % 3 + 1);
+    assert_eq!(hold(node, 7, "renew"), 200);
+    assert_eq!(hold(node, 8, "renew"), 409);
+    assert_eq!(balance(node, "bob"), 0);
+    assert_eq!(hold(node, 7, "end"), 200);
+    eventually("the messages", || (balance(node, "bob") > 10).then_some(()));
+    assert_eq!(hold(node, 7, "renew"), 409);
+}
+
+#[test]
+fn a_tag_of_many_pages_is_atomic_while_it_is_written() {
+    let (old, folder) = (seated(2, &in_memory()), tempfile::tempdir().unwrap());
+    let (node, at) = (old.node(1), folder.path().to_str().unwrap());
+    let services = [
+        ("strong", ["--consistency", "strong"]),
+        ("causal", ["--consistency", "causal"]),
+        ("single", ["--placement", "single"]),
+    ];
+    for (name, flags) in services {
+        deploy(node, "wallet", &[&["--as", name], &flags[..]].concat());
+        // They sort between a wallet's statement and the number of its entries.
+        fill(node, name, ("{big}a", 300, 1000));
+    }
+    let deposit = |_| {
+        for (name, _) in services {
+            retry(node, &format!("{name}.DEPOSIT big 1"));
+        }
+    };
+    under_load(deposit, |_| {
+        eventually("writes behind the cursor", || {
+            let backup = json(node, &["backup", "create", at, "--rate", "1MiB"]);
+            let manifest = manifest(folder.path(), &backup["id"]);
+            let all = manifest["services"].as_array().unwrap().iter();
+            let corrected = all.filter(|one| one["corrections"][0].is_object());
+            (corrected.count() == services.len()).then_some(())
+        });
+    });
+    drop(old);
+
+    let node = kv_node();
+    node.must(&["backup", "restore", at, "--yes"]);
+    for (name, _) in services {
+        let rows = rows(&node, name);
+        let is_entry = |row: &&serde_json::Value| row["value"].to_string().contains("DEPOSIT");
+        let entries = rows.iter().filter(is_entry).count();
+        assert_eq!(rows.len(), 300 + entries + 2, "{name}");
+        let balance = retry(&node, &format!("{name}.BALANCE big")).items()[0].int();
+        assert_eq!(balance, entries as i64, "{name}");
+    }
+}

@@ -1,0 +1,136 @@
+//! Backups in S3, against SeaweedFS on loopback.
+
+use std::io::Write;
+use std::net::TcpListener;
+use std::process::{Child, Command, Output, Stdio};
+
+use tests::{Node, eventually, text};
+
+use super::{export, fill, kv_node};
+
+const KEY: &str = "backup-test";
+const SECRET: &str = "a-secret-of-this-test";
+const AT: &str = "s3://backups/some/prefix";
+
+/// Runs `host backup` with only these settings for S3, and without a proxy.
+fn backup(node: &Node, settings: &[(&str, &str)], args: &[&str]) -> Output {
+    let mut command = tests::command();
+    command.env_clear().envs(settings.iter().copied());
+    command
+        .args(["--endpoint", &node.http.to_string(), "backup"])
+        .args(args);
+    tests::finish(&mut command)
+}
+
+struct Seaweed {
+    server: Child,
+    endpoint: String,
+    _folder: tempfile::TempDir,
+}
+
+impl Seaweed {
+    fn start() -> Option<Seaweed> {
+        tests::tool("micromamba")?;
+        let installed = Command::new(tests::root().join("tests/install-seaweedfs.sh")).status();
+        assert!(installed.unwrap().success());
+        let folder = tempfile::tempdir().unwrap();
+        let weed = || {
+            let mut weed = Command::new(tests::root().join("target/seaweedfs/bin/weed"));
+            weed.env_clear()
+                .env("HOME", folder.path())
+                .current_dir(&folder);
+            weed.stdout(Stdio::null()).stderr(Stdio::null());
+            weed
+        };
+        let identities = serde_json::json!({"identities": [{
+            "name": KEY,
+            "credentials": [{"accessKey": KEY, "secretKey": SECRET}],
+            "actions": ["Admin", "Read", "Write", "List"],
+        }]});
+        std::fs::write(folder.path().join("s3.json"), identities.to_string()).unwrap();
+        let listeners = [(); 8].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let ports = listeners.map(|listener| listener.local_addr().unwrap().port());
+        let mut server = weed();
+        server.args(["server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]);
+        server.args([
+            "-master.telemetry=false",
+            "-master.volumeSizeLimitMB=16",
+            "-volume.max=32",
+        ]);
+        server.args(["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0"]);
+        server.args(["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"]);
+        for (part, ports) in ["master", "volume", "filer", "s3"]
+            .iter()
+            .zip(ports.chunks(2))
+        {
+            server.arg(format!("-{part}.port={}", ports[0]));
+            server.arg(format!("-{part}.port.grpc={}", ports[1]));
+        }
+        let mut shell = weed();
+        shell.arg("shell").stdin(Stdio::piped());
+        shell.arg(format!("-master=127.0.0.1:{}.{}", ports[0], ports[1]));
+        shell.arg(format!("-filer=127.0.0.1:{}.{}", ports[4], ports[5]));
+        let seaweed = Seaweed {
+            server: server.spawn().unwrap(),
+            endpoint: format!("http://127.0.0.1:{}", ports[6]),
+            _folder: folder,
+        };
+        eventually("S3", || {
+            std::net::TcpStream::connect(("127.0.0.1", ports[6])).ok()
+        });
+        let mut shell = shell.spawn().unwrap();
+        writeln!(
+            shell.stdin.take().unwrap(),
+            "s3.bucket.create -name backups"
+        )
+        .unwrap();
+        assert!(shell.wait().unwrap().success());
+        Some(seaweed)
+    }
+}
+
+impl Drop for Seaweed {
+    fn drop(&mut self) {
+        drop(self.server.kill());
+        drop(self.server.wait());
+    }
+}
+
+#[test]
+#[ignore = "soak"]
+fn a_backup_in_s3_is_incremental_and_restores() {
+    let Some(seaweed) = Seaweed::start() else {
+        return;
+    };
+    let settings = |secret| {
+        [
+            ("AWS_ENDPOINT_URL", seaweed.endpoint.as_str()),
+            ("AWS_ACCESS_KEY_ID", KEY),
+            ("AWS_SECRET_ACCESS_KEY", secret),
+        ]
+    };
+    let must = |node: &Node, args: &[&str]| {
+        let output = backup(node, &settings(SECRET), args);
+        assert!(output.status.success(), "{args:?}: {}", text(&output));
+        text(&output)
+    };
+    let old = kv_node();
+    fill(&old, "kv", ("k", 3_000, 1_000));
+    must(&old, &["create", AT]);
+    assert!(must(&old, &["create", AT]).contains("(0 B new)"));
+    fill(&old, "kv", ("k", 30, 1_000));
+    must(&old, &["create", AT]);
+    assert_eq!(must(&old, &["list", AT]).matches(" finished ").count(), 3);
+    assert_eq!(must(&old, &["list", "s3://backups/other"]), "no backups\n");
+    must(&old, &["verify", AT]);
+
+    let new = kv_node();
+    must(&new, &["restore", AT, "--yes"]);
+    assert!(export(&new, "kv") == export(&old, "kv"));
+    let refused = backup(&new, &settings("a-wrong-secret"), &["list", AT]);
+    let said = text(&refused);
+    assert!(
+        said.contains("403") && !said.contains("a-wrong-secret"),
+        "{said}"
+    );
+}

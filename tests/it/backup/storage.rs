@@ -1,0 +1,162 @@
+//! Backups as files: increments, damage, and commands that are interrupted.
+
+use std::path::Path;
+use std::process::{Child, Stdio};
+
+use tests::resp::Reply;
+use tests::{Node, eventually};
+
+use super::{export, fill, json, kv_node, manifest};
+
+/// A command that is killed when this is dropped.
+struct Running(Child);
+
+impl Running {
+    fn start(node: &Node, args: &[&str]) -> Running {
+        let mut command = tests::command();
+        command
+            .args(["--endpoint", &node.http.to_string()])
+            .args(args);
+        Running(command.stdout(Stdio::null()).spawn().unwrap())
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+fn size_of(folder: &Path) -> u64 {
+    let files = tests::tree(folder)
+        .into_iter()
+        .filter_map(|(_, bytes)| bytes);
+    files.map(|bytes| bytes.len() as u64).sum()
+}
+
+#[test]
+fn a_later_backup_stores_only_the_changes_and_each_restores_its_own_state() {
+    let (node, folder) = (kv_node(), tempfile::tempdir().unwrap());
+    let at = folder.path().to_str().unwrap();
+    fill(&node, "kv", ("k", 3_000, 1_000));
+    let (first, before) = (json(&node, &["backup", "create", at]), export(&node, "kv"));
+    assert_eq!(first["services"][0]["rows"], 3_000);
+    let full = size_of(folder.path());
+    assert!(full < 2_400_000, "one compressed copy of 3 MB: {full}");
+    assert_eq!(json(&node, &["backup", "create", at])["written_bytes"], 0);
+
+    fill(&node, "kv", ("k", 30, 1_000));
+    assert_eq!(node.client().run("DEL k100 k200"), Reply::Int(2));
+    node.must(&["backup", "create", at]);
+    let (added, after) = (size_of(folder.path()) - full, export(&node, "kv"));
+    assert!(added < full / 30, "{added} of {full}");
+    assert_eq!(
+        node.must(&["backup", "list", at])
+            .matches(" finished ")
+            .count(),
+        3
+    );
+
+    node.must(&[
+        "backup",
+        "restore",
+        at,
+        "--yes",
+        "--id",
+        first["id"].as_str().unwrap(),
+    ]);
+    assert!(export(&node, "kv") == before);
+    node.must(&["backup", "restore", at, "--yes"]);
+    assert!(export(&node, "kv") == after && after != before);
+    assert_eq!(json(&node, &["backup", "create", at])["written_bytes"], 0);
+}
+
+#[test]
+fn a_damaged_backup_is_refused_before_anything_changes() {
+    let (node, folder) = (kv_node(), tempfile::tempdir().unwrap());
+    let at = folder.path().to_str().unwrap();
+    node.refuses(&["backup", "restore", at, "--yes"], &["there is no backup"]);
+    fill(&node, "kv", ("k", 100, 100));
+    let backup = json(&node, &["backup", "create", at]);
+    node.client().run("SET later 1");
+    let files = tests::tree(folder.path()).into_iter();
+    let files = Vec::from_iter(files.filter_map(|(path, bytes)| Some((path, bytes?))));
+    assert_eq!(files.len(), 3, "a manifest, a component and rows");
+    for (path, bytes) in &files {
+        let (mut flipped, middle) = (bytes.clone(), bytes.len() / 2);
+        flipped[middle] ^= 0x55;
+        let name = path.file_name().unwrap().to_str().unwrap();
+        for damaged in [&flipped, &bytes[..middle]] {
+            std::fs::write(path, damaged).unwrap();
+            node.refuses(&["backup", "verify", at], &["damaged", name]);
+            node.refuses(&["backup", "restore", at, "--yes"], &["damaged", name]);
+        }
+        std::fs::write(path, bytes).unwrap();
+    }
+    node.must(&["backup", "verify", at]);
+
+    let manifest = manifest(folder.path(), &backup["id"]);
+    let digest = manifest["services"][0]["segments"][0][0]["digest"]
+        .as_str()
+        .unwrap();
+    std::fs::remove_file(folder.path().join(format!("chunks/{digest:.2}/{digest}"))).unwrap();
+    node.refuses(&["backup", "restore", at, "--yes"], &["missing", digest]);
+    assert_eq!(node.client().run("GET later").text(), "1");
+    // The next backup does not build on what is damaged.
+    node.must(&["backup", "create", at]);
+    node.must(&["backup", "verify", at]);
+}
+
+#[test]
+fn an_interrupted_backup_is_refused_and_an_interrupted_restore_can_be_run_again() {
+    let (node, folder) = (kv_node(), tempfile::tempdir().unwrap());
+    let at = folder.path().to_str().unwrap();
+    fill(&node, "kv", ("k", 1_500, 1_000));
+    let wanted = export(&node, "kv");
+    let crawling = Running::start(&node, &["backup", "create", at, "--rate", "1KiB"]);
+    let listed = eventually("its start", || {
+        json(&node, &["backup", "list", at])["backups"]
+            .get(0)
+            .cloned()
+    });
+    drop(crawling);
+    assert_eq!(listed["state"], "unfinished");
+    node.refuses(&["backup", "restore", at, "--yes"], &["only unfinished"]);
+    node.must(&["backup", "create", at]);
+    let id = listed["id"].as_str().unwrap();
+    node.refuses(
+        &["backup", "restore", at, "--yes", "--id", id],
+        &["is unfinished"],
+    );
+
+    let crawling = Running::start(&node, &["backup", "restore", at, "--yes", "--rate", "1KiB"]);
+    eventually("its start", || {
+        (node.json("/v1/backups/catalog")["services"][0]["is_restoring"] == true).then_some(())
+    });
+    drop(crawling);
+    assert!(node.client().run("GET k1").is_error("ERR"));
+    node.refuses(
+        &["service", "deploy", "kv"],
+        &["restore of kv has not finished"],
+    );
+    node.refuses(&["backup", "create", at], &["restore has not finished"]);
+    node.must(&["backup", "restore", at]);
+    assert!(export(&node, "kv") == wanted);
+    assert_eq!(node.client().run("DBSIZE"), Reply::Int(1_500));
+}
+
+#[test]
+fn a_ring_with_another_hash_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = folder.path().to_str().unwrap();
+    kv_node().must(&["backup", "create", at]);
+    let flags = ["--vnode", "kv", "--storage", "memory", "--hash", "etf-sha1"];
+    let node = tests::Starter::new(&flags).start();
+    node.client().run("SET kept 1");
+    node.refuses(
+        &["backup", "restore", at, "--yes"],
+        &["hashes keys differently"],
+    );
+    assert_eq!(node.client().run("GET kept").text(), "1");
+}
