@@ -58,7 +58,7 @@ fn a_backup_with_a_node_down_restores_every_acknowledged_write_into_another_clus
         assert_eq!(retry(old.node(1), command), Reply::ok(), "{command}");
     }
     old.kill(3);
-    old.agree();
+    tests::agree(&[old.node(1), old.node(2)]);
     retry(old.node(1), "KV.DEL gone");
 
     let node = old.node(1);

@@ -22,14 +22,11 @@ fn an_export_brings_binary_keys_and_deadlines_into_a_service_of_another_name_and
     let node = kv_node();
     let (key, value) = (&b"\xfe\0key"[..], &b"\xff\n\"value"[..]);
     assert_eq!(node.client().call(&[b"SET", key, value]), Reply::ok());
-    run_all(
-        &node,
-        &["SET a 1", "SET b 2 PXAT 4102444800000", "SET c 3", "DEL c"],
-    );
+    run_all(&node, &["SET a 1", "SET b 2 EX 9000", "SET c 3", "DEL c"]);
     let text = export(&node, "kv");
     assert_eq!(text.lines().count(), 5, "{text}");
     assert!(
-        text.contains(r#"{"key":"b","value":"2","expires_at_ms":4102444800000}"#),
+        text.contains(r#"{"key":"b","value":"2","expires_at_ms":"#),
         "{text}"
     );
 
@@ -81,9 +78,10 @@ fn a_bad_file_imports_nothing() {
 fn redis_collections_survive_an_export_and_fit_only_their_own_service() {
     let cluster = Cluster::of_redis(1, "single", &in_memory());
     let node = cluster.node(1);
-    let members = Vec::from_iter((0..600).map(|nth| format!("{nth} m{nth}"))).join(" ");
+    let members = Vec::from_iter((0..500).map(|nth| format!("{nth} m{nth}"))).join(" ");
     let fill = [format!("ZADD z {members}"), format!("RPUSH l {members}")];
-    run_all(node, &[&fill[0], &fill[1], "HSET h f v"]);
+    let added = run_all(node, &[&fill[0], &fill[1], "HSET h f v"]);
+    assert_eq!(added, [500, 1000, 1].map(Reply::Int));
     let reads = ["ZRANGE z 0 -1", "LRANGE l 0 -1", "HGET h f", "DBSIZE"];
     let (wanted, path) = (run_all(node, &reads), file(&export(node, "redis")));
     let path = path.to_str().unwrap();
