@@ -13,6 +13,8 @@ mod cluster;
 mod create;
 mod error;
 pub mod format;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod fuzz;
 mod hold;
 pub mod lines;
 mod pace;
