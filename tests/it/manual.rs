@@ -1,7 +1,7 @@
 //! The manual is correct: its commands work when pasted, and its links resolve.
 //!
-//! Every `console` block of the README and the tutorial runs in one shell, in order. Each command
-//! must succeed and print the lines shown below it; see [`transcript`] for the notation.
+//! The `console` blocks of a page run in one shell, in order. Each command must succeed and print
+//! the lines shown below it; see [`transcript`] for the notation.
 
 mod links;
 mod shell;
@@ -62,14 +62,37 @@ fn the_readme_works_when_pasted() {
     }
 }
 
-#[test]
-fn the_tutorial_works_when_pasted() {
+/// Runs `setup` and then the page's commands, which need only the binary and redis-cli.
+fn paste(setup: &[&str], page: &str) {
     if tool("redis-cli").is_none() {
         return;
     }
     let folder = tempfile::tempdir().expect("a folder");
     let mut shell = shell_in(folder.path());
-    for step in steps_of("host/docs/tutorial.md") {
+    for command in setup {
+        shell.run(command);
+    }
+    for step in steps_of(page) {
         shell.check(&step);
     }
+}
+
+#[test]
+fn the_tutorial_works_when_pasted() {
+    paste(&[], "host/docs/tutorial.md");
+}
+
+#[test]
+fn the_page_on_access_control_works_when_pasted() {
+    let setup = [
+        "export PATH=$PWD/target/release:$PATH",
+        "host --vnode kv --ring-size 8 > node.log 2>&1 &",
+        "host cluster wait --for ready --timeout 3m",
+    ];
+    paste(&setup, "host/docs/access.md");
+}
+
+#[test]
+fn a_secured_cluster_is_restored_from_a_backup_as_the_manual_says() {
+    paste(&[], "host/docs/production.md");
 }
