@@ -159,7 +159,7 @@ def test_the_store_is_closed_outside_a_command() -> None:
         store.get("k")
 
 
-def test_the_caller_is_the_user_who_sent_the_command(node):
+def test_the_caller_is_the_user_who_sent_the_command(node: TestNode) -> None:
     assert node.call("WHO k") is None
     node.caller = "ada"
     assert node.call("WHO k") == b"ada"

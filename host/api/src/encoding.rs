@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn the_services_of_a_sample_keep_their_order() {
-        let idle = r#"{"commands":0,"failed":0,"latency_p50_us":null,"latency_p99_us":null}"#;
+        let idle = r#"{"commands":0,"failed":0,"latency_p50_us":null,"latency_p99_us":null,"latency_counts":[]}"#;
         let json = format!(r#"{{"time":"","clients":1,"services":{{"z":{idle},"a":{idle}}}}}"#);
         assert_eq!(round_trip::<Sample>(&json).services[0].0, "z");
     }
