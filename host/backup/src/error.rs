@@ -52,6 +52,9 @@ pub enum Error {
     /// A node has sent something that does not decode.
     #[error("the node's answer is invalid: {0}\n  next: use a CLI of the nodes' version")]
     Answer(#[from] FormatError),
+    /// A restore has failed after it deleted the old services.
+    #[error(transparent)]
+    HalfRestored(Box<Error>),
     /// The operator has stopped it.
     #[error("interrupted\n  next: run the command again")]
     Interrupted,

@@ -57,11 +57,19 @@ pub fn restore(
         replace: options.replace,
     };
     cluster.begin_restore(&request)?;
+    let pacer = Pacer::new(options.bytes_per_second, loading);
+    let loaded = load(cluster, (repository, manifest), request.id, pacer);
+    loaded.map_err(|error| Error::HalfRestored(Box::new(error)))?;
+    Ok(cluster.finish_restore(&request)?)
+}
 
-    let query = LoadQuery {
-        restore: request.id,
-    };
-    let mut pacer = Pacer::new(options.bytes_per_second, loading);
+fn load(
+    cluster: &dyn Cluster,
+    (repository, manifest): (&Repository, &Manifest),
+    restore: u64,
+    mut pacer: Pacer<'_, '_>,
+) -> Result<(), Error> {
+    let query = LoadQuery { restore };
     for service in &manifest.services {
         let name = &service.definition.name;
         let mut load = |rows: &[u8]| {
@@ -76,7 +84,7 @@ pub fn restore(
             load(&repository.rows(chunk)?)?;
         }
     }
-    Ok(cluster.finish_restore(&request)?)
+    Ok(())
 }
 
 /// Refuses to delete a service, unless it is left from an interrupted restore.

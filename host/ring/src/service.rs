@@ -54,8 +54,7 @@ pub struct Entry {
     upgrade: Option<Upgrade>,
     /// The numbers of the members that were told to delete earlier generations.
     purged_on: BTreeSet<u64>,
-    /// See [`Entry::sender_generation`].
-    restored_generation: Option<u32>,
+    restored: Option<restore::Restored>,
     /// The id of the restore that is loading its rows, or was interrupted doing so.
     pub restore: Option<u64>,
 }
@@ -299,7 +298,7 @@ impl Services {
         if let Some(kept) = known.filter(|known| known.is_hosted()) {
             entry.id = kept.id;
             entry.has_tasks = kept.has_tasks;
-            entry.restored_generation = kept.restored_generation;
+            entry.restored = kept.restored;
             entry.settings = entry
                 .settings
                 .succeeding(&kept.settings)
@@ -353,7 +352,7 @@ impl Services {
             short_names: self.unclaimed(name, &deployment.commands),
             upgrade: None,
             purged_on: BTreeSet::new(),
-            restored_generation: None,
+            restored: None,
             restore: None,
         })
     }
@@ -388,7 +387,7 @@ impl Services {
         entry.generation += 1;
         entry.settings = Settings::default();
         entry.purged_on = members;
-        (entry.restored_generation, entry.restore) = (None, None);
+        (entry.restored, entry.restore) = (None, None);
         Ok(())
     }
 

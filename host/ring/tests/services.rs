@@ -8,7 +8,8 @@ use bincode::serde::{decode_from_slice, encode_to_vec};
 use proptest::prelude::*;
 use vnode_ring::rollout::guard::{Cause, Distance, Probe, diagnose};
 use vnode_ring::service::{
-    Adoption, Change, Deployment, ServiceError, ServiceEvent, Settings, State, storage_name,
+    Adoption, Change, Deployment, Restoration, ServiceError, ServiceEvent, Settings, State,
+    storage_name,
 };
 use vnode_ring::{
     Addresses, Card, ClusterId, ClusterMap, HashId, MapError, MapEvent, NodeName, Release, RingSize,
@@ -180,4 +181,24 @@ fn only_what_the_old_version_does_itself_excuses_a_difference() {
     );
     assert_eq!(cause("ba", false), Some(Cause::Versions));
     assert_eq!(cause("ax", true), Some(Cause::Versions));
+}
+
+#[test]
+fn finishing_a_restore_again_changes_nothing() {
+    let mut map = empty();
+    let begun = ServiceEvent::RestoreBegun(Restoration {
+        id: 1,
+        deployment: deployment("a", &[], 1),
+        sender_generation: 5,
+        has_tasks: false,
+    });
+    let finished = |id| ServiceEvent::RestoreFinished(id, [("a".into(), Some([].into()))].into());
+    let state = |map: &ClusterMap| map.services().get("a").unwrap().state;
+    apply(&mut map, begun).unwrap();
+    assert!(apply(&mut map, finished(2)).is_err());
+    apply(&mut map, finished(1)).unwrap();
+    assert_eq!(state(&map), State::Serving);
+    apply(&mut map, ServiceEvent::Removed("a".into())).unwrap();
+    apply(&mut map, finished(1)).unwrap();
+    assert_eq!(state(&map), State::Removed);
 }

@@ -99,8 +99,11 @@ impl RolloutManager {
             .commit(ServiceEvent::RestoreFinished(id, services))
             .await?;
         for name in &names {
-            self.await_applied(name, epoch).await?;
-            self.await_strong(name).await?;
+            // The restore has finished, and must not be repeated because a node is slow or down.
+            let applied = self.await_applied(name, epoch).await;
+            if let Err(error) = applied.and(self.await_strong(name).await) {
+                tracing::warn!(service = name, %error, "a restored service does not serve everywhere yet");
+            }
         }
         Ok(())
     }

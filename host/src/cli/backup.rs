@@ -194,6 +194,16 @@ fn restore(
     options: RestoreOptions,
 ) -> Result<Manifest, Error> {
     let (remote, (repository, manifest)) = (Remote::new(session).map_err(boxed)?, chosen.open()?);
+    if let (None, Some(shortfall)) = (&chosen.id, manifest.shortfalls.first()) {
+        return Err(Error::Refused {
+            why: format!(
+                "the last backup, {}, is incomplete: {}",
+                manifest.id,
+                shortfall.escape_debug()
+            ),
+            next: "nothing was changed; name it or an earlier one with --id",
+        });
+    }
     let bar = Bar::new(session, "verifying");
     let [mut verifying, mut loading] = ["verifying", "restoring"].map(|verb| shown(&bar, verb));
     let backup = (&repository, &manifest);
@@ -284,6 +294,12 @@ fn explained(error: Error) -> anyhow::Error {
         },
         Error::Destination { why, next } => Failure::usage(why).next(next).into(),
         Error::Refused { why, next } => Failure::refused(why).next(next).into(),
+        Error::HalfRestored(error) => {
+            warn(
+                "the backup's services do not serve, and their earlier rows are deleted; run the restore again",
+            );
+            explained(*error)
+        }
         other => other.into(),
     }
 }

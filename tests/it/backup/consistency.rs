@@ -18,6 +18,12 @@ fn seated(nodes: usize, flags: &[&str]) -> Cluster {
     cluster
 }
 
+fn await_alone(node: &Node) {
+    eventually("the others to be down", || {
+        (tests::up(&node.json("/v1/cluster")).len() == 1).then_some(())
+    });
+}
+
 fn balance(node: &Node, wallet: &str) -> i64 {
     retry(node, &format!("BALANCE {wallet}")).items()[0].int()
 }
@@ -70,10 +76,7 @@ fn a_backup_with_a_node_down_restores_every_acknowledged_write_into_another_clus
         acknowledged
     });
     old.kill(2);
-    eventually("a refusal", || {
-        let is_alone = tests::up(&old.node(1).json("/v1/cluster")).len() == 1;
-        is_alone.then_some(())
-    });
+    await_alone(old.node(1));
     old.node(1).refuses(
         &["backup", "create", &at],
         &["may lack", "--allow-incomplete"],
@@ -233,4 +236,68 @@ fn a_tag_of_many_pages_is_atomic_while_it_is_written() {
         let balance = retry(&node, &format!("{name}.BALANCE big")).items()[0].int();
         assert_eq!(balance, entries as i64, "{name}");
     }
+}
+
+#[test]
+fn writes_that_only_a_node_which_is_down_has_accepted_make_a_backup_incomplete() {
+    let (mut cluster, folder) = (seated(3, SMALL), tempfile::tempdir().unwrap());
+    let at = folder.path().to_str().unwrap();
+    cluster.kill(2);
+    cluster.kill(3);
+    await_alone(cluster.node(1));
+    assert_eq!(retry(cluster.node(1), "KV.SET alone 1"), Reply::ok());
+    cluster.kill(1);
+    cluster.restart(2);
+    cluster.restart(3);
+    tests::agree(&[cluster.node(2), cluster.node(3)]);
+    let node = cluster.node(2);
+    node.refuses(
+        &["backup", "create", at],
+        &["may lack", "node1@test is down"],
+    );
+    node.must(&["backup", "create", at, "--allow-incomplete"]);
+    kv_node().refuses(
+        &["backup", "restore", at, "--yes"],
+        &["is incomplete", "--id"],
+    );
+}
+
+#[test]
+fn a_restore_of_a_strong_service_deletes_nothing_while_a_member_is_down() {
+    let (mut cluster, folder) = (seated(3, &in_memory()), tempfile::tempdir().unwrap());
+    let at = folder.path().to_str().unwrap();
+    deploy(cluster.node(1), "wallet", &[]);
+    await_in_sync(&cluster);
+    cluster.node(1).must(&["backup", "create", at]);
+    retry(cluster.node(1), "DEPOSIT later 5");
+    cluster.kill(3);
+    tests::agree(&[cluster.node(1), cluster.node(2)]);
+    let node = cluster.node(1);
+    node.refuses(
+        &["backup", "restore", at, "--yes"],
+        &["node3@test is down", "nothing was changed"],
+    );
+    assert_eq!(balance(node, "later"), 5);
+}
+
+#[test]
+fn a_sender_that_is_deployed_after_a_restore_does_not_meet_the_receipts_of_a_purged_one() {
+    let (old, folder) = (kv_node(), tempfile::tempdir().unwrap());
+    let at = folder.path().to_str().unwrap();
+    let send_three = |node: &Node, total: i64| {
+        deploy(node, "courier", &[]);
+        for _ in 0..3 {
+            assert_eq!(retry(node, "TELL k wallet DEPOSIT w 1"), Reply::ok());
+        }
+        eventually("the messages", || {
+            (balance(node, "w") == total).then_some(())
+        });
+    };
+    deploy(&old, "wallet", &[]);
+    send_three(&old, 3);
+    old.must(&["service", "remove", "courier", "--purge", "--yes"]);
+    old.must(&["backup", "create", at]);
+    let new = kv_node();
+    new.must(&["backup", "restore", at, "--yes"]);
+    send_three(&new, 6);
 }

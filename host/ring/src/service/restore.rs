@@ -6,10 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{Deployment, Entry, ServiceError, Services, State};
+use crate::ClusterId;
 use crate::rollout::Versions;
-
-/// Leaves room for the purges that follow.
-const GENERATION_MAX: u32 = u32::MAX / 2;
 
 /// A service of a backup, before its rows are loaded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,12 +22,31 @@ pub struct Restoration {
     pub has_tasks: bool,
 }
 
+/// What a service keeps of the restore that added it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Restored {
+    id: u64,
+    sender_generation: u32,
+}
+
 impl Entry {
-    /// The generation under which it sends messages. A restored service keeps that of its backup,
+    /// Tells its messages from those of other services that have had its name, in any cluster:
+    /// a backup brings the receipts of those along. A restored service keeps the number that it had,
     /// so that receivers recognise the messages that they have had.
     #[must_use]
-    pub fn sender_generation(&self) -> u32 {
-        self.restored_generation.unwrap_or(self.generation)
+    pub fn sender_generation(&self, cluster: ClusterId) -> u32 {
+        let own = cluster.sender_generation(self.generation);
+        self.restored
+            .map_or(own, |restored| restored.sender_generation)
+    }
+}
+
+impl ClusterId {
+    /// See [`Entry::sender_generation`]. Each cluster counts from a random number.
+    #[must_use]
+    pub fn sender_generation(self, generation: u32) -> u32 {
+        let [a, b, c, d, ..] = self.0;
+        u32::from_le_bytes([a, b, c, d]).wrapping_add(generation)
     }
 }
 
@@ -40,25 +57,23 @@ impl Services {
         restoration: &Restoration,
         versions: &mut BTreeMap<String, Versions>,
     ) -> Result<(), ServiceError> {
-        let (name, generation) = (&restoration.deployment.name, restoration.sender_generation);
+        let name = &restoration.deployment.name;
         if self.get(name).is_some_and(Entry::is_hosted) {
             return Err(ServiceError::Exists(name.clone()));
         }
-        if generation > GENERATION_MAX {
-            let why = format!("{name} has the impossible generation {generation}");
-            return Err(ServiceError::Setting(why));
-        }
         self.deploy(&restoration.deployment, versions)?;
         let entry = self.remove(name)?;
-        // No later generation may send under the name of this one.
-        entry.generation = entry.generation.max(generation);
-        entry.restored_generation = Some(generation);
+        entry.restored = Some(Restored {
+            id: restoration.id,
+            sender_generation: restoration.sender_generation,
+        });
         entry.has_tasks = restoration.has_tasks;
         entry.restore = Some(restoration.id);
         Ok(())
     }
 
     /// Ends a restore. Each service gets its short names, or stays removed if it has `None`.
+    /// Ending it again changes nothing.
     pub(crate) fn finish_restore(
         &mut self,
         id: u64,
@@ -67,10 +82,10 @@ impl Services {
         for (name, short_names) in services {
             let short_names = short_names.as_ref().map(|all| self.unclaimed(name, all));
             let entry = self.hosted_mut(name)?;
-            if entry.restore.take() != Some(id) {
+            if entry.restored.is_none_or(|restored| restored.id != id) {
                 return Err(ServiceError::OtherRestore(name.clone()));
             }
-            if let Some(short_names) = short_names {
+            if let (Some(_), Some(short_names)) = (entry.restore.take(), short_names) {
                 (entry.state, entry.short_names) = (State::Serving, short_names);
             }
         }

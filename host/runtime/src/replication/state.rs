@@ -273,6 +273,11 @@ impl ReplicaState {
         });
     }
 
+    /// Whether a peer has passed on the writes that it accepted before this node's start.
+    pub fn has_caught_up_with(&self, peer: &NodeName) -> bool {
+        self.lock().readiness.has_caught_up_with(peer)
+    }
+
     /// The peers whose hints keep this node from being ready.
     pub fn awaited(&self) -> Vec<NodeName> {
         let state = self.lock();

@@ -8,7 +8,7 @@ use vnode::tasks::TaskRequest;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::Target;
 use vnode_replica::tasks::{Action, Invocation, Settlement, StoredTask, TaskId, Ticket, digest};
-use vnode_ring::service::{Entry, storage_name};
+use vnode_ring::service::storage_name;
 
 use super::{ask, http};
 use crate::Runtime;
@@ -116,7 +116,11 @@ fn stream_of(runtime: &Runtime, service: &Service, id: TaskId) -> u64 {
     let view = runtime.view();
     // Another generation is that of a later service with the same name.
     let entry = view.map().services().stored_as(service.storage_name());
-    let generation = entry.map_or(service.generation(), Entry::sender_generation);
+    let cluster = view.map().cluster();
+    let generation = match entry {
+        Some(entry) => entry.sender_generation(cluster),
+        None => cluster.sender_generation(service.generation()),
+    };
     let queue = [id.hash, id.queue].map(u64::to_le_bytes);
     digest(
         storage_name(service.name(), generation).as_bytes(),

@@ -19,7 +19,7 @@ use vnode_api::backup::{
 use vnode_handoff::survey::survey;
 use vnode_protocol::descriptor::MergePolicy;
 use vnode_ring::service::{Entry, Mode, Settings};
-use vnode_ring::{Versions, View};
+use vnode_ring::{MemberStatus, Versions, View};
 use vnode_rollout::deploy::DeployError;
 use vnode_runtime::backup::read::{Position, ReadError, Walk};
 use vnode_runtime::backup::{self, HoldStep};
@@ -107,13 +107,14 @@ fn describe(
             short_names: short_names.map(|(short, _)| short.to_owned()).collect(),
             is_removed: all.is_removed(name),
             has_tasks: entry.has_tasks || uses_effects,
-            sender_generation: entry.sender_generation(),
+            sender_generation: entry.sender_generation(view.map().cluster()),
         },
         generation: entry.generation,
         keeps_siblings: policy != Some(MergePolicy::LastWrite),
         is_restoring: entry.restore.is_some(),
         obstacle: obstacle.map(str::to_owned),
-        shortfall: shortfall(view, &entry.settings),
+        shortfall: shortfall(view, &entry.settings)
+            .or_else(|| unheard(node, view, &entry.settings)),
     }
 }
 
@@ -137,6 +138,22 @@ fn shortfall(view: &View, settings: &Settings) -> Option<String> {
             )
         })
     })
+}
+
+/// Says if a member that is down may have accepted causal writes while this node was down too.
+fn unheard(node: &Shared, view: &View, settings: &Settings) -> Option<String> {
+    let members = view.map().members().iter();
+    let mut members = members.filter(|_| settings.mode == Mode::Causal);
+    let (name, _) = members.find(|(name, member)| {
+        !matches!(member.status, MemberStatus::Down | MemberStatus::Joining)
+            && !view.is_up(name)
+            && !node.runtime().replica_state.has_caught_up_with(name)
+    })?;
+    Some(format!(
+        "{name} is down, and has not passed its writes on since {} started; if it has none, run \
+         `host cluster down {name}`",
+        view.me()
+    ))
 }
 
 /// Get the component of a service

@@ -25,6 +25,11 @@ impl Readiness {
         self.caught_up
     }
 
+    pub(super) fn has_caught_up_with(&self, peer: &NodeName) -> bool {
+        let has_hints = self.has_hints.get(peer);
+        has_hints.is_some_and(|has_hints| !has_hints || self.caught_up)
+    }
+
     /// Notes that the node may have lost rows.
     pub(super) fn reset(&mut self) {
         self.caught_up = false;

@@ -9,11 +9,11 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode_api::backup::{Binary, LoadQuery, RestoreRequest, StepDone};
+use vnode_api::backup::{Binary, LoadQuery, RestoreRequest, ServiceDefinition, StepDone};
 use vnode_api::rollout::Component;
 use vnode_backup::format::decode_rows;
 use vnode_protocol::descriptor::check_service_name;
-use vnode_ring::service::{Deployment, Restoration, ServiceError};
+use vnode_ring::service::{Deployment, Mode, Restoration, ServiceError};
 use vnode_ring::{ObjectRef, View, is_private};
 use vnode_runtime::backup;
 use vnode_store::Change;
@@ -65,7 +65,7 @@ pub(in crate::http) async fn offer_component(
     request_body = RestoreRequest,
     responses(
         (status = 200, description = "The rows can be loaded", body = StepDone),
-        (status = 409, description = "A service exists, or the ring has another hash"),
+        (status = 409, description = "A service exists, a member is down, or the hash differs"),
         (status = 422, description = "A definition is invalid"),
     ),
 )]
@@ -99,6 +99,14 @@ fn check_target(node: &Shared, view: &View, request: &RestoreRequest) -> Result<
         let detail = "the backup is of a ring that hashes keys differently";
         return Err(Problem::new(StatusCode::CONFLICT, detail)
             .hint("nothing was changed; start the new cluster with the --hash of the old one"));
+    }
+    let is_strong = |service: &ServiceDefinition| service.settings.mode == Mode::Strong;
+    if request.services.iter().any(is_strong)
+        && let Some(down) = view.nodes().iter().find(|member| !view.is_up(member))
+    {
+        let detail = format!("a strong service cannot be restored while {down} is down");
+        return Err(Problem::new(StatusCode::CONFLICT, detail)
+            .hint("nothing was changed; start that node, or remove it from the cluster"));
     }
     let mut names = BTreeSet::from_iter(node.serving().into_iter().map(|one| one.name()));
     for service in &request.services {
@@ -158,7 +166,7 @@ pub(in crate::http) async fn load_rows(
     tag = "backups",
     request_body = RestoreRequest,
     responses(
-        (status = 200, description = "Every node that is up serves the services", body = StepDone),
+        (status = 200, description = "The services serve", body = StepDone),
         (status = 409, description = "This restore is not under way"),
     ),
 )]
