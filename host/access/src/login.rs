@@ -23,7 +23,7 @@ pub enum LoginError {
     #[error("invalid username-password pair or user is disabled.")]
     Wrong,
     /// The credentials were not checked.
-    #[error("too many failed logins from this address; retry in {seconds} s")]
+    #[error("too many failed logins; retry in {seconds} s")]
     Throttled {
         /// Until the next attempt is checked.
         seconds: u64,

@@ -24,8 +24,8 @@ pub enum Error {
     },
     /// A file of a backup is missing or not as it was written.
     #[error(
-        "the backup is damaged: {why}\n  in: {place}\n  next: choose another one with --id; \
-         `host backup list` shows them"
+        "the backup is damaged: {why}\n  in: {place}\n  next: take a new backup, which \
+         replaces damaged files, or choose another one with --id"
     )]
     Damaged {
         /// The file or object.

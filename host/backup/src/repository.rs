@@ -233,7 +233,12 @@ fn open_directory(path: &str, create: bool) -> Result<Box<dyn ObjectStore>, Erro
             .recursive(true)
             .mode(0o700)
             .create(path);
-        made.map_err(|error| failed(&error))?;
+        // If a file has that name, reading it says so more clearly.
+        if let Err(error) = made
+            && error.kind() != std::io::ErrorKind::AlreadyExists
+        {
+            return Err(failed(&error));
+        }
     }
     std::fs::read_dir(path).map_err(|error| failed(&error))?;
     let store = LocalFileSystem::new_with_prefix(path).map_err(|error| failed(&error))?;

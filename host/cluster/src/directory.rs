@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 /// Creates a directory and its missing ancestors, and syncs the parent of each.
@@ -34,7 +35,8 @@ fn create_with(path: &Path, sync: &mut impl FnMut(&Path) -> io::Result<()>) -> i
         return Ok(());
     }
     create_with(parent, sync)?;
-    match fs::create_dir(path) {
+    // Only for the owner: a data directory has all rows, and the hashes of passwords.
+    match fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if !path.is_dir() => Err(error),
         _ => sync(parent),
     }

@@ -418,6 +418,10 @@ impl Config {
             config.replication.w = config.replication.w.min(n);
         }
         check::fit_defaults(&mut config);
+        if config.client_tls_optional && config.client_tls_dir.is_none() {
+            let warning = "client_tls_optional: clients cannot use TLS without client_tls_dir";
+            config.warnings.push(warning.into());
+        }
         check::check(&config, &layers.file)?;
         Ok(config)
     }

@@ -112,7 +112,7 @@ pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyho
             change.node
         ),
         ChangeAction::Join => format!(
-            "staged: {}\nWhat it holds is on its way into that cluster, and can be read again once it is there (`host cluster wait`)\n\
+            "staged: {}\nAny keys that it has move into that cluster; `host cluster wait` waits for them\n\
              Review it with:  host cluster plan\n",
             describe(change)
         ),

@@ -132,7 +132,9 @@ impl Client {
         timeout: Duration,
         ca_file: Option<&Path>,
     ) -> Result<Self, ClientError> {
-        let endpoint = endpoint.trim();
+        let (endpoint, credentials) = split_credentials(endpoint.trim());
+        let endpoint = endpoint.as_str();
+        let credentials = Credentials::from_environment().or(credentials);
         let base = if endpoint.contains("://") {
             endpoint.to_owned()
         } else if endpoint.starts_with(':') {
@@ -156,7 +158,7 @@ impl Client {
             // A proxy of the environment does not know this machine's loopback.
             .proxy(None)
             .tls_config(trust::tls_config(ca_file)?)
-            .middleware(authorize)
+            .middleware(Authorize(credentials))
             .build();
         Ok(Self {
             agent: config.into(),
@@ -391,19 +393,36 @@ impl Client {
     }
 }
 
-/// Adds the credentials of the environment to a request.
-fn authorize(
-    mut request: ureq::http::Request<ureq::SendBody<'_>>,
-    next: ureq::middleware::MiddlewareNext<'_>,
-) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
-    let header = Credentials::from_environment().map(|one| one.to_header());
-    if let Some(mut value) = header.and_then(|one| ureq::http::HeaderValue::try_from(one).ok()) {
-        value.set_sensitive(true);
-        request
-            .headers_mut()
-            .insert(ureq::http::header::AUTHORIZATION, value);
+/// Takes `USER:PASSWORD@` out of an endpoint, which messages show.
+fn split_credentials(endpoint: &str) -> (String, Option<Credentials>) {
+    let (scheme, rest) = endpoint.split_at(endpoint.find("://").map_or(0, |at| at + 3));
+    let Some((login, address)) = rest.rsplit_once('@') else {
+        return (endpoint.to_owned(), None);
+    };
+    let (user, password) = login.split_once(':').unwrap_or((login, ""));
+    let credentials = Credentials::new(Some(user.as_bytes()), password.as_bytes());
+    (format!("{scheme}{address}"), Some(credentials))
+}
+
+/// Adds credentials to each request.
+struct Authorize(Option<Credentials>);
+
+impl ureq::middleware::Middleware for Authorize {
+    fn handle(
+        &self,
+        mut request: ureq::http::Request<ureq::SendBody<'_>>,
+        next: ureq::middleware::MiddlewareNext<'_>,
+    ) -> Result<ureq::http::Response<ureq::Body>, ureq::Error> {
+        let header = self.0.as_ref().map(Credentials::to_header);
+        if let Some(mut value) = header.and_then(|one| ureq::http::HeaderValue::try_from(one).ok())
+        {
+            value.set_sensitive(true);
+            request
+                .headers_mut()
+                .insert(ureq::http::header::AUTHORIZATION, value);
+        }
+        next.handle(request)
     }
-    next.handle(request)
 }
 
 /// The fields of a query type as names and values. A list repeats its name.

@@ -140,6 +140,7 @@ fn revocation_ends_what_is_open() {
     assert_eq!(idle.run("SET k v"), Reply::ok(), "the password still holds");
 
     admin.must(&node, "user set app --role read");
+    assert!(waiter.try_reply().is_none_or(|reply| reply.is_error("ERR")));
     for mut client in [subscriber, waiter, idle] {
         assert_eq!(client.try_reply(), None);
     }
@@ -217,4 +218,19 @@ fn the_load_generator_logs_in() {
         ),
     );
     assert!(app.resp(&node).run("DBSIZE").int() > 0);
+}
+
+#[test]
+fn a_password_in_the_endpoint_logs_in_and_is_never_shown() {
+    let mut node = Node::in_memory();
+    let admin = User::first(&node);
+    let endpoint = format!("http://root:{}@{}", admin.password, node.http);
+    let list = || tests::finish(tests::command().args(["user", "list", "-e", &endpoint]));
+    assert!(list().status.success());
+    node.kill();
+    let said = tests::text(&list());
+    assert!(
+        said.contains("no node answers") && !said.contains(&admin.password),
+        "{said}"
+    );
 }

@@ -58,7 +58,7 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
             };
             // Before each run, which could take something for nobody.
             if has_left() {
-                return reply::encode(&Failure::Usage("the client has left".into()));
+                return reply::encode(&Failure::Usage("the connection is being closed".into()));
             }
             if let Some(is_last) = is_last {
                 break is_last;

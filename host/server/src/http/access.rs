@@ -161,11 +161,11 @@ fn until_revoked(response: Response, identity: Identity) -> Response {
 fn not_logged_in() -> Problem {
     Problem::new(StatusCode::UNAUTHORIZED, "Authentication required.")
         .code("NOAUTH")
-        .hint(HOW_TO_LOG_IN)
+        .hint(
+            "send an Authorization header (Basic or Bearer); the CLI reads VNODE_TOKEN, or \
+             VNODE_USER and VNODE_PASSWORD",
+        )
 }
-
-const HOW_TO_LOG_IN: &str = "send an Authorization header (Basic or Bearer); the CLI reads \
-                             VNODE_TOKEN, or VNODE_USER and VNODE_PASSWORD";
 
 /// The response to a failed login. It offers no Basic challenge, for which a browser would open
 /// its own dialog over the dashboard.
@@ -182,9 +182,11 @@ impl From<LoginError> for Problem {
             LoginError::Wrong => (StatusCode::UNAUTHORIZED, "WRONGPASS"),
             LoginError::Throttled { .. } => (StatusCode::TOO_MANY_REQUESTS, "BUSY"),
         };
+        let hint = "check the user and the password, or whether the token was revoked; the CLI reads \
+                    VNODE_TOKEN, or VNODE_USER and VNODE_PASSWORD";
         Problem::new(status, error.to_string())
             .code(code)
-            .hint(HOW_TO_LOG_IN)
+            .hint(hint)
     }
 }
 

@@ -283,9 +283,8 @@ fn not_joined(error: JoinError) -> Problem {
         JoinError::Dial(_) | JoinError::Silent { .. } => StatusCode::BAD_GATEWAY,
         _ => StatusCode::CONFLICT,
     };
-    Problem::new(status, error.to_string()).hint(
-        "`host cluster status` shows what this node is a member of, on the other node what that is",
-    )
+    Problem::new(status, error.to_string())
+        .hint("run `host cluster status` on both nodes to see their clusters")
 }
 
 fn name_of(name: &str) -> Result<NodeName, Problem> {

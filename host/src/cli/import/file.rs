@@ -30,7 +30,13 @@ pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyh
     }
     let header = match Lines::open(path)?.next()? {
         Some(Line::Header(header)) => Some(header),
-        _ => None,
+        Some(_) => None,
+        None => {
+            let failure = Failure::usage("the file is empty").place(path.display());
+            return Err(failure
+                .next("nothing was imported; export the service again")
+                .into());
+        }
     };
     let name = args
         .service

@@ -40,6 +40,10 @@ impl SourceUrl {
     /// `password` applies if the URL has none.
     pub(super) fn parse(&self, password: Option<String>) -> Result<ConnectionInfo, Failure> {
         let scheme = self.0.split_once("://").map(|(scheme, _)| scheme);
+        if scheme.is_none() && !self.0.contains([':', '@']) {
+            let failure = Failure::usage(format!("{:?} is not a regular file", self.0));
+            return Err(failure.next("name a file, which is read twice, or a redis:// URL"));
+        }
         if matches!(scheme, Some("rediss" | "valkeys")) {
             return Err(Failure::usage("a source with TLS is not supported")
                 .next("forward a local port to it, with stunnel for example, and import that"));
