@@ -168,7 +168,8 @@ fn deadlines_survive_a_kill_a_join_and_a_resize_and_nothing_comes_back() {
             let left = each(node, &format!("{service}.TTL"), "long", "");
             assert!(left.iter().all(|left| left.int() > LONG / 2), "{left:?}");
         }
-        await_rows(&cluster, service, 3 * KEYS);
+        let copies = cluster.copies(service, "long", KEYS.try_into().unwrap());
+        await_rows(&cluster, service, copies as u64);
     }
 }
 

@@ -86,6 +86,15 @@ fn a_released_data_directory_opens_whole() {
     });
     let epoch = node.json("/v1/cluster")["epoch"].take();
     assert_eq!(epoch, recorded["epoch"].as_u64().unwrap() + 2);
+    eventually("one copy of each row", || {
+        let vnodes = node.json("/v1/vnodes")["vnodes"].take();
+        let kv = vnodes
+            .as_array()?
+            .iter()
+            .filter(|one| one["service"] == "kv");
+        let rows: u64 = kv.filter_map(|one| one["objects"].as_u64()).sum();
+        (rows == 81).then_some(())
+    });
     assert!(node.terminate().status.success());
 
     let node = start(&data, &recorded);

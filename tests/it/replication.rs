@@ -5,6 +5,7 @@ use serde_json::Value;
 use tests::resp::{Client, Reply};
 use tests::{Cluster, Node, eventually, up};
 
+mod aliases;
 mod causality;
 mod completeness;
 mod coverage;

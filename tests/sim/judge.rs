@@ -13,6 +13,8 @@ use vnode_ring::{ClusterMap, ObjectRef, PartitionId, RingSize};
 use crate::disk::Disk;
 use crate::node::{COPIES, SERVICES, Wish};
 
+const NO_ROWS: &str = "0 rows";
+
 /// Every node that runs, with its map and its disk.
 pub(crate) type Looked<'a> = BTreeMap<&'static str, (&'a ClusterMap, &'a Disk)>;
 
@@ -37,11 +39,19 @@ fn state(node: &str, map: &ClusterMap, disk: &Disk) -> NodeState {
     for (nth, service) in (0..).zip(SERVICES) {
         for range in size.partitions() {
             let holders = (0..COPIES).map(|behind| size.after(range, behind));
+            let mut first: Option<String> = None;
             for partition in holders.filter(|partition| owns(*partition)) {
+                let own = digest(disk, service, partition, (size, range));
+                // A node stores each row in its first replica only.
+                let digest = match &first {
+                    None => first.insert(own).clone(),
+                    Some(first) if own == NO_ROWS => first.clone(),
+                    Some(_) => format!("{own} in an alias"),
+                };
                 replicas.push(Replica {
                     range: nth * u32::from(size.get()) + u32::from(range.number()),
                     partition: partition.id().into(),
-                    digest: digest(disk, service, partition, (size, range)),
+                    digest,
                 });
             }
         }
@@ -67,7 +77,7 @@ fn digest(
     (size, range): (RingSize, PartitionId),
 ) -> String {
     let Some(rows) = disk.places.get(&(service.to_owned(), partition.id())) else {
-        return "0 rows".into();
+        return NO_ROWS.into();
     };
     let (first, last) = size.hash_range(range);
     let rows = rows.rows.range((first, Vec::new())..);
@@ -77,6 +87,9 @@ fn digest(
         (key.clone(), object.digest())
     };
     let rows: Vec<_> = rows.map(row).collect();
+    if rows.is_empty() {
+        return NO_ROWS.into();
+    }
     let mut hasher = DefaultHasher::new();
     rows.hash(&mut hasher);
     format!("{} rows {:016x}", rows.len(), hasher.finish())

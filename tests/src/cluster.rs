@@ -1,5 +1,6 @@
 //! Several nodes as processes, and the one cluster that they become.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -7,6 +8,7 @@ use serde_json::Value;
 use crate::distortion::Distortion;
 use crate::network::Network;
 use crate::node::{Node, Starter};
+use crate::resp::{Reply, line};
 use crate::{eventually, text};
 
 /// Nodes named `node1@test`, `node2@test` and on, in directories that last as long as this.
@@ -299,6 +301,21 @@ impl Cluster {
             };
             self.nodes().all(all).then_some(())
         });
+    }
+
+    /// How many rows the keys `{prefix}0` to `{prefix}{count - 1}` of a service take in all: one on
+    /// each node that has a replica.
+    pub fn copies(&self, service: &str, prefix: &str, count: usize) -> usize {
+        let lists =
+            (0..count).map(|nth| line(&format!("VNODE.PREFLIST {prefix}{nth} SERVICE {service}")));
+        let mut client = self.alive().next().expect("a node").client();
+        let nodes = |list: Reply| {
+            let replicas = list.items().into_iter();
+            BTreeSet::from_iter(replicas.map(|replica| replica.items()[1].text())).len()
+        };
+        let lists = Vec::from_iter(lists);
+        let lists = lists.chunks(100).flat_map(|some| client.pipeline(some));
+        lists.map(nodes).sum()
     }
 
     /// Ends a node at once, as a crash does.

@@ -7,7 +7,7 @@
 //! seen, whatever the traffic). Rows are sent in pages, merged by the owner, and removed here once the owner has acknowledged
 //! them and if nothing was written to them meanwhile.
 //!
-//! A partition that was handed over is *kept* for the retention time, unless something is written to it or this node leaves. Then
+//! A partition that was handed over is *kept* for the retention time, unless it is written to, this node leaves or its store gets full. Then
 //! its owner is asked row by row whether it has the same on its disk; what it has is removed, what it lacks is sent. Likewise a node
 //! whose join is not committed yet keeps what it has brought, since it may be taken back.
 
@@ -31,7 +31,7 @@ use vnode_wasm::Hook;
 
 use crate::sending::Stop;
 use crate::transfers::{Phase, Transfer};
-use crate::{HandoffManager, hooks};
+use crate::{HandoffManager, aliases, hooks};
 
 /// How often it is looked for hints whose owner is up.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -91,6 +91,9 @@ async fn hand_back_one(
         objects: hint.objects,
         bytes: hint.bytes,
     };
+    if handoff.runtime.replica_state.has_joined() {
+        return Err(Stop::Held(aliases::FILLING.into()));
+    }
     let mut sending = handoff.begin_sending(hint.which(), owner, 0, total).await?;
     // From now on nobody is let in who brings it: if nobody was, what is removed here is nowhere needed here.
     if hints::is_incoming(&handoff.runtime, hint.partition)

@@ -3,8 +3,9 @@
 //! [`ownership`] hands a partition to its next owner, [`hinted`] returns rows that were held for
 //! another node, [`repair`] and [`refill`] copy rows from other replicas, and [`resize`] moves them
 //! to a ring of another size. [`transfers`] admits and tracks all of them. [`convert`] makes a
-//! causal service strong.
+//! causal service strong, and [`aliases`] copies rows within one node.
 
+pub mod aliases;
 pub mod convert;
 pub mod hinted;
 mod hooks;
@@ -24,6 +25,7 @@ pub mod trim;
 pub mod unserved;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -40,6 +42,8 @@ pub struct HandoffManager {
     carried: Mutex<Carried>,
     /// Signals that another partition has been copied to its next owner.
     carried_one: Notify,
+    /// The store has no room for the rows of the aliases that should be filled.
+    lacks_room: AtomicBool,
     /// As found at the start; see [`unserved`](Self::unserved).
     unserved_at_start: Unserved,
 }
@@ -51,6 +55,7 @@ impl HandoffManager {
             transfers: Mutex::new(Transfers::new(runtime.limits.transfers)),
             carried: Mutex::default(),
             carried_one: Notify::new(),
+            lacks_room: AtomicBool::new(false),
             unserved_at_start: Unserved::find(&runtime),
             runtime,
         }

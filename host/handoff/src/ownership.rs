@@ -80,6 +80,9 @@ impl HandoffManager {
     /// What holds nothing needs no carrying.
     fn to_be_carried(&self) -> Vec<(PartitionId, NodeName, u64)> {
         let view = self.runtime.view();
+        if self.awaits_aliases() {
+            return Vec::new();
+        }
         let transfers = view.map().transfers().iter();
         let mine = transfers.filter(|(partition, transfer)| {
             view.ring().owner(**partition) == view.me()
@@ -109,7 +112,10 @@ impl HandoffManager {
 
     /// Whether all that the vnodes of a partition held a moment ago is on that node, and it is known to be able to serve them.
     pub fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool {
-        if !self.unserved().services().is_empty() {
+        // The aliases follow that view, which may be behind the caller's.
+        let followed = self.runtime.replica_state.view();
+        let is_known = followed.map().transfers().contains_key(&partition);
+        if !is_known || self.awaits_aliases() || !self.unserved().services().is_empty() {
             return false;
         }
         let holds = partition_sizes::local_size(&self.runtime, partition).bytes > 0

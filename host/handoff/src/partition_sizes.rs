@@ -2,11 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vnode::service::Service;
+use vnode_replica::AliasState;
 use vnode_ring::{NodeName, PartitionId};
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::transfer::Amount;
 use vnode_runtime::scheduler::cell::CellView;
 use vnode_runtime::{Runtime, join_all};
+
+use crate::ownership;
 
 /// What a node holds of what it owns.
 pub type PartitionSizes = BTreeMap<PartitionId, Amount>;
@@ -36,8 +40,36 @@ async fn of_node(runtime: &Runtime, node: &NodeName) -> Option<PartitionSizes> {
 pub fn local(runtime: &Runtime) -> PartitionSizes {
     let view = runtime.view();
     let mine = view.ring().partitions_of(view.me());
-    mine.map(|partition| (partition, local_size(runtime, partition)))
-        .collect()
+    let mut sizes: PartitionSizes = mine.map(|one| (one, local_size(runtime, one))).collect();
+    // An alias is filled before it moves.
+    for service in runtime.causal_services() {
+        for (alias, keeper) in service.gaps.aliases(AliasState::Idle) {
+            let shared = range_size(runtime, service, keeper);
+            if let Some(size) = sizes.get_mut(&alias.partition) {
+                size.objects += shared.objects;
+                size.bytes += shared.bytes;
+            }
+        }
+    }
+    sizes
+}
+
+/// The average size of the ranges that a vnode stores.
+pub(crate) fn range_size(runtime: &Runtime, service: &Service, partition: PartitionId) -> Amount {
+    let ranges = ownership::ranges_of(runtime, service, partition);
+    let stored = ranges.filter(|range| !service.gaps.contains(partition, *range));
+    let ranges = stored.count().max(1) as u64;
+    let cell = runtime.scheduler.cell(service.index.into(), partition);
+    let store = runtime
+        .scheduler
+        .cells()
+        .lock(cell)
+        .map(|cell| cell.figures().store);
+    let store = store.unwrap_or_default();
+    Amount {
+        objects: store.live / ranges,
+        bytes: store.bytes.div_ceil(ranges),
+    }
 }
 
 /// Whether any vnode here holds something.

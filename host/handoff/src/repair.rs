@@ -199,7 +199,8 @@ fn sources(handoff: &HandoffManager, partition: PartitionId) -> Vec<Source> {
         .causal_services()
         .filter(|service| service.n() > 1)
     {
-        for range in ownership::ranges_of(&handoff.runtime, service, partition) {
+        let ranges = ownership::ranges_of(&handoff.runtime, service, partition);
+        for range in ranges.filter(|range| !service.gaps.is_idle(partition, *range)) {
             let others = view.holders(range, service.n()).iter();
             for holder in others.filter(|other| other.partition != partition) {
                 if let Some(node) = view.nodes().get(usize::from(holder.node)) {

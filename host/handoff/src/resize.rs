@@ -28,7 +28,7 @@ use vnode_runtime::replication::transfer::Amount;
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::data_dir::DataDirError;
 
-use crate::{HandoffManager, partition_sizes};
+use crate::{HandoffManager, aliases, partition_sizes};
 
 /// How often it is looked for what is to be done.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -247,7 +247,7 @@ impl Resizer {
         }
     }
 
-    /// Whether the services here have the replicas that the resize was planned for.
+    /// Whether the services here have the replicas that the resize was planned for, with their rows.
     fn fits(&self, resize: &Resize) -> bool {
         let mut services = self.runtime.causal_services();
         let other = services.find(|service| service.n() != resize.n);
@@ -258,6 +258,14 @@ impl Resizer {
         let mut resizing = self.resizing();
         resizing.reason =
             reason.or_else(|| self.handoff.unserved().obstacle(self.runtime.view().me()));
+        if self.runtime.replica_state.has_filling_aliases() {
+            resizing.reason = Some(match self.handoff.awaits_aliases() {
+                true => aliases::FILLING.into(),
+                false => "the store has no room for a copy of each row in each of its replicas; \
+                          add space or nodes, or cancel the resize"
+                    .into(),
+            });
+        }
         resizing.reason.is_none()
     }
 

@@ -13,7 +13,7 @@ use vnode_runtime::{Runtime, join_all};
 use crate::repair::repair;
 use crate::resize::Resizer;
 use crate::transfers::{Phase, Transfer};
-use crate::{HandoffManager, partition_sizes, trim};
+use crate::{HandoffManager, aliases, partition_sizes, trim};
 
 /// Where the ids of hints begin among those of transfers.
 const HINT_IDS: u64 = 1 << 48;
@@ -223,13 +223,17 @@ impl<'a> TransferReport<'a> {
             .clone()
             .map(|(one, _)| (*one, partition_sizes::local_size(self.runtime, *one)))
             .collect();
+        let awaits_aliases = self.handoff.awaits_aliases();
         let transfers = self.handoff.transfers();
         let mut all = Vec::new();
         for (partition, pending) in mine {
             let which = Which::ownership(*partition);
             let held = held.get(partition).copied().unwrap_or_default();
             let one = TransferStatus::waiting(pending.attempt, which, (view.me(), &pending.to));
-            let reason = reason(&view, &pending.to, held.objects);
+            let reason = match awaits_aliases && view.is_seen(&pending.to) {
+                true => aliases::FILLING.into(),
+                false => reason(&view, &pending.to, held.objects),
+            };
             let one = one.holding(held).because(Some(reason));
             all.push(one.tried(transfers.all().get(&which), now));
         }
@@ -284,7 +288,8 @@ impl<'a> TransferReport<'a> {
                     service: Some(service.name().to_owned()),
                     phase: Phase::Cleanup,
                     reason: Some(format!(
-                        "replicas beyond n={n} are trimmed while all members are up"
+                        "copies beyond one on this node are trimmed, and those beyond n={n} while \
+                         all members are up"
                     )),
                     ..TransferStatus::waiting(id, which, (view.me(), view.me()))
                 }

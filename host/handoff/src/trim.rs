@@ -1,24 +1,25 @@
-//! Trims the surplus that a smaller `n` leaves: rows of ranges that a partition no longer
-//! replicates. A surplus row may be the only copy of a write, so it is removed only once every
-//! remaining replica has it on disk.
+//! Trims the *surplus*: rows of ranges that a partition no longer replicates, or for which it is an
+//! idle alias. A surplus row may be the only copy of a write, so it is removed only once every
+//! remaining replica, or the keeper, has it on disk.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use vnode::Vnode;
 use vnode::service::Service;
-use vnode_replica::position;
+use vnode_replica::{AliasState, position};
 use vnode_ring::{PartitionId, Role, View};
+use vnode_runtime::Runtime;
 use vnode_runtime::replication::replicas::{self, To};
 use vnode_runtime::replication::state::Survey;
 use vnode_runtime::replication::transfer::{Amount, Kind, Which};
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::Changes;
 
-use crate::HandoffManager;
 use crate::rows::group_by_range;
 use crate::sending::Stop;
 use crate::survey::survey;
+use crate::{HandoffManager, aliases};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -32,26 +33,25 @@ pub async fn run(handoff: Arc<HandoffManager>) {
     }
 }
 
-/// The owned vnodes that hold a surplus. That of other vnodes goes to their owners as hints.
+/// The owned vnodes that hold a surplus, or are about to. That of other vnodes goes to their owners
+/// as hints.
 pub(crate) fn pending(handoff: &HandoffManager) -> Vec<(&Arc<Service>, PartitionId)> {
-    let view = handoff.runtime.view();
-    let owned = view.ring().partitions_of(view.me());
-    let vnodes = owned.flat_map(|one| {
-        handoff
-            .runtime
-            .causal_services()
-            .map(move |service| (service, one))
-    });
-    let has_surplus = |(service, partition): &(&Arc<Service>, PartitionId)| {
-        let cell = handoff.runtime.scheduler.cells().lock(
-            handoff
-                .runtime
-                .scheduler
-                .cell(service.index.into(), *partition),
-        );
-        cell.is_some_and(|cell| cell.has_surplus())
-    };
-    vnodes.filter(has_surplus).collect()
+    let (runtime, view) = (&*handoff.runtime, handoff.runtime.view());
+    let mut pending = Vec::new();
+    for service in runtime.causal_services() {
+        let unsettled = aliases::unsettled(runtime, service);
+        let owned = view.ring().partitions_of(view.me());
+        let owned =
+            owned.filter(|one| unsettled.contains(one) || has_surplus(runtime, service, *one));
+        pending.extend(owned.map(|partition| (service, partition)));
+    }
+    pending
+}
+
+fn has_surplus(runtime: &Runtime, service: &Service, partition: PartitionId) -> bool {
+    let cell = runtime.scheduler.cell(service.index.into(), partition);
+    let cell = runtime.scheduler.cells().lock(cell);
+    cell.is_some_and(|cell| cell.has_surplus())
 }
 
 /// To operators a trim is a hinted transfer: rows go where they belong.
@@ -89,25 +89,40 @@ pub(crate) fn check_caught_up(survey: &Survey) -> Result<(), String> {
 }
 
 async fn round(handoff: &HandoffManager) -> Result<(), Stop> {
-    let pending = pending(handoff);
+    let (runtime, view) = (&*handoff.runtime, handoff.runtime.view());
+    let mut pending = Vec::new();
+    for partition in view.ring().partitions_of(view.me()) {
+        let services = runtime.causal_services();
+        let services = services.filter(|service| has_surplus(runtime, service, partition));
+        pending.extend(services.map(|service| (service, partition)));
+    }
     if pending.is_empty() || handoff.runtime.replica_state.is_quarantined() {
         return Ok(());
     }
-    // One node with a mistyped `--n` must not drop anything.
-    let survey = survey(handoff).await.map_err(Stop::Held)?;
-    survey.check_agreement().map_err(Stop::Held)?;
-    if survey.reports.len() < survey.view.nodes().len() {
-        return Err(Stop::Held("a member is not up".into()));
-    }
+    let agreed = agreed_view(handoff).await;
     for (service, partition) in pending {
-        trim(handoff, &survey.view, service, partition).await?;
+        if agreed.is_ok() || service.gaps.idle_positions(view.ring().size(), partition) != 0 {
+            let view = agreed.as_ref().unwrap_or(&view);
+            trim(handoff, (view, agreed.is_ok()), service, partition).await?;
+        }
     }
-    Ok(())
+    agreed.map(drop).map_err(Stop::Held)
 }
 
+/// The view, if all members are up and agree: one node with a mistyped `--n` must not drop anything.
+async fn agreed_view(handoff: &HandoffManager) -> Result<Arc<View>, String> {
+    let survey = survey(handoff).await?;
+    survey.check_agreement()?;
+    match survey.reports.len() < survey.view.nodes().len() {
+        true => Err("a member is not up".into()),
+        false => Ok(survey.view),
+    }
+}
+
+/// Trims the rows of aliases, and those beyond `n` if that `is_agreed`.
 async fn trim(
     handoff: &HandoffManager,
-    view: &View,
+    (view, is_agreed): (&View, bool),
     service: &Arc<Service>,
     partition: PartitionId,
 ) -> Result<(), Stop> {
@@ -121,16 +136,26 @@ async fn trim(
         while !handoff.may_go_on().await? {}
         let (page, next) =
             replicas::local_rows(&handoff.runtime, service, partition, &cursor).await?;
-        let is_surplus = |hash| position(size, partition, size.range_of(hash)) >= n;
-        let surplus = Changes::new(&page).filter(|change| is_surplus(change.row.hash));
-        for (range, rows) in group_by_range(size, surplus) {
-            for replica in (0..n).map(|position| size.after(range, position)) {
+        // The replicas that take the rows of a range, if those are surplus.
+        let heirs = |range| match service.gaps.alias(partition, range) {
+            Some(alias) if alias.state == AliasState::Idle => vec![alias.keeper],
+            None if is_agreed && position(size, partition, range) >= n && service.n() <= n => {
+                Vec::from_iter((0..n).map(|position| size.after(range, position)))
+            }
+            _ => Vec::new(),
+        };
+        for (range, rows) in group_by_range(size, Changes::new(&page)) {
+            let replicas = heirs(range);
+            if replicas.is_empty() {
+                continue;
+            }
+            for &replica in &replicas {
                 let owner = To::Vnode(view.ring().owner(replica), replica, Role::Primary);
                 replicas::entrust(&handoff.runtime, service, range, owner, rows.as_bytes()).await?;
             }
-            // Checked with the vnode in hand: once `n` is higher, these rows count as a replica
-            // again.
-            let discard = |vnode: &mut Vnode| (service.n() <= n).then(|| vnode.discard(&rows));
+            // Checked with the vnode in hand: these rows may count as a replica again by now.
+            let may_go = || heirs(range) == replicas;
+            let discard = |vnode: &mut Vnode| may_go().then(|| vnode.discard(&rows));
             let Some(discarded) = vnodes::with_vnode(&handoff.runtime, cell, discard).await? else {
                 return Ok(());
             };

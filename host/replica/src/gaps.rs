@@ -1,43 +1,131 @@
-//! The incomplete replicas of one service, as the data threads look them up.
+//! The replicas of one service that lack rows, as the data threads look them up.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
-use vnode_ring::PartitionId;
+use vnode_ring::{PartitionId, RingSize};
 
 use crate::ReplicaId;
 
-/// Derived from the node's replica record. While it is empty, a lookup is one atomic load.
+/// A replica that lacks rows, and for which a complete one on the same node answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Alias {
+    /// The partition of the complete replica. It comes earlier in the preference list.
+    pub keeper: PartitionId,
+    /// Whether the alias stores writes, and why.
+    pub state: AliasState,
+}
+
+/// What an [`Alias`] does with writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AliasState {
+    /// It leaves them to its keeper.
+    Idle,
+    /// It stores them, because a handoff or a resize needs it to become complete.
+    Filling,
+    /// It stores them, because the record on disk still says that it is complete.
+    Retiring,
+}
+
+/// Derived from the node's replica record. Without gaps and aliases, a lookup is an atomic load.
 #[derive(Default)]
 pub struct Gaps {
-    any: AtomicBool,
-    all: RwLock<BTreeSet<ReplicaId>>,
+    any_incomplete: AtomicBool,
+    any_alias: AtomicBool,
+    tables: RwLock<Tables>,
+}
+
+#[derive(Default)]
+struct Tables {
+    incomplete: BTreeSet<ReplicaId>,
+    aliases: BTreeMap<ReplicaId, Alias>,
+    /// For each range, the number of idle aliases that its first replica has.
+    idle_of_first: BTreeMap<PartitionId, u8>,
 }
 
 impl Gaps {
     /// Whether this node owns `partition` and may lack rows of `range` there.
     pub fn contains(&self, partition: PartitionId, range: PartitionId) -> bool {
-        !self.is_empty() && {
-            let all = self.all.read();
-            all.contains(&ReplicaId { partition, range })
+        let may_be_alias = partition != range && self.any_alias.load(Ordering::Acquire);
+        (may_be_alias || !self.is_empty()) && {
+            let (tables, replica) = (self.tables.read(), ReplicaId { partition, range });
+            tables.incomplete.contains(&replica) || tables.aliases.contains_key(&replica)
         }
     }
 
-    /// Whether every replica is complete.
+    /// Whether every replica is complete or an alias.
     pub fn is_empty(&self) -> bool {
-        !self.any.load(Ordering::Acquire)
+        !self.any_incomplete.load(Ordering::Acquire)
     }
 
-    /// The incomplete replicas.
+    /// The incomplete replicas, without the aliases.
     pub fn all(&self) -> BTreeSet<ReplicaId> {
-        self.all.read().clone()
+        self.tables.read().incomplete.clone()
     }
 
-    /// Replaces the set after the record has changed.
-    pub fn replace(&self, gaps: BTreeSet<ReplicaId>) {
-        let mut all = self.all.write();
-        self.any.store(!gaps.is_empty(), Ordering::Release);
-        *all = gaps;
+    /// The alias that `partition` has for `range`, if its replica is one.
+    pub fn alias(&self, partition: PartitionId, range: PartitionId) -> Option<Alias> {
+        if partition == range || !self.any_alias.load(Ordering::Acquire) {
+            return None;
+        }
+        let tables = self.tables.read();
+        tables.aliases.get(&ReplicaId { partition, range }).copied()
+    }
+
+    /// Whether that replica is an idle alias.
+    pub fn is_idle(&self, partition: PartitionId, range: PartitionId) -> bool {
+        let alias = self.alias(partition, range);
+        alias.is_some_and(|alias| alias.state == AliasState::Idle)
+    }
+
+    /// The aliases in one state, each with its keeper.
+    pub fn aliases(&self, state: AliasState) -> Vec<(ReplicaId, PartitionId)> {
+        let tables = self.tables.read();
+        let aliases = tables.aliases.iter().filter(|(_, one)| one.state == state);
+        aliases.map(|(id, alias)| (*id, alias.keeper)).collect()
+    }
+
+    /// The positions at which `partition` is an idle alias, one bit for each.
+    pub fn idle_positions(&self, size: RingSize, partition: PartitionId) -> u8 {
+        let is_idle = |at: &u16| self.is_idle(partition, size.after(partition, size.get() - at));
+        (1..8).filter(is_idle).fold(0, |bits, at| bits | 1 << at)
+    }
+
+    /// How many idle aliases the first replica of `range` has.
+    pub fn idle_aliases_of_first(&self, range: PartitionId) -> u8 {
+        if !self.any_alias.load(Ordering::Acquire) {
+            return 0;
+        }
+        let tables = self.tables.read();
+        tables.idle_of_first.get(&range).copied().unwrap_or(0)
+    }
+
+    /// Replaces everything after the record has changed. Returns whether an idle alias is one no
+    /// longer: it has missed writes, and gets them again from now on.
+    pub fn replace(
+        &self,
+        incomplete: BTreeSet<ReplicaId>,
+        aliases: BTreeMap<ReplicaId, Alias>,
+    ) -> bool {
+        let is_idle = |alias: &Alias| alias.state == AliasState::Idle;
+        let mut idle_of_first = BTreeMap::new();
+        for (replica, alias) in &aliases {
+            if is_idle(alias) && alias.keeper == replica.range {
+                *idle_of_first.entry(replica.range).or_default() += 1;
+            }
+        }
+        let mut tables = self.tables.write();
+        let mut was_idle = tables.aliases.iter().filter(|(_, alias)| is_idle(alias));
+        let has_woken = was_idle.any(|(replica, _)| !aliases.get(replica).is_some_and(is_idle));
+        self.any_incomplete
+            .store(!incomplete.is_empty(), Ordering::Release);
+        self.any_alias.store(!aliases.is_empty(), Ordering::Release);
+        *tables = Tables {
+            incomplete,
+            aliases,
+            idle_of_first,
+        };
+        has_woken
     }
 }

@@ -16,7 +16,7 @@
 //! - `log`, `overwrite`, `memo` and `internal` serve strong services: positions, copying without
 //!   merging, replies for safe retries, and the rows that hold those.
 //! - `backup` reads rows for a backup, and stages those of a restore.
-//! - `id` and `gaps` name replicas and list those that are incomplete.
+//! - `id` and `gaps` name replicas and list those that are incomplete or aliases.
 
 mod backup;
 mod changes;
@@ -48,7 +48,7 @@ mod writer;
 pub use self::backup::{Read, RowPage};
 pub use self::error::ReplicaError;
 pub use self::expiry::ExpirySchedule;
-pub use self::gaps::Gaps;
+pub use self::gaps::{Alias, AliasState, Gaps};
 pub use self::id::{ReplicaId, position};
 pub use self::internal::{is_internal, is_internal_key};
 pub use self::key_counts::{KeyCount, KeyCounter};

@@ -50,6 +50,8 @@ pub struct Replica {
     pub(crate) scratch: Vec<u8>,
     /// The store may hold rows of ranges that this partition does not replicate.
     pub(crate) surplus: bool,
+    /// See [`Replica::idle_positions`].
+    pub(crate) idle: u8,
     /// Set in strong mode.
     pub(crate) log: Option<Log>,
     pub(crate) sweep: Sweep,
@@ -89,6 +91,7 @@ impl Replica {
             changes: ChangeTracker::default(),
             scratch: Vec::new(),
             surplus: false,
+            idle: 0,
             log: None,
             sweep: Sweep::default(),
             expiry: Expiry::default(),
@@ -162,8 +165,7 @@ impl Replica {
 
     /// The number of live rows in `range`, if it is known without a scan.
     pub fn live_rows(&self, range: PartitionId) -> Option<u64> {
-        // With one replica of each key, a partition holds no rows of other ranges.
-        match self.n == 1 && !self.surplus && range == self.partition {
+        match self.holds_one_range() && range == self.partition {
             true => Some(self.store.stats().live),
             // A strong replica does not keep its tree.
             false if self.log.is_some() || self.is_dry_run() && self.n == 1 => None,
@@ -363,7 +365,7 @@ impl Replica {
         self.tasks.swap(&mut other.tasks);
         if self.is_dry_run() {
             self.writer.follow(&other.writer);
-            self.surplus = other.surplus;
+            (self.surplus, self.idle) = (other.surplus, other.idle);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Detects rows of ranges that a partition does not replicate, such as after `n` was lowered.
+//! Detects rows of ranges that a partition does not store: after `n` was lowered, or where its
+//! replica is an idle [alias](crate::Alias).
 
 use std::ops::{Bound, ControlFlow};
 
@@ -7,7 +8,7 @@ use vnode_store::{RowKey, Scan};
 use crate::{Replica, position};
 
 impl Replica {
-    /// Whether the store may hold rows of ranges that this partition does not replicate.
+    /// Whether the store may hold rows of ranges that this partition does not store.
     pub fn has_surplus(&self) -> bool {
         self.surplus
     }
@@ -20,24 +21,52 @@ impl Replica {
         }
     }
 
-    /// Updates [`has_surplus`](Self::has_surplus) with two seeks. The replicated ranges form one
-    /// arc of the ring, so a surplus begins at the very first row or at the first after the arc.
+    /// The positions at which this partition is an idle alias, one bit for each.
+    pub fn idle_positions(&self) -> u8 {
+        self.idle
+    }
+
+    /// Sets those positions.
+    pub fn set_idle_positions(&mut self, idle: u8) {
+        if self.idle != idle {
+            self.idle = idle;
+            self.check_surplus();
+        }
+    }
+
+    /// Updates [`has_surplus`](Self::has_surplus) with a few seeks. The replicated ranges form one
+    /// arc of the ring, so a surplus begins at the very first row, at the first after the arc, or at
+    /// the first of an idle range.
     pub fn check_surplus(&mut self) {
-        let (_, arc_end) = self.ring_size.hash_range(self.partition);
+        let (size, partition, idle) = (self.ring_size, self.partition, self.idle);
+        let (_, arc_end) = size.hash_range(partition);
+        let idle = (1..8).filter(|position| idle >> position & 1 == 1);
+        let idle = idle.map(|position| size.after(partition, size.get() - position));
+        let idle = idle.map(|range| size.hash_range(range).0);
         self.surplus = self.store.stats().bytes > 0
-            && [0, arc_end.wrapping_add(1)].into_iter().any(|from| {
-                self.first_hash(from)
-                    .is_some_and(|hash| self.is_surplus(hash))
-            });
+            && [0, arc_end.wrapping_add(1)]
+                .into_iter()
+                .chain(idle)
+                .any(|from| {
+                    self.first_hash(from)
+                        .is_some_and(|hash| self.is_surplus(hash))
+                });
+    }
+
+    /// Whether all rows belong to the range of which this partition is the first replica.
+    pub(crate) fn holds_one_range(&self) -> bool {
+        !self.surplus && !(1..self.n).any(|position| self.stores(position))
     }
 
     #[inline]
     pub(crate) fn is_surplus(&self, hash: u64) -> bool {
-        position(
-            self.ring_size,
-            self.partition,
-            self.ring_size.range_of(hash),
-        ) >= self.n
+        let range = self.ring_size.range_of(hash);
+        !self.stores(position(self.ring_size, self.partition, range))
+    }
+
+    #[inline]
+    fn stores(&self, position: u16) -> bool {
+        position < self.n && self.idle.unbounded_shr(position.into()) & 1 == 0
     }
 
     /// The hash of the first readable row from `hash` on.

@@ -116,7 +116,7 @@ impl Runtime {
             &engine,
             services.clone(),
             Arc::clone(&view),
-            stamps.first_id,
+            (stamps.first_id, cluster.feature_level()),
         );
         let runtime = Runtime {
             scheduler: Scheduler::new(services.len(), view.ring().size(), executors),

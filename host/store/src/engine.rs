@@ -281,6 +281,22 @@ impl Engine {
             .map_or_else(|| self.disk_bytes(), MemoryBudget::used)
     }
 
+    /// Whether a fifth of the store's space stays free if it grows by so many bytes.
+    pub fn has_room_for(&self, bytes: u64) -> bool {
+        self.free_bytes() >= bytes + (self.used_bytes() + bytes) / 4
+    }
+
+    fn free_bytes(&self) -> u64 {
+        match (
+            &self.backend,
+            self.memory_budget().and_then(MemoryBudget::max),
+        ) {
+            (Backend::Disk(disk), _) => disk.shared.tables.room(),
+            (_, Some(max)) => max.saturating_sub(self.used_bytes()),
+            (_, None) => u64::MAX,
+        }
+    }
+
     /// Use and limit of the `memory` backend; `None` for any other.
     pub fn memory_budget(&self) -> Option<&MemoryBudget> {
         match &self.backend {

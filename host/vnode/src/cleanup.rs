@@ -1,5 +1,7 @@
 //! Removal of rows that a vnode should not hold, without the guest and without tombstones.
 
+use std::sync::Arc;
+
 use vnode_replica::Replica;
 use vnode_ring::ObjectRef;
 use vnode_store::{Batch, Commit, RowKey};
@@ -50,10 +52,17 @@ impl Vnode {
         self.replica().is_some_and(|replica| replica.has_surplus())
     }
 
-    /// Checks that again after a trim.
+    /// Checks that again after a trim, or after the service's aliases have changed.
     pub fn check_surplus(&mut self) {
+        let (service, partition) = (Arc::clone(&self.service), self.partition);
         if let Some(replica) = self.replica() {
+            replica.set_idle_positions(service.gaps.idle_positions(replica.ring_size(), partition));
             replica.check_surplus();
         }
+    }
+
+    /// The positions of the idle aliases that the last check found.
+    pub fn idle_positions(&mut self) -> u8 {
+        self.replica().map_or(0, |replica| replica.idle_positions())
     }
 }

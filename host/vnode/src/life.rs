@@ -64,7 +64,13 @@ impl Vnode {
             reference: std::mem::replace(&mut self.candidate, candidate).map(|one| one.reference),
         };
         state.set_guest(Arc::clone(&self.serving().guest));
-        state.replica_mut().set_replicas(self.service.n());
+        let replica = state.replica_mut();
+        replica.set_replicas(self.service.n());
+        let idle = self
+            .service
+            .gaps
+            .idle_positions(replica.ring_size(), self.partition);
+        replica.set_idle_positions(idle);
         self.guest = Guest::Ended(state);
         Ok(before)
     }

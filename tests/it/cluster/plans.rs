@@ -42,7 +42,11 @@ fn a_plan_says_how_much_moves_and_how_long_that_takes() {
         });
         let (mut objects, mut bytes) = (0, 0);
         for step in moves(&plan) {
-            let (count, size) = held[&step["partition"].as_u64().expect("a partition")];
+            // It takes three ranges along, and a single node stores each in its first replica.
+            let (partition, ring) = (step["partition"].as_u64().unwrap(), held.len() as u64);
+            let ranges = [0, 1, 2].map(|behind| held[&((partition + ring - behind) % ring)]);
+            let count: u64 = ranges.iter().map(|range| range.0).sum();
+            let size: u64 = ranges.iter().map(|range| range.1).sum();
             assert_eq!(
                 (&step["objects"], &step["bytes"]),
                 (&count.into(), &size.into())

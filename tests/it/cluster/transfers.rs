@@ -130,7 +130,8 @@ fn limits_of_one_node_are_its_own_and_a_limit_of_nothing_is_refused() {
 fn a_partition_that_lost_its_rows_is_filled_again_from_its_neighbours() {
     let mut cluster = Cluster::of(3, MEMORY);
     fill(&mut cluster.node(1).client(), 200);
-    let lost = lose_and_repair(&mut cluster, 200, 5);
+    let rows = cluster.copies("kv", "k", 200);
+    let lost = lose_and_repair(&mut cluster, rows, 5);
     see_repaired(&cluster, lost);
     let refusal = cluster.node(1).cli(&["transfers", "repair", "64"]);
     assert_eq!(refusal.status.code(), Some(1));
@@ -150,7 +151,8 @@ fn a_partition_gets_all_keys_of_one_tag_back_as_fast_as_it_may() {
     }
     let limit = |rate| ["transfers", "limit", "--rate", rate];
     cluster.node(1).must(&limit("1KiB"));
-    let lost = lose_and_repair(&mut cluster, 18_000, 18_000);
+    let rows = 18_000 * cluster.copies("kv", "{t}", 1);
+    let lost = lose_and_repair(&mut cluster, rows, 18_000);
     let moved = eventually("a page to have come", || {
         let all = transfers(cluster.node(3)).into_iter();
         let mut repairs = all.filter(|one| one["kind"] == "repair");
@@ -165,7 +167,7 @@ fn a_partition_gets_all_keys_of_one_tag_back_as_fast_as_it_may() {
 }
 
 /// Has the third node lose what it holds, and one of its partitions repaired that had so many rows. Returns which, and their number.
-fn lose_and_repair(cluster: &mut Cluster, keys: u64, least: u64) -> (Value, Value) {
+fn lose_and_repair(cluster: &mut Cluster, rows: usize, least: u64) -> (Value, Value) {
     // A write is acknowledged before its third replica has it.
     let copies = |node: &Node| -> u64 {
         let vnodes = node.json("/v1/vnodes");
@@ -174,7 +176,7 @@ fn lose_and_repair(cluster: &mut Cluster, keys: u64, least: u64) -> (Value, Valu
         vnodes.filter_map(|vnode| vnode["objects"].as_u64()).sum()
     };
     eventually("every replica to have its keys", || {
-        (cluster.nodes().map(copies).sum::<u64>() == 3 * keys).then_some(())
+        (cluster.nodes().map(copies).sum::<u64>() == rows as u64).then_some(())
     });
     let owned = |node: &Node, least: u64| {
         let vnodes = node.json("/v1/vnodes");
@@ -206,11 +208,13 @@ fn see_repaired(cluster: &Cluster, (partition, objects): (Value, Value)) {
         let some = cluster.node(3).metric(ended)? > 0.0;
         (some && !all.any(|one| one["kind"] == "repair")).then_some(())
     });
-    let vnodes = cluster.node(3).json("/v1/vnodes");
-    let vnodes = vnodes["vnodes"].as_array().expect("vnodes").iter();
-    let mut vnodes = vnodes.filter(|vnode| vnode["service"] == "kv");
-    let found = vnodes.find(|vnode| vnode["partition"] == partition);
-    assert_eq!(found.expect("the vnode")["objects"], objects);
+    eventually("the partition to have its rows", || {
+        let vnodes = cluster.node(3).json("/v1/vnodes");
+        let vnodes = vnodes["vnodes"].as_array().expect("vnodes").iter();
+        let mut vnodes = vnodes.filter(|vnode| vnode["service"] == "kv");
+        let found = vnodes.find(|vnode| vnode["partition"] == partition);
+        (found.expect("the vnode")["objects"] == objects).then_some(())
+    });
 }
 
 #[test]

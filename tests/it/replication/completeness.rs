@@ -4,7 +4,7 @@ use tests::resp::Reply;
 use tests::{Cluster, eventually};
 
 use super::operator::{
-    await_ready, await_settled, expect, for_each, problem, retrying, stop, stored,
+    assert_stored, await_ready, await_settled, expect, for_each, problem, retrying, stop, stored,
 };
 use super::{MEMORY, hints, seen_down};
 
@@ -34,7 +34,7 @@ fn a_rolling_restart_by_readiness_keeps_every_key_of_a_memory_store() {
         cluster.restart(number);
         await_ready(cluster.node(number));
     }
-    assert_eq!(stored(&cluster, "kv"), 3 * 3000);
+    assert_stored(&cluster, cluster.copies("kv", "k", 3000));
     expect(cluster.node(1), "GET k#", 0..3000, "v");
 }
 
@@ -73,7 +73,8 @@ fn an_interrupted_refill_shows_in_readiness_status_and_settled() {
     await_settled(&cluster);
     await_ready(third);
     assert_eq!(problem(third, "replicas_incomplete"), None);
-    assert_eq!(stored(&cluster, "kv"), 3 * 2 * KEYS);
+    let copies = cluster.copies("kv", "k", KEYS) + cluster.copies("kv", "new", KEYS);
+    assert_eq!(stored(&cluster, "kv"), copies);
 }
 
 #[test]

@@ -118,3 +118,13 @@ pub(super) fn stored(cluster: &Cluster, service: &str) -> usize {
         .map(|one| one["objects"].as_u64().unwrap());
     objects.sum::<u64>().try_into().unwrap()
 }
+
+/// Asserts that kv has at least so many rows now, and waits until it has no more.
+#[track_caller]
+pub(super) fn assert_stored(cluster: &Cluster, copies: usize) {
+    let found = stored(cluster, "kv");
+    assert!(found >= copies, "{found} of {copies} rows");
+    eventually("the redundant rows to go", || {
+        (stored(cluster, "kv") == copies).then_some(())
+    });
+}

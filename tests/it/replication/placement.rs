@@ -29,9 +29,11 @@ fn replicas_are_filled_and_trimmed_before_settled() {
             cluster.commit();
         }
         expect(cluster.node(1), "SET k# v", 0..KEYS, Reply::ok());
-        for (round, (flags, copies)) in (1..).zip([(&[][..], 3), (ONE_COPY, 1), (&[], 3)]) {
+        for (round, flags) in (1..).zip([&[][..], ONE_COPY, &[]]) {
             restart_all(&mut cluster, flags);
-            assert_eq!(stored(&cluster, "kv"), copies * KEYS, "{nodes} nodes");
+            let copies = cluster.copies("kv", "k", KEYS);
+            assert_eq!(copies > KEYS, nodes > 1 && flags.is_empty());
+            assert_eq!(stored(&cluster, "kv"), copies, "{nodes} nodes");
             let first = cluster.node(1);
             expect(first, "DBSIZE", 0..1, KEYS as i64);
             expect(first, "GET k#", 0..KEYS, "v");

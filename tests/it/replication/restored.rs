@@ -6,7 +6,8 @@ use tests::resp::Reply;
 use tests::{Cluster, Node, Starter, eventually};
 
 use super::operator::{
-    await_ready, await_settled, back_up, expect, for_each, problem, replace, retrying, stop, stored,
+    assert_stored, await_ready, await_settled, back_up, expect, for_each, problem, replace,
+    retrying, stop,
 };
 use super::seen_down;
 
@@ -134,7 +135,7 @@ fn a_copy_is_refilled_before_it_is_ready() {
     replace(&cluster.node(3).data, &backup);
     cluster.restart(3);
     await_ready(cluster.node(3));
-    assert_eq!(stored(&cluster, "kv"), 3 * KEYS);
+    assert_stored(&cluster, cluster.copies("kv", "k", KEYS));
 }
 
 #[test]

@@ -94,7 +94,7 @@ fn a_node_that_missed_a_purge_brings_no_row_back() {
     let mut cluster = cluster(3, SMALL);
     service(cluster.node(1), "deploy kv --as carts");
     fill(cluster.node(1), "carts");
-    await_rows(&cluster, "carts", 3 * ROWS);
+    await_rows(&cluster, "carts", cluster.copies("carts", "k", ROWS));
     let away = cluster.claimant() % 3 + 1;
     let other = away % 3 + 1;
     cluster.kill(away);
@@ -211,7 +211,9 @@ fn a_change_of_n_fills_and_trims_replicas_while_every_read_is_right() {
         cluster
             .nodes()
             .for_each(|node| assert_filled(node, "carts"));
-        await_rows(&cluster, "carts", n * ROWS);
+        let copies = cluster.copies("carts", "k", ROWS);
+        assert_eq!(copies.div_ceil(ROWS), n);
+        await_rows(&cluster, "carts", copies);
     }
 }
 

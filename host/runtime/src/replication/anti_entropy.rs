@@ -16,7 +16,7 @@ use vnode::replica::{Fetched, Summed, fetched, leaves, listed};
 use vnode::request::{Held, Work};
 use vnode::service::Service;
 use vnode_replica::Digests;
-use vnode_ring::{Leaves, PartitionId};
+use vnode_ring::{Holder, Leaves, PartitionId};
 use vnode_store::{Batch, RowKey};
 
 use crate::replication::activity::Activity;
@@ -100,7 +100,8 @@ pub(crate) async fn compare(
         return;
     };
     let others = view.holders(range, service.n()).iter();
-    let others = others.filter(|other| other.is_primary() && **other != first);
+    let is_alias = |one: &Holder| service.gaps.alias(one.partition, range).is_some();
+    let others = others.filter(|other| other.is_primary() && **other != first && !is_alias(other));
     let pairs: Vec<Pair<'_>> = others
         .map(|other| Pair {
             runtime,

@@ -2,6 +2,7 @@
 //!
 //! Nothing is recorded besides the rows: a hint is a partition that is neither owned nor empty.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -55,7 +56,8 @@ fn kept_and_due(runtime: &Runtime) -> (Vec<Hint>, Vec<Hint>) {
     let (now, goes_back) = (Instant::now(), may_go_back(runtime));
     // It goes as soon as it holds nothing for others any more.
     let leaves = status(runtime) == Some(MemberStatus::Exiting);
-    let keeps = |until| goes_back || (until > now && !leaves);
+    let has_room = LazyCell::new(|| runtime.engine.has_room_for(0));
+    let keeps = |until| goes_back || (until > now && !leaves && *has_room);
     let kept = |hint: &Hint| hint.kept_until.is_some_and(keeps);
     not_owned(runtime).into_iter().partition(kept)
 }

@@ -23,6 +23,7 @@
 //! instead of `&mut self` and borrows the replicator from it between effects. No reference to a
 //! request can outlive an effect; the request is looked up again by its id.
 
+mod aliases;
 mod catch_up;
 mod delegated_reply;
 mod duty;
@@ -109,7 +110,7 @@ impl Replicator {
     /// next replica, or replies with `error` if there is none.
     pub(crate) fn on_store_refused(port: &mut impl Port, request: Box<Request>, error: &[u8]) {
         port.replicator_mut().read_only = port.is_store_read_only();
-        match failover::next_remote_primary(port, &request) {
+        match failover::next_node(port, &request) {
             Some(holder) => failover::forward(port, request, &holder),
             None => port.reply(request.reply_to, error),
         }

@@ -1,13 +1,14 @@
 //! The node's one record of how far its replicas can be trusted.
 //!
 //! Reads, readiness, status and `settled` all follow from it. [`completeness`] says which replicas
-//! hold all their rows, [`lineage`] detects a store that was restored from an older copy, and
-//! [`survey`] decides where missing rows come from. The loops that act on it are
-//! `vnode_handoff::{refill, restore}`.
+//! hold all their rows, [`aliases`] which need none, [`lineage`] detects a store that was restored
+//! from an older copy, and [`survey`] decides where missing rows come from. The loops that act on it
+//! are `vnode_handoff::{aliases, refill, restore}`.
 //!
 //! Changes are saved in the background. That is safe because rows are durable before their replica
 //! is marked complete, and peers only ever hear the saved lineage.
 
+mod aliases;
 mod completeness;
 mod file;
 mod lineage;
@@ -25,12 +26,14 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use vnode::service::Service;
-use vnode_replica::{ReplicaId, position};
+use vnode_cluster::FeatureLevel;
+use vnode_replica::{AliasState, ReplicaId, position};
 use vnode_ring::service::storage_name;
 use vnode_ring::{NodeName, PartitionId, View};
 use vnode_store::{Engine, StoreError};
 
-use self::completeness::Positions;
+use self::aliases::Replicas;
+use self::completeness::{Completeness, Positions};
 use self::file::{Record, RecordFile};
 use self::lineage::Loss;
 use self::readiness::Readiness;
@@ -65,6 +68,8 @@ struct State {
     view: Arc<View>,
     record: Record,
     saved: Record,
+    /// What the last save has begun to write.
+    saving: Completeness,
     /// See [`Report::era`].
     era: u64,
     /// Partitions that are being handed to this node. A restart forgets them, as it may the rows.
@@ -74,6 +79,8 @@ struct State {
     obstacle: Option<String>,
     /// The store had rows of an earlier run when this one began.
     reopened: bool,
+    /// No release that knows nothing of aliases can open the store any more.
+    may_alias: bool,
 }
 
 impl ReplicaState {
@@ -83,7 +90,7 @@ impl ReplicaState {
         engine: &Engine,
         services: Vec<Arc<Service>>,
         view: Arc<View>,
-        run: u64,
+        (run, level): (u64, FeatureLevel),
     ) -> ReplicaState {
         let file = engine.directory().map(RecordFile::in_directory);
         let found = file.as_ref().map_or(Ok(None), RecordFile::read);
@@ -93,21 +100,30 @@ impl ReplicaState {
         });
         let reopened = !engine.partitions().is_empty();
         let saved = found.clone().unwrap_or_default();
+        let is_new = found.is_none() && !reopened;
         let mut record = found.unwrap_or_else(|| first_record(&view, &services, reopened));
         record.lineage.start(run);
+        let mut state = State {
+            services,
+            view: Arc::clone(&view),
+            record,
+            saved,
+            saving: Completeness::default(),
+            era: run,
+            arriving: BTreeMap::new(),
+            readiness: Readiness::default(),
+            obstacle: None,
+            reopened,
+            may_alias: level >= FeatureLevel::V2,
+        };
+        if is_new {
+            for (service, n) in replication(&view, &state.services) {
+                state.alias_empty_replicas(&service, n);
+            }
+        }
         let this = ReplicaState {
             file: Mutex::new(file),
-            state: Mutex::new(State {
-                services,
-                view: Arc::clone(&view),
-                record,
-                saved,
-                era: run,
-                arriving: BTreeMap::new(),
-                readiness: Readiness::default(),
-                obstacle: None,
-                reopened,
-            }),
+            state: Mutex::new(state),
             quarantined: AtomicBool::new(false),
             changes: watch::Sender::new(()),
         };
@@ -127,7 +143,11 @@ impl ReplicaState {
                 // A new member begins without partitions, a replacement with those of the old one.
                 let replaces = view.nodes().len() > 1 && state.owns_any();
                 state.record.unverified = replaces && state.reopened;
+                state.record.has_joined = view.nodes().len() > 1 && !replaces;
+                state.may_alias = false;
             }
+            // Only level 2 has services in the map.
+            state.may_alias |= !view.map().services().is_empty();
             state.services.retain(|service| !service.is_retired());
             state
                 .record
@@ -161,7 +181,7 @@ impl ReplicaState {
     }
 
     /// The view that was adopted last.
-    pub(crate) fn view(&self) -> Arc<View> {
+    pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.lock().view)
     }
 
@@ -188,11 +208,12 @@ impl ReplicaState {
         comes
     }
 
-    /// Marks replicas as complete, unless the node was found to have lost rows since `era`.
+    /// Marks replicas as complete, unless they may have lost rows or missed writes since `era`.
     pub fn mark_complete(&self, era: u64, replicas: &[(&Arc<Service>, ReplicaId)]) {
         self.change(|state| {
             for (service, ReplicaId { partition, range }) in replicas {
-                if state.era == era && state.view.owns(*partition) {
+                let is_idle = service.gaps.is_idle(*partition, *range);
+                if state.era == era && state.view.owns(*partition) && !is_idle {
                     let at = position(state.view.ring().size(), *partition, *range);
                     let one = Positions::default().with(at);
                     state
@@ -202,6 +223,46 @@ impl ReplicaState {
                 }
             }
         });
+    }
+
+    /// The complete replicas of a service that may become aliases, each with its keeper.
+    pub fn redundant(&self, service: &Service) -> Vec<(ReplicaId, PartitionId)> {
+        let state = self.lock();
+        let replicas = state.replicas(service.storage_name(), service.n());
+        replicas.map(Replicas::redundant).unwrap_or_default()
+    }
+
+    /// Makes aliases of those of these replicas that are still redundant. Their keepers must have
+    /// got all their rows since `era`.
+    pub fn retire(&self, era: u64, service: &Service, merged: &[(ReplicaId, PartitionId)]) {
+        self.change(|state| {
+            let (name, size) = (service.storage_name(), state.view.ring().size());
+            let replicas = state
+                .replicas(name, service.n())
+                .filter(|_| state.era == era);
+            let redundant = replicas.map(Replicas::redundant).unwrap_or_default();
+            for (replica, _) in redundant.iter().filter(|one| merged.contains(one)) {
+                state.record.complete.remove(name, size, *replica);
+            }
+        });
+    }
+
+    /// Whether the rows that this node has brought into its cluster may still be in only one of
+    /// their partitions.
+    pub fn has_joined(&self) -> bool {
+        self.lock().record.has_joined
+    }
+
+    /// Records that those rows are in all their partitions, unless it has joined again since `era`.
+    pub fn finish_join(&self, era: u64) {
+        self.change(|state| state.record.has_joined &= state.era != era);
+    }
+
+    /// Whether aliases have to be filled before anything moves.
+    pub fn has_filling_aliases(&self) -> bool {
+        let state = self.lock();
+        let mut services = state.services.iter();
+        services.any(|service| !service.gaps.aliases(AliasState::Filling).is_empty())
     }
 
     /// The owned partitions with an incomplete replica.
@@ -341,12 +402,13 @@ impl ReplicaState {
     pub(crate) fn save(&self) -> Result<(), StoreError> {
         let file = self.file.lock();
         let unsaved = {
-            let state = self.lock();
+            let mut state = self.lock();
+            state.saving = state.record.complete.clone();
             (state.record != state.saved).then(|| state.record.clone())
         };
         if let Some(record) = unsaved {
             file.as_ref().map_or(Ok(()), |file| file.write(&record))?;
-            self.lock().saved = record;
+            self.change(|state| state.saved = record);
         }
         Ok(())
     }
@@ -355,20 +417,12 @@ impl ReplicaState {
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.lock();
         change(&mut state);
-        let (view, record) = (&state.view, &state.record);
         self.quarantined
-            .store(record.suspect_before_ms.is_some(), Ordering::Release);
-        for service in &state.services {
-            let gaps = record
-                .complete
-                .gaps(view, service.storage_name(), service.n());
-            service
-                .gaps
-                .replace(gaps.filter(|_| !service.is_strong()).collect());
-        }
+            .store(state.record.suspect_before_ms.is_some(), Ordering::Release);
+        state.publish_gaps();
         let complete =
             state.runs_all() && state.services.iter().all(|service| service.gaps.is_empty());
-        let (view, is_complete_owner) = (Arc::clone(view), complete && state.owns_any());
+        let (view, is_complete_owner) = (Arc::clone(&state.view), complete && state.owns_any());
         state.readiness.update(&view, is_complete_owner);
         self.changes.send_replace(());
     }
@@ -387,13 +441,52 @@ impl State {
         self.readiness.reset();
     }
 
+    /// The replicas of a service, if they may have aliases.
+    fn replicas<'a>(&'a self, service: &'a str, n: u16) -> Option<Replicas<'a>> {
+        self.may_alias.then_some(Replicas {
+            view: &self.view,
+            complete: &self.record.complete,
+            service,
+            n,
+        })
+    }
+
+    /// Tells each service which of its replicas are incomplete, and which are aliases.
+    fn publish_gaps(&mut self) {
+        for service in &self.services {
+            let (name, n) = (service.storage_name(), service.n());
+            let n = if service.is_strong() { 0 } else { n };
+            let aliases = self
+                .replicas(name, n)
+                .map(|all| all.aliases(&[&self.saved.complete, &self.saving]));
+            let aliases = aliases.unwrap_or_default();
+            let gaps = self.record.complete.gaps(&self.view, name, n);
+            let gaps = gaps.filter(|gap| !aliases.contains_key(gap)).collect();
+            if service.gaps.replace(gaps, aliases) {
+                // A copy that began before now would leave out what the alias has missed.
+                self.era = self.era.wrapping_add(1);
+            }
+        }
+    }
+
+    /// Makes aliases of the redundant replicas of a service that has no rows yet.
+    fn alias_empty_replicas(&mut self, service: &str, n: u16) {
+        let redundant = self.replicas(service, n).map(Replicas::redundant);
+        for (replica, _) in redundant.unwrap_or_default() {
+            self.record
+                .complete
+                .remove(service, self.view.ring().size(), replica);
+        }
+    }
+
     /// Marks the replicas of newly deployed services as complete: there were no rows to miss. Only
     /// a node that has caught up knows that a service is new, and not just new to it.
     fn complete_new_services(&mut self, before: &View) {
         if !self.readiness.has_caught_up() {
             return;
         }
-        for (name, entry) in self.view.map().services().hosted() {
+        let view = Arc::clone(&self.view);
+        for (name, entry) in view.map().services().hosted() {
             let stored = storage_name(name, entry.generation);
             if before.map().services().stored_as(&stored).is_some() {
                 continue;
@@ -405,6 +498,7 @@ impl State {
             {
                 self.record.complete.add(&stored, partition, replicas);
             }
+            self.alias_empty_replicas(&stored, entry.founding_replicas);
         }
     }
 

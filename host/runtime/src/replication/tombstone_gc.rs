@@ -7,7 +7,7 @@
 //! - the delete or deadline is older than the service's `tombstone_grace`, so that nothing of the
 //!   time before is still under way,
 //! - all members of the cluster are up and no partition is moving,
-//! - every replica holds exactly this tombstone, and no other vnode of any member holds anything under the key: no hint, and
+//! - every node with a replica holds exactly this tombstone, and no other vnode of any member holds anything under the key: no hint, and
 //!   nothing that was written with a larger n,
 //! - all members have taken a checkpoint since, by which an older copy of a store is recognised.
 //!
@@ -152,22 +152,18 @@ impl Pass<'_> {
     /// Those of these tombstones that all replicas hold and nobody else.
     async fn agree(&self, range: PartitionId, keys: &Digests) -> Result<Digests, Failure> {
         let service = self.service;
-        let (replicas, others) = everybody(&self.view, range, service.n());
-        let everybody = replicas.iter().chain(&others);
+        let everybody = everybody(&self.view, range, service.n());
         let words = words(keys);
         // What is not on disk may be forgotten, and what it had replaced be back.
-        let asked =
-            everybody.map(|to| replicas::confirm(self.runtime, service, range, *to, words.clone()));
+        let asked = everybody
+            .iter()
+            .map(|(to, _)| replicas::confirm(self.runtime, service, range, *to, words.clone()));
         let mut agreed = keys.clone();
-        for (nth, answer) in join_all(asked.collect()).await.into_iter().enumerate() {
+        for (answer, (_, holds)) in join_all(asked.collect()).await.into_iter().zip(&everybody) {
             let answer = answer?;
             let said = fetched(&answer, keys.len()).ok_or_else(|| Failure::of_answer(&answer))?;
-            let wanted = match nth < replicas.len() {
-                true => Fetched::Same,
-                false => Fetched::Nothing,
-            };
             for (key, said) in keys.keys().zip(said) {
-                if said != wanted {
+                if !holds.allows(said) {
                     agreed.remove(key);
                 }
             }
@@ -187,9 +183,12 @@ impl Pass<'_> {
             .map_err(Failure::Unanswered)?;
         let service = self.service;
         for (range, keys) in agreed {
-            let (replicas, _) = everybody(&self.view, range, service.n());
+            let everybody = everybody(&self.view, range, service.n());
+            let replicas = everybody
+                .iter()
+                .filter(|(_, holds)| holds.allows(Fetched::Same));
             let words = words(&keys);
-            let reaped = replicas.iter().map(|to| {
+            let reaped = replicas.map(|(to, _)| {
                 replicas::request(runtime, service, range, *to, Work::Reap, words.clone())
             });
             for reaped in join_all(reaped.collect()).await {
@@ -209,26 +208,44 @@ fn is_whole(view: &View, range: PartitionId) -> bool {
     all_up && still && mine
 }
 
-/// The `n` replicas of a range, and every other vnode of a member that may hold something of it.
-fn everybody(view: &View, range: PartitionId, n: u16) -> (Vec<To<'_>>, Vec<To<'_>>) {
-    let size = view.ring().size();
-    let (mut replicas, mut others) = (Vec::new(), Vec::new());
-    for step in 0..N_MAX.min(size.get()) {
-        let partition = size.after(range, step);
-        for runtime in view.nodes() {
-            let owns = view.ring().is_owner(runtime, partition);
-            let role = match owns {
-                true => Role::Primary,
-                false => Role::Fallback,
-            };
-            match owns && step < n {
-                true => &mut replicas,
-                false => &mut others,
-            }
-            .push(To::Vnode(runtime, partition, role));
+/// What a vnode must hold under a key for its tombstone to go.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Holds {
+    /// The first replica on a node.
+    Tombstone,
+    /// A later one, which may be an alias.
+    TombstoneOrNothing,
+    /// A vnode that is no replica.
+    Nothing,
+}
+
+impl Holds {
+    fn allows(self, found: Fetched<'_>) -> bool {
+        match found {
+            Fetched::Same => self != Holds::Nothing,
+            Fetched::Nothing => self != Holds::Tombstone,
+            Fetched::Object(_) => false,
         }
     }
-    (replicas, others)
+}
+
+/// The `n` replicas of a range, and every other vnode of a member that may hold something of it.
+fn everybody(view: &View, range: PartitionId, n: u16) -> Vec<(To<'_>, Holds)> {
+    let (ring, mut all) = (view.ring(), Vec::new());
+    for step in 0..N_MAX.min(ring.size().get()) {
+        let partition = ring.size().after(range, step);
+        for node in view.nodes() {
+            let owns = |step| ring.is_owner(node, ring.size().after(range, step));
+            let (role, holds) = match owns(step) && step < n {
+                true if !(0..step).any(owns) => (Role::Primary, Holds::Tombstone),
+                // As a fallback, an alias answers for its own rows, which may not be trimmed yet.
+                true => (Role::Fallback, Holds::TombstoneOrNothing),
+                false => (Role::Fallback, Holds::Nothing),
+            };
+            all.push((To::Vnode(node, partition, role), holds));
+        }
+    }
+    all
 }
 
 /// What is held under keys, as pairs of words.

@@ -61,6 +61,7 @@ pub struct VnodeCell {
     figures: Figures,
     /// The vnode holds rows of ranges that it does not replicate.
     surplus: bool,
+    idle_positions: u8,
     /// How the vnode was guarded when it last came back.
     guard: GuardState,
     /// Set if the vnode was strong then. Its range does not follow the partition, so the cell
@@ -278,6 +279,11 @@ impl VnodeCell {
         self.surplus
     }
 
+    /// The idle aliases that [`has_surplus`](Self::has_surplus) took into account.
+    pub fn idle_positions(&self) -> u8 {
+        self.idle_positions
+    }
+
     /// Whether the vnode had this assignment when it last came back.
     pub fn runs(&self, assignment: &Assignment) -> bool {
         self.figures.runs(&assignment.version) && self.guard == assignment.guard_state()
@@ -373,6 +379,7 @@ impl VnodeCell {
     pub(crate) fn put_back(&mut self, mut vnode: Box<Vnode>) {
         vnode.note(&mut self.figures);
         self.surplus = vnode.has_surplus();
+        self.idle_positions = vnode.idle_positions();
         self.guard = vnode.guard_state();
         self.strong = vnode.strong_status();
         self.vnode = Some(vnode);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use vnode_cluster::damping::Sight;
 use vnode_cluster::driver::tend_voters;
-use vnode_handoff::{convert, hinted, ownership, refill, resize, trim};
+use vnode_handoff::{aliases, convert, hinted, ownership, refill, resize, trim};
 use vnode_rollout::{adopt, driver, schemas, services};
 use vnode_runtime::replication::state::persist;
 use vnode_runtime::replication::{anti_entropy, handover, lineage, tombstone_gc};
@@ -33,6 +33,7 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("anti-entropy", runtime, anti_entropy::exchange);
     supervisor.spawn("replica refill", handoff, refill::fill);
     supervisor.spawn("replica record", runtime, persist::keep_saved);
+    supervisor.spawn("replica aliases", handoff, aliases::run);
     supervisor.spawn("replica trim", handoff, trim::run);
     supervisor.spawn("store lineage", runtime, lineage::announce);
     supervisor.spawn("range handover", runtime, handover::resume);

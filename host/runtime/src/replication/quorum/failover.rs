@@ -9,14 +9,37 @@ use super::{Port, SendOptions};
 /// The replica that coordinates a range in place of the local one: the next reachable primary on
 /// another node. It gets the reads too, because the local replica may miss writes.
 ///
-/// Only later replicas qualify, so that a command cannot loop when several disks are full.
+/// Only later replicas qualify, so that a command cannot loop.
 pub(super) fn next_remote_primary(port: &impl Port, request: &Request) -> Option<Holder> {
+    later_primaries(port, request).next()
+}
+
+/// The same for a store that refuses writes.
+pub(super) fn next_node(port: &impl Port, request: &Request) -> Option<Holder> {
+    later_primaries(port, request).find(|later| !has_passed(port, request, later))
+}
+
+/// Whether the node of a later replica also has one before the request's. The later one may be an
+/// alias of that, so the request would go in circles.
+pub(super) fn has_passed(port: &impl Port, request: &Request, later: &Holder) -> bool {
+    let holders = port
+        .view()
+        .holders(request.range, request.consistency.n.into());
+    let mut earlier = holders
+        .iter()
+        .take_while(|holder| holder.partition != request.partition);
+    earlier.any(|one| one.is_primary() && one.node == later.node)
+}
+
+fn later_primaries(port: &impl Port, request: &Request) -> impl Iterator<Item = Holder> {
     let view = port.view();
     let holders = view.holders(request.range, request.consistency.n.into());
     holders
         .iter()
         .skip_while(|holder| holder.partition != request.partition)
-        .find(|holder| holder.is_primary() && !view.is_here(holder) && !port.is_link_broken(holder))
+        .filter(|holder| {
+            holder.is_primary() && !view.is_here(holder) && !port.is_link_broken(holder)
+        })
         .copied()
 }
 

@@ -8,9 +8,9 @@ use vnode::request::{Looked, Request};
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_ring::Holder;
 
-use super::Port;
 use super::in_flight::RequestId;
 use super::request::Purpose;
+use super::{Port, failover};
 
 /// Whether the local vnode may lack rows of the request's range that other replicas have.
 pub(super) fn is_incomplete(port: &impl Port, request: &Request) -> bool {
@@ -31,7 +31,7 @@ pub(super) fn next_primary(port: &impl Port, request: &Request) -> Option<Holder
         .filter(Holder::is_primary)
         .find(|holder| match view.is_here(holder) {
             true => !port.has_gap(request.service, holder.partition, request.range),
-            false => !port.is_link_broken(holder),
+            false => !port.is_link_broken(holder) && !failover::has_passed(port, request, holder),
         })
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use vnode::failure::Failure;
 use vnode::request::{Entrusted, LinkEnd, ReplyTo, Request};
 use vnode_protocol::descriptor::CommandSpec;
+use vnode_replica::Alias;
 use vnode_ring::{Holder, PartitionId, View};
 use vnode_store::{Commit, Verdict};
 
@@ -32,6 +33,12 @@ pub(crate) trait Port {
 
     /// Whether the local vnode of `partition` may lack rows of `range`.
     fn has_gap(&self, service: u16, partition: PartitionId, range: PartitionId) -> bool;
+
+    /// The alias that the local vnode of `partition` has for `range`, if its replica is one.
+    fn alias(&self, service: u16, partition: PartitionId, range: PartitionId) -> Option<Alias>;
+
+    /// How many idle aliases the first replica of `range` has on this node.
+    fn idle_aliases_of_first(&self, service: u16, range: PartitionId) -> u8;
 
     /// Whether the link to the holder's node has failed and is not restored yet.
     fn is_link_broken(&self, holder: &Holder) -> bool;

@@ -111,6 +111,8 @@ struct Replica {
     answered: Option<(Duration, Status)>,
     /// The version of its guest, if it has reported one.
     version: Option<Arc<str>>,
+    /// For an alias, the position of the replica whose answer counts for it too.
+    keeper: Option<usize>,
 }
 
 impl Replica {
@@ -153,6 +155,7 @@ impl QuorumRequest {
             incomplete: false,
             answered: None,
             version: None,
+            keeper: None,
         };
         QuorumRequest {
             view,
@@ -184,6 +187,34 @@ impl QuorumRequest {
             replica.version = replica.version.take().or(version);
             self.collector.answer(position, answer);
         }
+        for alias in position + 1..self.replicas.len() {
+            if self.replicas.get(alias).and_then(|one| one.keeper) == Some(position) {
+                self.answer_like(alias, position);
+            }
+        }
+    }
+
+    /// Counts the answer of the replica at `keeper` for the one at `alias` too, now or when it comes.
+    pub(super) fn answer_like(&mut self, alias: usize, keeper: usize) {
+        let Ok([copy, original]) = self.replicas.get_disjoint_mut([alias, keeper]) else {
+            return;
+        };
+        copy.keeper = Some(keeper);
+        copy.answered.clone_from(&original.answered);
+        copy.version.clone_from(&original.version);
+        if original.incomplete {
+            self.mark_incomplete(alias);
+        }
+        if let Some(answer) = self.collector.answer_of(keeper) {
+            self.collector.answer(alias, answer);
+        }
+    }
+
+    /// The first replica on the same node as the one at `position`, unless it is that one.
+    pub(super) fn first_on_node_of(&self, position: usize) -> Option<usize> {
+        let node = self.replicas.get(position)?.holder.node;
+        let mut earlier = self.replicas.iter().take(position);
+        earlier.position(|one| one.holder.node == node)
     }
 
     /// Replaces a replica with a holder of the `current` view, which counts in its own role.

@@ -1,5 +1,6 @@
 //! A port that records effects, for tests of the replicator without sockets, threads or guests.
 
+mod aliases;
 mod duty;
 mod read;
 #[cfg(not(feature = "sim"))]
@@ -15,6 +16,7 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::request::{Consistency, LinkEnd, ReplyTo, Request};
 use vnode_protocol::descriptor::{Aggregate, CommandKind, CommandSpec, KeyRange, Quorum};
+use vnode_replica::{Alias, AliasState};
 use vnode_ring::{
     Addresses, Card, ClusterId, ClusterMap, GuestCard, HashId, Holder, MapEvent, NodeName,
     PartitionId, RingSize, View,
@@ -50,6 +52,8 @@ struct TestPort {
     commands: [CommandSpec; 2],
 
     has_gap: bool,
+    /// The state of the later replicas on this node, if they are aliases of the local one.
+    aliases: Option<AliasState>,
     read_only: bool,
     durability: Verdict,
     broken_links: Vec<Holder>,
@@ -76,13 +80,18 @@ impl TestPort {
 
     /// The node of the replica at position `local`. It has been up for a long time.
     fn at(local: usize) -> TestPort {
-        let map = Arc::new(three_nodes());
+        TestPort::of(3, local)
+    }
+
+    /// The same in a cluster of up to three nodes, each of which has a replica of the range.
+    fn of(nodes: u64, local: usize) -> TestPort {
+        let map = Arc::new(cluster(nodes));
         let up: BTreeSet<NodeName> = map.members().keys().cloned().collect();
         let view_of = |me: &NodeName| View::new(me.clone(), Arc::clone(&map), &up, None);
         let any = view_of(up.first().unwrap());
         let is_spread = |range: &PartitionId| {
-            let nodes = any.holders(*range, 3).iter().map(|holder| holder.node);
-            nodes.collect::<BTreeSet<_>>().len() == 3
+            let owners = any.holders(*range, 3).iter().map(|holder| holder.node);
+            owners.collect::<BTreeSet<_>>().len() as u64 == nodes
         };
         let range = map.ring().size().partitions().find(is_spread).unwrap();
         let holders: [Holder; 3] = any.holders(range, 3).try_into().unwrap();
@@ -100,6 +109,7 @@ impl TestPort {
                 spec("SET", CommandKind::Write),
             ],
             has_gap: false,
+            aliases: None,
             read_only: false,
             durability: Verdict::Now,
             broken_links: Vec::new(),
@@ -197,6 +207,20 @@ impl Port for TestPort {
 
     fn has_gap(&self, _: u16, _: PartitionId, _: PartitionId) -> bool {
         self.has_gap
+    }
+
+    fn alias(&self, _: u16, partition: PartitionId, _: PartitionId) -> Option<Alias> {
+        let keeper = self.holders[self.local].partition;
+        let state = self.aliases.filter(|_| partition != keeper)?;
+        Some(Alias { keeper, state })
+    }
+
+    fn idle_aliases_of_first(&self, _: u16, _: PartitionId) -> u8 {
+        let here = self.holders[1..]
+            .iter()
+            .filter(|one| self.view.is_here(one));
+        let idle = here.filter(|_| self.local == 0 && self.aliases == Some(AliasState::Idle));
+        idle.count().try_into().unwrap()
     }
 
     fn is_link_broken(&self, holder: &Holder) -> bool {
@@ -310,7 +334,7 @@ fn spec(name: &str, kind: CommandKind) -> CommandSpec {
 }
 
 /// A settled cluster with 8 partitions.
-fn three_nodes() -> ClusterMap {
+fn cluster(nodes: u64) -> ClusterMap {
     let name = |number| NodeName::new(&format!("node{number}@test")).unwrap();
     let guest = GuestCard {
         version: String::new(),
@@ -323,7 +347,10 @@ fn three_nodes() -> ClusterMap {
     };
     let (size, hash) = (RingSize::new(8).unwrap(), HashId::V1);
     let mut map = ClusterMap::new(ClusterId([1; 16]), 3, size, hash, name(1), card(1), None);
-    for number in [2, 3] {
+    if nodes == 1 {
+        return map;
+    }
+    for number in 2..=nodes {
         let join = MapEvent::JoinStaged {
             node: name(number),
             card: card(number),

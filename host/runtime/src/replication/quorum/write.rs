@@ -26,8 +26,8 @@ use vnode_store::Verdict;
 use super::in_flight::RequestId;
 use super::request::{Purpose, QuorumRequest, ReplicaAnswer};
 use super::{
-    Port, REPLICAS, Replicator, catch_up, delegated_reply, duty, each, failover, in_flight,
-    incomplete, read, read_repair, shortfall, split, trace,
+    Port, REPLICAS, Replicator, aliases, catch_up, delegated_reply, duty, each, failover,
+    in_flight, incomplete, read, read_repair, shortfall, split, trace,
 };
 
 impl Replicator {
@@ -44,28 +44,41 @@ impl Replicator {
                 let why = "WATCH needs a strong service, and this one is causal again";
                 return port.queue_failure(request.reply_to, &Failure::Usage(why.into()));
             }
-            Work::Tasks | Work::Backup if port.replicator().read_only => {
-                return match failover::next_remote_primary(port, &request) {
-                    Some(holder) => failover::forward(port, request, &holder),
-                    None => port.run_locally(request),
-                };
+            Work::Tasks | Work::Backup
+                if port.replicator().read_only
+                    && let Some(holder) = failover::next_node(port, &request) =>
+            {
+                return failover::forward(port, request, &holder);
             }
-            _ => return port.run_locally(request),
+            _ => {
+                if let Some(request) = aliases::redirect(port, request) {
+                    port.run_locally(request);
+                }
+                return;
+            }
         }
-        let Some(mut request) = duty::divert(port, request) else {
+        let Some(request) = duty::divert(port, request) else {
             return;
         };
         if port.replicator().read_only
-            && let Some(holder) = failover::next_remote_primary(port, &request)
+            && let Some(holder) = failover::next_node(port, &request)
         {
             return failover::forward(port, request, &holder);
         }
+        let Some(mut request) = aliases::redirect(port, request) else {
+            return;
+        };
         let is_incomplete = incomplete::is_incomplete(port, &request);
         if is_incomplete && let Some(holder) = incomplete::next_primary(port, &request) {
             return failover::forward(port, request, &holder);
         }
         if request.trace.is_some() {
             trace::intercept_reply(port, &mut request);
+        } else if request.consistency.looks() {
+            let vnode = (request.service, request.partition, request.range);
+            if aliases::is_sole(port, vnode, &request.consistency) {
+                (request.consistency.r, request.consistency.pr) = (1, 0);
+            }
         }
         let consistency = request.consistency;
         let is_strict = consistency.pw > 0 || consistency.node_confirms > 0;
@@ -94,6 +107,15 @@ impl Replicator {
 
     /// Replicates what a local vnode has committed, and holds its replies for the write quorum.
     pub(crate) fn on_write_committed(port: &mut impl Port, mut written: Written) {
+        let (commit, on_disk) = (written.commit, written.consistency.dw > 0);
+        let vnode = (written.service, written.partition, written.range);
+        // Decided after the commit, so that an alias which is being filled misses nothing.
+        if written.trace.is_none()
+            && aliases::is_sole(port, vnode, &written.consistency)
+            && port.durability(commit, on_disk) == Verdict::Now
+        {
+            return written.replies.each(|to, reply, _| port.reply(to, reply));
+        }
         let merge = take_rows(&mut written);
         if !port.fits_ring(&merge) && port.replicas_after_resize(&merge).is_empty() {
             // The write is stored here, but after a resize its other replicas are unknown.
@@ -102,7 +124,6 @@ impl Replicator {
             let replies = written.replies;
             return replies.each(|to, _, _| port.queue_failure(to, &failure));
         }
-        let (commit, on_disk) = (written.commit, written.consistency.dw > 0);
         let version = written.trace.as_ref().and_then(|one| one.version.clone());
         let (id, local) = Self::send_to_replicas(port, &merge, Purpose::Write(written));
         if let Some(to) = local {
@@ -149,6 +170,19 @@ impl Replicator {
         let traced = purpose.is_traced();
         let view = Arc::clone(port.view());
         let mut pending = QuorumRequest::new(view, &holders, quorum, deadline, purpose);
+        let mut skipped: SmallVec<[usize; REPLICAS]> = local.into_iter().collect();
+        for (replica, holder) in holders.iter().enumerate() {
+            if fits_ring
+                && Some(replica) != local
+                && port.view().is_here(holder)
+                && let Some(keeper) =
+                    aliases::keeper(port, request, (holder.partition, holder.role))
+                && let Some(keeper) = holders.iter().position(|one| one.partition == keeper)
+            {
+                pending.answer_like(replica, keeper);
+                skipped.push(replica);
+            }
+        }
         let mut options = match local {
             Some(local) if fits_ring => delegated_reply::plan(port, &mut pending, local, &holders),
             _ => SmallVec::new(),
@@ -156,7 +190,7 @@ impl Replicator {
         let id = in_flight(port).insert(pending);
 
         for (replica, (holder, partition)) in targets.iter().enumerate() {
-            if Some(replica) == local {
+            if skipped.contains(&replica) {
                 continue;
             }
             let copy = Box::new(Request {
@@ -201,6 +235,12 @@ impl Replicator {
         let Some(request) = in_flight(port).get_mut(id) else {
             return;
         };
+        if answer.bytes.as_slice() == aliases::SAME_AS_KEEPER
+            && let Some(keeper) = request.first_on_node_of(replica)
+        {
+            request.answer_like(replica, keeper);
+            return Self::decide(port, id);
+        }
         let (mut vote, mut status) = answer.classify();
         let is_error = answer.bytes.starts_with(b"-");
         if vote == Answer::Failed && is_error {

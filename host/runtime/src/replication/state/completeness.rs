@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use vnode_config::N_MAX;
-use vnode_replica::ReplicaId;
+use vnode_replica::{ReplicaId, position};
 use vnode_ring::{PartitionId, RingSize, Split, View};
 
 /// Some of the `n` ranges that one partition replicates. Bit `i` stands for the range in whose
@@ -100,6 +100,19 @@ impl Completeness {
         if let Some(found) = partitions.and_then(|all| all.get_mut(usize::from(partition.number())))
         {
             found.0 |= more.0;
+        }
+    }
+
+    /// Marks one replica as incomplete.
+    pub(crate) fn remove(&mut self, service: &str, size: RingSize, replica: ReplicaId) {
+        let at = position(size, replica.partition, replica.range);
+        let number = usize::from(replica.partition.number());
+        if let Some(found) = self
+            .services
+            .get_mut(service)
+            .and_then(|all| all.get_mut(number))
+        {
+            found.0 &= !Positions::default().with(at).0;
         }
     }
 

@@ -21,6 +21,10 @@ pub(super) struct Record {
     /// about removed tombstones. The rows may be a copy from before that member joined.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) unverified: bool,
+    /// Set from when the node joins a cluster until its rows are in every partition that replicates
+    /// them. While it was alone, only one did.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_joined: bool,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -12,7 +12,8 @@ use super::completeness::Completeness;
 /// What one member says about itself.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// Changes whenever the node may have lost rows: at a start, and when a restore is detected.
+    /// Changes whenever the node may have lost rows: at a start, when a restore is detected, and
+    /// when an alias has to store rows again.
     pub(crate) era: u64,
     /// The epoch of its cluster map.
     pub(crate) epoch: u64,

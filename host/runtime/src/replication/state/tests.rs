@@ -1,6 +1,5 @@
 use vnode_ring::{Card, ClusterId, ClusterMap, GuestCard, HashId, MapEvent, RingSize};
 
-use super::completeness::Completeness;
 use super::*;
 
 const KV: &[(&str, u16)] = &[("kv", 3)];
@@ -94,6 +93,81 @@ fn a_resize_keeps_only_partitions_that_were_wholly_complete() {
     record.add("kv", eight().at(5), Positions::all(3));
     record.follow(&large, &replicas(KV));
     assert_eq!(record.gaps(&large, "kv", 3).count(), 14 * 3);
+}
+
+/// The state and the keeper of the later replicas of range 0 on the node `a`. An `x` in a record
+/// marks a complete replica.
+fn later_replicas(map: &ClusterMap, record: &str, saved: &str) -> String {
+    let (view, range) = (view(map, &name("a")), eight().at(0));
+    let record_of = |marks: &str| {
+        let mut record = all_complete(&view, 3);
+        for (nth, _) in (0..).zip(marks.chars()).filter(|(_, mark)| *mark != 'x') {
+            let partition = eight().at(nth);
+            record.remove("kv", eight(), ReplicaId { partition, range });
+        }
+        record
+    };
+    let complete = record_of(record);
+    let replicas = Replicas {
+        view: &view,
+        complete: &complete,
+        service: "kv",
+        n: 3,
+    };
+    let aliases = replicas.aliases(&[&record_of(saved)]);
+    let redundant = BTreeMap::from_iter(replicas.redundant());
+    let describe = |nth| {
+        let replica = ReplicaId {
+            partition: eight().at(nth),
+            range,
+        };
+        match (aliases.get(&replica), redundant.get(&replica)) {
+            (Some(alias), _) => format!("{:?}({})", alias.state, alias.keeper),
+            (None, Some(keeper)) => format!("Redundant({keeper})"),
+            (None, None) => "-".into(),
+        }
+    };
+    [1, 2].map(describe).join(" ")
+}
+
+#[test]
+fn only_a_complete_replica_has_aliases_and_they_idle_once_that_is_on_disk() {
+    let alone = cluster(1, eight(), &["a"]);
+    for (record, saved, expected) in [
+        ("xxx", "xxx", "Redundant(0) Redundant(0)"),
+        ("x..", "xx.", "Retiring(0) Idle(0)"),
+        (".xx", ".xx", "- Redundant(1)"),
+        (".x.", ".x.", "- Idle(1)"),
+        ("..x", "..x", "- -"),
+    ] {
+        assert_eq!(later_replicas(&alone, record, saved), expected, "{record}");
+    }
+}
+
+#[test]
+fn an_alias_is_filled_if_it_moves_or_would_be_left_without_a_keeper() {
+    let mut map = cluster(1, eight(), &["a"]);
+    let card = Card {
+        number: 1,
+        ..map.members()[&name("a")].card.clone()
+    };
+    let (node, size, hash) = (name("b"), eight(), HashId::V1);
+    map.apply(&MapEvent::JoinStaged {
+        node,
+        card,
+        size,
+        hash,
+        location: None,
+    })
+    .unwrap();
+    map.apply(&map.plan().unwrap().commit()).unwrap();
+    // Every other partition moves.
+    let (lacking, complete) = match map.transfers().contains_key(&eight().at(0)) {
+        true => ("Filling(0) Filling(0)", "- -"),
+        false => ("Filling(0) Idle(0)", "- Redundant(0)"),
+    };
+    assert_eq!(later_replicas(&map, "x..", "x.."), lacking);
+    assert_eq!(later_replicas(&map, "xxx", "xxx"), complete);
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]

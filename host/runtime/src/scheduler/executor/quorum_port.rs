@@ -5,6 +5,7 @@ use std::sync::Arc;
 use vnode::failure::Failure;
 use vnode::request::{LinkEnd, ReplyTo, Request};
 use vnode_protocol::descriptor::CommandSpec;
+use vnode_replica::Alias;
 use vnode_ring::{Holder, PartitionId, View};
 use vnode_store::{Commit, Verdict};
 
@@ -36,6 +37,16 @@ impl Port for Executor {
     fn has_gap(&self, service: u16, partition: PartitionId, range: PartitionId) -> bool {
         let service = self.runtime.service_at(usize::from(service));
         service.is_some_and(|service| service.gaps.contains(partition, range))
+    }
+
+    fn alias(&self, service: u16, partition: PartitionId, range: PartitionId) -> Option<Alias> {
+        let service = self.runtime.service_at(usize::from(service))?;
+        service.gaps.alias(partition, range)
+    }
+
+    fn idle_aliases_of_first(&self, service: u16, range: PartitionId) -> u8 {
+        let service = self.runtime.service_at(usize::from(service));
+        service.map_or(0, |service| service.gaps.idle_aliases_of_first(range))
     }
 
     fn is_link_broken(&self, holder: &Holder) -> bool {

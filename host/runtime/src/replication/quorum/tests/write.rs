@@ -37,7 +37,7 @@ fn commit(port: &mut TestPort, command: Box<Request>) {
 }
 
 /// Takes a `SET` up to the point where it waits for the other replicas.
-fn set(port: &mut TestPort, change: impl FnOnce(&mut Request)) {
+pub(super) fn set(port: &mut TestPort, change: impl FnOnce(&mut Request)) {
     let mut command = port.command(SET);
     change(&mut command);
     Replicator::on_command(port, command);

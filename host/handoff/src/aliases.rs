@@ -1,0 +1,288 @@
+//! Copies rows between the replicas that one node has of a range.
+//!
+//! Before anything moves, aliases are *filled* from their keepers, so that a handoff or a resize
+//! finds whole partitions. Afterwards, redundant replicas are merged into their keepers and
+//! *retired* to aliases, whose rows [`trim`](crate::trim) removes. A node that has joined *spreads*
+//! the rows that it has brought, so that all their owners get them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode::Vnode;
+use vnode::request::Work;
+use vnode::service::Service;
+use vnode_protocol::descriptor::CommandKind;
+use vnode_replica::{AliasState, ReplicaId};
+use vnode_ring::PartitionId;
+use vnode_runtime::Runtime;
+use vnode_runtime::replication::anti_entropy::Pair;
+use vnode_runtime::replication::replicas::{self, To};
+use vnode_runtime::replication::throttle::Turns;
+use vnode_runtime::scheduler::vnodes;
+use vnode_store::Changes;
+
+use crate::rows::{group_by_range, make_durable};
+use crate::sending::Stop;
+use crate::{HandoffManager, ownership, partition_sizes};
+
+/// Why a handoff or a resize waits, for operators.
+pub(crate) const FILLING: &str = "rows that several replicas on this node share are copied first";
+
+/// Delay after a round that could not finish.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// Fills and retires replicas for as long as the node runs.
+pub async fn run(handoff: Arc<HandoffManager>) {
+    let mut changes = handoff.runtime.replica_state.changes();
+    loop {
+        changes.mark_unchanged();
+        let outcome = round(&handoff).await;
+        if !handoff.runtime.view().map().transfers().is_empty() {
+            handoff.carried_one.notify_one();
+        }
+        match outcome {
+            Ok(()) => drop(changes.changed().await),
+            Err(Stop::Held(why) | Stop::Failed(why)) => {
+                tracing::debug!(why, "rows are not copied between this node's replicas yet");
+                tokio::time::sleep(RETRY_AFTER).await;
+            }
+        }
+    }
+}
+
+impl HandoffManager {
+    /// Whether handoffs wait for this node's aliases. Without room for their rows, they move empty
+    /// and are refilled afterwards.
+    pub(crate) fn awaits_aliases(&self) -> bool {
+        !self.lacks_room.load(Ordering::Relaxed) && self.runtime.replica_state.has_filling_aliases()
+    }
+}
+
+/// The partitions of a service whose rows are about to be spread or trimmed.
+pub(crate) fn unsettled(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
+    // In the order in which a replica passes through these states.
+    let has_joined = runtime.replica_state.has_joined();
+    let spread = runtime.ring_size().partitions().filter(|_| has_joined);
+    let mut replicas = runtime.replica_state.redundant(service);
+    replicas.extend(service.gaps.aliases(AliasState::Retiring));
+    let retiring = replicas.into_iter().map(|(replica, _)| replica.partition);
+    let partitions = spread.chain(retiring).chain(outdated(runtime, service));
+    partitions
+        .filter(|one| may_have_rows(runtime, service, *one))
+        .collect()
+}
+
+async fn round(handoff: &HandoffManager) -> Result<(), Stop> {
+    let runtime = &*handoff.runtime;
+    for service in runtime.causal_services() {
+        for partition in outdated(runtime, service) {
+            let cell = runtime.scheduler.cell(service.index.into(), partition);
+            vnodes::with_vnode(runtime, cell, Vnode::check_surplus).await?;
+        }
+    }
+    if runtime.replica_state.has_joined() {
+        return spread(handoff).await;
+    }
+    let has_room = has_room(runtime, bytes_to_fill(runtime));
+    handoff.lacks_room.store(!has_room, Ordering::Relaxed);
+    for service in runtime.causal_services() {
+        if has_room {
+            fill(handoff, service).await?;
+        }
+        retire(handoff, service).await?;
+    }
+    match has_room {
+        true => Ok(()),
+        false => Err(Stop::Held("the store has no room for more copies".into())),
+    }
+}
+
+/// The vnodes that do not know yet which of their replicas are idle.
+fn outdated(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
+    let view = runtime.view();
+    let is_outdated = |partition: &PartitionId| {
+        let idle = service.gaps.idle_positions(view.ring().size(), *partition);
+        let cell = runtime.scheduler.cell(service.index.into(), *partition);
+        let cells = runtime.scheduler.cells();
+        !cells.is_vacant(cell)
+            && cells
+                .lock(cell)
+                .is_some_and(|cell| cell.idle_positions() != idle)
+    };
+    view.ring()
+        .size()
+        .partitions()
+        .filter(is_outdated)
+        .collect()
+}
+
+fn bytes_to_fill(runtime: &Runtime) -> u64 {
+    let mut bytes = 0;
+    for service in runtime.causal_services() {
+        for (_, keeper) in service.gaps.aliases(AliasState::Filling) {
+            bytes += partition_sizes::range_size(runtime, service, keeper).bytes;
+        }
+    }
+    bytes
+}
+
+/// Whether the store has room for copies of so many bytes of keys and objects, and their overhead.
+fn has_room(runtime: &Runtime, bytes: u64) -> bool {
+    bytes == 0 || runtime.engine.has_room_for(2 * bytes)
+}
+
+/// Copies each row into all partitions of its range, from where it goes to their owners as a hint.
+async fn spread(handoff: &HandoffManager) -> Result<(), Stop> {
+    let (runtime, state) = (&*handoff.runtime, &handoff.runtime.replica_state);
+    let (era, size) = (state.era(), state.view().ring().size());
+    if runtime.ring_size() != size || runtime.scheduler.cells().closed().any(|ring| ring != size) {
+        return Err(Stop::Held("rows are being renumbered".into()));
+    }
+    let bytes = size
+        .partitions()
+        .map(|one| partition_sizes::local_size(runtime, one).bytes);
+    if has_room(runtime, 2 * bytes.sum::<u64>()) {
+        for service in runtime.causal_services() {
+            // Backwards, because copies go to later partitions and need not be read again.
+            for source in (0..size.get()).rev().map(|number| size.at(number)) {
+                let replicas = ownership::ranges_of(runtime, service, source).flat_map(|range| {
+                    let partitions = (0..service.n()).map(move |steps| size.after(range, steps));
+                    partitions.map(move |partition| ReplicaId { partition, range })
+                });
+                let others = Vec::from_iter(replicas.filter(|one| one.partition != source));
+                copy(handoff, service, source, &others).await?;
+            }
+        }
+    } else {
+        tracing::warn!("the store has no room to copy its rows; anti-entropy will replicate them");
+    }
+    state.finish_join(era);
+    handoff.transfers().hurry();
+    Ok(())
+}
+
+async fn fill(handoff: &HandoffManager, service: &Arc<Service>) -> Result<(), Stop> {
+    let state = &handoff.runtime.replica_state;
+    let era = state.era();
+    let mut by_keeper = BTreeMap::<_, Vec<ReplicaId>>::new();
+    for (alias, keeper) in service.gaps.aliases(AliasState::Filling) {
+        by_keeper.entry(keeper).or_default().push(alias);
+    }
+    let mut filled = Vec::new();
+    for (keeper, aliases) in by_keeper {
+        let has_copied = copy(handoff, service, keeper, &aliases).await?;
+        if has_copied && has_each_command(service) {
+            catch_up(&handoff.runtime, service, keeper, &aliases).await?;
+        }
+        filled.extend(aliases.into_iter().map(|alias| (service, alias)));
+        if has_copied {
+            break;
+        }
+    }
+    if !filled.is_empty() {
+        // This starts the next round.
+        state.mark_complete(era, &filled);
+    }
+    Ok(())
+}
+
+fn has_each_command(service: &Service) -> bool {
+    service.guest_versions().iter().any(|version| {
+        let commands = &version.guest.descriptor().commands;
+        commands.iter().any(|spec| spec.kind == CommandKind::Each)
+    })
+}
+
+/// Copies what commands for each replica have written during the copy: they ran only on the keeper.
+async fn catch_up(
+    runtime: &Runtime,
+    service: &Arc<Service>,
+    keeper: PartitionId,
+    aliases: &[ReplicaId],
+) -> Result<(), Stop> {
+    for alias in aliases {
+        let pair = Pair {
+            runtime,
+            service,
+            range: alias.range,
+            first: To::Here(keeper),
+            other: To::Here(alias.partition),
+        };
+        let mut push = pair.push().await?;
+        while push.next().await?.is_some() {}
+        make_durable(runtime, service, alias.partition).await?;
+    }
+    Ok(())
+}
+
+async fn retire(handoff: &HandoffManager, service: &Arc<Service>) -> Result<(), Stop> {
+    let state = &handoff.runtime.replica_state;
+    let era = state.era();
+    let mut by_partition = BTreeMap::<_, Vec<_>>::new();
+    for (replica, keeper) in state.redundant(service) {
+        let of_partition = by_partition.entry(replica.partition).or_default();
+        of_partition.push((replica, keeper));
+    }
+    let mut merged = Vec::new();
+    for (partition, replicas) in by_partition {
+        let keepers = replicas.iter().map(|&(replica, partition)| ReplicaId {
+            partition,
+            ..replica
+        });
+        let has_copied = copy(handoff, service, partition, &Vec::from_iter(keepers)).await?;
+        merged.extend(replicas);
+        if has_copied {
+            break;
+        }
+    }
+    if !merged.is_empty() {
+        state.retire(era, service, &merged);
+    }
+    Ok(())
+}
+
+/// Merges the rows of the vnode `source` into those of these replicas that have their ranges, and
+/// waits until they are durable. Returns false if the vnode is empty.
+async fn copy(
+    handoff: &HandoffManager,
+    service: &Arc<Service>,
+    source: PartitionId,
+    targets: &[ReplicaId],
+) -> Result<bool, Stop> {
+    let runtime = &*handoff.runtime;
+    if !may_have_rows(runtime, service, source) {
+        return Ok(false);
+    }
+    let (size, mut cursor, mut turns) = (runtime.ring_size(), Vec::new(), Turns::default());
+    loop {
+        let begun = Instant::now();
+        let (page, next) = replicas::local_rows(runtime, service, source, &cursor).await?;
+        for (range, rows) in group_by_range(size, Changes::new(&page)) {
+            for target in targets.iter().filter(|target| target.range == range) {
+                let (to, words) = (
+                    To::Here(target.partition),
+                    replicas::page_words(rows.as_bytes()),
+                );
+                replicas::request(runtime, service, range, to, Work::Merge, words).await?;
+            }
+        }
+        if next.is_empty() {
+            break;
+        }
+        cursor = next;
+        turns.after(begun.elapsed()).await;
+    }
+    for target in targets {
+        make_durable(runtime, service, target.partition).await?;
+    }
+    Ok(true)
+}
+
+fn may_have_rows(runtime: &Runtime, service: &Service, partition: PartitionId) -> bool {
+    let cell = runtime.scheduler.cell(service.index.into(), partition);
+    let cell = runtime.scheduler.cells().lock(cell);
+    cell.is_none_or(|cell| cell.may_have_rows())
+}

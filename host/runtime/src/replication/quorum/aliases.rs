@@ -1,0 +1,58 @@
+//! Replicas for which another one on the same node answers.
+//!
+//! Only their own node knows of them. It sends them nothing, and counts the keeper's answer for
+//! them. Requests of other nodes go to the keeper when they arrive.
+
+use vnode::request::{Consistency, Request, Work};
+use vnode_replica::AliasState;
+use vnode_ring::{PartitionId, Role};
+
+use super::Port;
+
+/// The answer of an alias to a command that runs on every replica. The alias lacks the rows for it,
+/// and its keeper has got that command too.
+pub(super) const SAME_AS_KEEPER: &[u8] = b"-ERR another replica on this node ran the command\r\n";
+
+/// The partition that takes a request in place of the local `partition`, if that is an alias.
+pub(super) fn keeper(
+    port: &impl Port,
+    request: &Request,
+    (partition, role): (PartitionId, Role),
+) -> Option<PartitionId> {
+    let alias = port.alias(request.service, partition, request.range)?;
+    let is_taken = match request.work {
+        // Only background tasks name an owner as a fallback, and they mean that vnode's own rows.
+        _ if role == Role::Fallback => false,
+        Work::Merge => alias.state == AliasState::Idle,
+        Work::Each => alias.state != AliasState::Retiring,
+        Work::Rows => false,
+        _ => true,
+    };
+    is_taken.then_some(alias.keeper)
+}
+
+/// Passes a request for an alias on to its keeper. Returns it unless it has been answered.
+pub(super) fn redirect(port: &mut impl Port, mut request: Box<Request>) -> Option<Box<Request>> {
+    match keeper(port, &request, (request.partition, request.role)) {
+        Some(_) if request.work == Work::Each => {
+            port.reply(request.reply_to, SAME_AS_KEEPER);
+            return None;
+        }
+        Some(keeper) => request.partition = keeper,
+        None => {}
+    }
+    Some(request)
+}
+
+/// Whether the local vnode of `partition` meets every quorum by itself, because all other replicas
+/// of `range` are its idle aliases.
+pub(super) fn is_sole(
+    port: &impl Port,
+    (service, partition, range): (u16, PartitionId, PartitionId),
+    wanted: &Consistency,
+) -> bool {
+    partition == range && wanted.n > 1 && wanted.node_confirms <= 1 && {
+        let copies = u16::from(port.idle_aliases_of_first(service, range)) + 1;
+        copies >= wanted.n.into() && copies >= port.replica_count(service)
+    }
+}

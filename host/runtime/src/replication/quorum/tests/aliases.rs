@@ -1,0 +1,108 @@
+//! Replicas that share a node. With two nodes, the first and the last replica do.
+
+use vnode::replica::DONE;
+use vnode::request::{Request, Work};
+use vnode_protocol::descriptor::CommandKind;
+use vnode_replica::AliasState;
+use vnode_ring::Role;
+use vnode_store::Verdict;
+
+use super::write::set;
+use super::{GET, SET, TestPort};
+use crate::replication::quorum::Replicator;
+use crate::replication::quorum::aliases::SAME_AS_KEEPER;
+
+fn port(nodes: u64, aliases: AliasState) -> TestPort {
+    let mut port = TestPort::of(nodes, 0);
+    port.aliases = Some(aliases);
+    port
+}
+
+#[test]
+fn a_sole_copy_answers_without_another_request() {
+    let mut port = port(1, AliasState::Idle);
+    let get = port.command(GET);
+    Replicator::on_command(&mut port, get);
+    assert_eq!(port.queued.pop().unwrap().work, Work::Command);
+    set(&mut port, |command| command.consistency.w = 3);
+    assert_eq!(port.take_replies(), ["+OK\r\n"]);
+    assert!(port.queued.is_empty() && port.replicator.is_idle());
+}
+
+#[test]
+fn a_sole_copy_waits_for_its_disk() {
+    let mut port = port(1, AliasState::Idle);
+    port.durability = Verdict::Wait;
+    set(&mut port, |command| command.consistency.w = 3);
+    assert!(port.replies.is_empty() && port.queued.is_empty());
+    let (to, answer) = port.parked.pop().unwrap();
+    port.deliver(to, &answer);
+    assert_eq!(port.take_replies(), ["+OK\r\n"]);
+}
+
+#[test]
+fn an_alias_counts_for_w_but_not_as_another_node() {
+    for w in [2, 3] {
+        let mut port = port(2, AliasState::Idle);
+        set(&mut port, |command| command.consistency.w = w);
+        assert!(port.replies.is_empty() && port.queued.is_empty());
+        port.answer(1, DONE);
+        assert_eq!(port.take_replies(), ["+OK\r\n"]);
+        assert!(port.replicator.is_idle());
+    }
+}
+
+#[test]
+fn an_alias_that_is_being_filled_stores_writes() {
+    let mut port = port(1, AliasState::Filling);
+    set(&mut port, |_| {});
+    let merges = port.queued.iter().map(|one| (one.work, one.partition));
+    let wanted = [1, 2].map(|nth| (Work::Merge, port.holders[nth].partition));
+    assert_eq!(Vec::from_iter(merges), wanted);
+}
+
+#[test]
+fn a_request_for_an_alias_goes_to_its_keeper_unless_it_is_about_its_own_rows() {
+    use AliasState::{Filling, Idle};
+    for (state, work, role, taker) in [
+        (Idle, Work::Merge, Role::Primary, 0),
+        (Idle, Work::Fetch, Role::Primary, 0),
+        (Idle, Work::Command, Role::Primary, 0),
+        (Idle, Work::Fetch, Role::Fallback, 2),
+        (Idle, Work::Rows, Role::Primary, 2),
+        (Filling, Work::Merge, Role::Primary, 2),
+        (Filling, Work::Fetch, Role::Primary, 0),
+    ] {
+        let mut port = port(2, state);
+        let partition = port.holders[2].partition;
+        let request = Box::new(Request {
+            work,
+            role,
+            partition,
+            ..*port.command(SET)
+        });
+        Replicator::on_command(&mut port, request);
+        let queued = port.queued.pop().unwrap();
+        assert_eq!(
+            queued.partition, port.holders[taker].partition,
+            "{state:?} {work:?}"
+        );
+    }
+}
+
+#[test]
+fn a_command_for_each_replica_counts_the_result_of_a_remote_keeper_for_its_alias() {
+    for (result, reply) in [(":1\r\n", ":1\r\n"), ("-ERR no\r\n", "-NOREPLICAS")] {
+        let mut port = TestPort::of(2, 1);
+        port.commands[usize::from(SET)].kind = CommandKind::Each;
+        let mut command = port.command(SET);
+        command.consistency.w = 3;
+        Replicator::on_command(&mut port, command);
+        let local = port.queued.pop().unwrap();
+        port.deliver(local.reply_to, b":1\r\n");
+        port.answer(2, SAME_AS_KEEPER);
+        assert!(port.replies.is_empty());
+        port.answer(0, result.as_bytes());
+        assert!(port.take_replies()[0].starts_with(reply));
+    }
+}
