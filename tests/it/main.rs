@@ -48,6 +48,7 @@ mod ranges;
 mod redis;
 mod released;
 mod replication;
+mod slots;
 mod start;
 mod strong;
 mod swap;

@@ -42,10 +42,11 @@ pub struct Fallback {
 }
 
 string_enum! {
-    /// How keys are hashed. `etf-sha1` places keys where riak_core does.
+    /// How keys are hashed. `etf-sha1` places keys as riak_core, `slots` as Redis Cluster does.
     HashFunction {
         V1 = "v1",
         EtfSha1 = "etf-sha1",
+        Slots = "slots",
     }
 }
 
@@ -54,6 +55,7 @@ impl From<vnode_ring::HashId> for HashFunction {
         match hash {
             vnode_ring::HashId::V1 | vnode_ring::HashId::Single => Self::V1,
             vnode_ring::HashId::EtfSha1 => Self::EtfSha1,
+            vnode_ring::HashId::Slots => Self::Slots,
         }
     }
 }

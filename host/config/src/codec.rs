@@ -97,7 +97,11 @@ impl Words for SyncMode {
 }
 
 impl Words for HashId {
-    const WORDS: &'static [(&'static str, Self)] = &[("v1", Self::V1), ("etf-sha1", Self::EtfSha1)];
+    const WORDS: &'static [(&'static str, Self)] = &[
+        ("v1", Self::V1),
+        ("etf-sha1", Self::EtfSha1),
+        ("slots", Self::Slots),
+    ];
 }
 
 impl Words for LogFormat {

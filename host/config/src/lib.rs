@@ -286,6 +286,8 @@ pub enum HashId {
     V1,
     /// SHA-1 over Erlang's external term format: the numbers of `riak_core`.
     EtfSha1,
+    /// Like `V1`, with ranges that are runs of Redis Cluster's hash slots.
+    Slots,
 }
 
 /// Where rows are kept.

@@ -167,7 +167,7 @@ pub const SETTINGS: &[Setting] = &[
     setting!("ring_size", "ring-size", "VNODE_RING_SIZE", RingSize, "N", ring_size,
         "Partitions of a new cluster, a power of two: 64 suits up to 8 nodes, 256 up to 32, 1024 up to 128"),
     setting!("hash", "hash", "VNODE_HASH", Word<super::HashId>, "ID", hash,
-        "Key hash of a new cluster: v1, or etf-sha1 to place keys as riak_core does"),
+        "Key hash of a new cluster: v1, slots for Redis Cluster clients, or etf-sha1 to place keys as riak_core does"),
     setting!("n", "n", "VNODE_N", Replicas, "N", replication.n,
         "Replicas of each key, unless the service sets its own"),
     setting!("r", "r", "VNODE_R", Replicas, "R", replication.r, "Replicas that a read waits for"),

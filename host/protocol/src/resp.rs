@@ -16,6 +16,7 @@ mod command_docs;
 pub mod facts;
 pub mod glob;
 pub mod session;
+pub mod slots;
 mod syntax;
 pub mod value;
 pub mod wire;

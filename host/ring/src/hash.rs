@@ -55,6 +55,19 @@ pub enum HashId {
     /// of a ring.
     #[serde(rename = "single")]
     Single,
+    /// [`V1`](Self::V1) with the first 14 bits replaced by the key's [`slot`], so that each range is
+    /// a run of Redis Cluster's slots.
+    #[serde(rename = "slots")]
+    Slots,
+}
+
+/// Bits of a hash's [prefix](KeyHash::prefix) below those of its slot.
+pub const BITS_BELOW_SLOT: u32 = 50;
+
+/// The hash slot of a key in Redis Cluster, from 0 to 16383.
+#[must_use]
+pub fn slot(key: &[u8]) -> u16 {
+    crc16::State::<crc16::XMODEM>::calculate(hash_tag(key)) & 0x3fff
 }
 
 impl HashId {
@@ -75,6 +88,12 @@ impl HashId {
                 (hash[0], hash[1]) = (first, second & 0xf0 | hash[1] & 0x0f);
                 KeyHash(hash)
             }
+            HashId::Slots => {
+                let KeyHash(mut hash) = HashId::V1.hash(bucket, key);
+                let [first, second] = (slot(key) << 2).to_be_bytes();
+                (hash[0], hash[1]) = (first, second | hash[1] & 0x03);
+                KeyHash(hash)
+            }
         }
     }
 
@@ -89,6 +108,7 @@ impl HashId {
             HashId::V1 => "v1",
             HashId::EtfSha1 => "etf-sha1",
             HashId::Single => "single",
+            HashId::Slots => "slots",
         }
     }
 }
@@ -103,7 +123,7 @@ impl FromStr for HashId {
     type Err = IndexError;
 
     fn from_str(text: &str) -> Result<HashId, IndexError> {
-        [HashId::V1, HashId::EtfSha1]
+        [HashId::V1, HashId::EtfSha1, HashId::Slots]
             .into_iter()
             .find(|id| id.name() == text)
             .ok_or_else(|| IndexError::HashId {
@@ -218,13 +238,33 @@ mod tests {
     }
 
     #[test]
+    fn slots_are_those_of_redis_cluster_and_keep_tags_apart() {
+        let hash = |key: &str| HashId::Slots.hash(b"kv", key.as_bytes());
+        for (key, expected) in [
+            ("123456789", 12739),
+            ("foo", 12182),
+            ("a{foo}", 12182),
+            ("", 0),
+        ] {
+            assert_eq!(slot(key.as_bytes()), expected);
+            assert_eq!(hash(key).prefix() >> BITS_BELOW_SLOT, u64::from(expected));
+        }
+        assert_eq!(
+            hash("k1").to_string(),
+            "c6896b99a1a504fb57d4649d6008c850e03bf6ce"
+        );
+        assert_eq!(slot(b"\0"), 0);
+        assert_ne!(hash("\0").prefix(), hash("").prefix());
+    }
+
+    #[test]
     fn hash_ids_have_one_name_each() {
-        for id in [HashId::V1, HashId::EtfSha1] {
+        for id in [HashId::V1, HashId::EtfSha1, HashId::Slots] {
             assert_eq!(id.to_string().parse(), Ok(id));
         }
         assert_eq!(
             "V1".parse::<HashId>().unwrap_err().to_string(),
-            "hash id \"V1\" is unknown; this build knows v1 and etf-sha1"
+            "hash id \"V1\" is unknown; this build knows v1, etf-sha1 and slots"
         );
     }
 }

@@ -36,7 +36,7 @@ pub enum IndexError {
         ring_size: RingSize,
     },
     /// The hash id is not known to this build.
-    #[error("hash id {found:?} is unknown; this build knows v1 and etf-sha1")]
+    #[error("hash id {found:?} is unknown; this build knows v1, etf-sha1 and slots")]
     HashId {
         /// The text found.
         found: String,

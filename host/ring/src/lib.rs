@@ -48,7 +48,7 @@ pub use claim::{ClaimError, Claimer, Cure, Safety, Spread, claim, safety};
 pub use coverage::{
     CoverageError, CoveragePlan, CoverageVnode, coverage_plan, partial_coverage_plan,
 };
-pub use hash::{HashId, KeyHash};
+pub use hash::{BITS_BELOW_SLOT, HashId, KeyHash, slot};
 pub use index::{IndexError, PartitionId, RingSize};
 pub use map::change::{Change, Staged};
 pub use map::limits::TransferLimits;

@@ -12,6 +12,7 @@ pub mod login;
 mod node_commands;
 pub(crate) mod outbox;
 pub mod permissions;
+mod slots;
 mod subscriptions;
 mod transaction;
 mod wait;

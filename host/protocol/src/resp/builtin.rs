@@ -91,6 +91,8 @@ pub enum NodeCommand {
     Watch,
     /// `SLOWLOG GET [count]`, `SLOWLOG LEN`, `SLOWLOG RESET`
     SlowLog,
+    /// `CLUSTER INFO`, `SLOTS`, `SHARDS`, `NODES`, `MYID` and `KEYSLOT key`
+    Slots,
 }
 
 impl NodeCommand {
@@ -347,7 +349,9 @@ pub fn wrong_arity(name: &str, out: &mut Vec<u8>) {
 
 fn unknown_subcommand(builtin: &Builtin, word: &[u8], out: &mut Vec<u8>) {
     let message = if builtin.name == "cluster" {
-        "this node is not a Redis Cluster: any node serves any key; see VNODE.RING".to_owned()
+        "CLUSTER has only INFO, SLOTS, SHARDS, NODES, MYID and KEYSLOT; see VNODE.RING, and change \
+         the cluster with `host cluster`"
+            .to_owned()
     } else {
         let (word, name) = (lossy(word), builtin.name.to_ascii_uppercase());
         format!("unknown subcommand '{word}'. Try {name} HELP.")

@@ -144,6 +144,8 @@ pub struct Details {
     pub copies: Vec<ServiceCopies>,
     /// The keys of the whole cluster. Without them, INFO shows [`GuestCounters::keys`].
     pub keyspace: Option<KeyspaceDetails>,
+    /// Whether the ring follows the hash slots of Redis Cluster.
+    pub has_slots: bool,
 }
 
 /// How one service is replicated.

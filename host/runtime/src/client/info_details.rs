@@ -7,7 +7,7 @@ use vnode_protocol::resp::builtin::{InfoNeeds, info_needs};
 use vnode_protocol::resp::codec::Words;
 use vnode_protocol::resp::facts::{Details, KeyspaceDetails, ServiceCopies, ServiceKeys};
 use vnode_replica::KeyCount;
-use vnode_ring::View;
+use vnode_ring::{HashId, View};
 use vnode_store::Health;
 
 use crate::client::Task;
@@ -47,6 +47,7 @@ fn local_details(runtime: &Runtime, needs: InfoNeeds) -> Details {
         has_disk_failed: matches!(runtime.engine.health(), Health::ReadOnly { .. }),
         copies: services.map(|service| copies(&view, service)).collect(),
         keyspace: None,
+        has_slots: view.ring().hash() == HashId::Slots,
     }
 }
 

@@ -13,6 +13,7 @@ use vnode_ring::ReplicaKind;
 
 use crate::Runtime;
 use crate::client::info::NodeInfo;
+use crate::client::slots;
 use crate::replication::replicas;
 
 /// VNODE.REPLICAS: `[[node, partition, kind, [value ...], version] ...]`.
@@ -79,6 +80,7 @@ pub(crate) fn run(
             Ok(Value::Int(i64::try_from(receivers).unwrap_or(i64::MAX)))
         }
         NodeCommand::Ring => Ok(ring(runtime)),
+        NodeCommand::Slots => slots::run(runtime, words),
         NodeCommand::SlowLog => runtime.observations.slow_log.run(words),
         NodeCommand::Status => Ok(info.status()),
     };

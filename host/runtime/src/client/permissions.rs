@@ -19,6 +19,7 @@ const FOR_ANY_USER: &[&str] = &[
     "client|setinfo", "client|info", "client|no-evict", "client|no-touch", "client|reply",
     "client|help", "command", "command|count", "command|list", "command|info", "command|docs",
     "command|getkeys", "command|help", "config|get", "config|help", "cluster|info",
+    "cluster|slots", "cluster|shards", "cluster|nodes", "cluster|myid", "cluster|keyslot",
     "vnode.preflist", "vnode.ring", "vnode.status", "vnode.help",
 ];
 

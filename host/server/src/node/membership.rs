@@ -207,6 +207,7 @@ pub(super) fn ring_of(
     let wanted_hash = match config.hash {
         vnode_config::HashId::V1 => HashId::V1,
         vnode_config::HashId::EtfSha1 => HashId::EtfSha1,
+        vnode_config::HashId::Slots => HashId::Slots,
     };
     let identity = data_dir.identity().clone();
     let (mut size, mut hash) = (RingSize::new(config.ring_size)?, wanted_hash);

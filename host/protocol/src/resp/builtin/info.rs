@@ -1,4 +1,4 @@
-//! INFO and CLUSTER INFO.
+//! INFO.
 
 use super::{After, Call};
 use crate::resp::codec::Words;
@@ -70,10 +70,6 @@ pub(super) fn info(call: &mut Call<'_>) -> After {
         }
     }
     call.text(&text)
-}
-
-pub(super) fn cluster(call: &mut Call<'_>) -> After {
-    call.text("cluster_enabled:0\r\n")
 }
 
 /// Appends a line. Guests write some of the content, so it is kept to one.
@@ -233,9 +229,12 @@ fn commandstats(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Detai
     }
 }
 
-fn cluster_section(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Details) {
+fn cluster_section(text: &mut String, _: &Facts<'_>, counters: &Counters, details: &Details) {
     let cluster = &counters.cluster;
-    line(text, format_args!("cluster_enabled:0"));
+    line(
+        text,
+        format_args!("cluster_enabled:{}", u8::from(details.has_slots)),
+    );
     line(
         text,
         format_args!("ring_ready:{}", u8::from(cluster.ring_ready)),

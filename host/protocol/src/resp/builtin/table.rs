@@ -35,6 +35,12 @@ const TRANSACTIONS: Builtin = Builtin {
     ..BASE
 };
 
+const SLOTS: Builtin = Builtin {
+    group: "cluster",
+    run: Run::Node(NodeCommand::Slots),
+    ..BASE
+};
+
 const VNODE: Builtin = Builtin {
     group: "vnode",
     ..BASE
@@ -67,7 +73,7 @@ pub static TABLE: &[Builtin] = &[
     Builtin { name: "discard", arity: 1, summary: "Drop the queued commands", run: Run::Here(connection::without_multi), ..TRANSACTIONS },
     Builtin { name: "watch", arity: -2, key: Some(1), syntax: "key [key ...]", summary: "Abort the next transaction if one of these keys changes", run: Run::Node(NodeCommand::Watch), ..TRANSACTIONS },
     Builtin { name: "unwatch", arity: 1, summary: "Forget the watched keys", run: Run::Here(connection::unwatch), ..TRANSACTIONS },
-    Builtin { name: "cluster", arity: -2, group: "cluster", summary: "Tells clients that this is no Redis Cluster", subcommands: CLUSTER, ..BASE },
+    Builtin { name: "cluster", arity: -2, group: "cluster", summary: "Tell cluster clients which node runs each key", subcommands: CLUSTER, ..BASE },
     Builtin { name: "vnode.preflist", arity: -2, key: Some(1), syntax: "key [SERVICE service]", summary: "The vnodes that are responsible for a key", run: Run::Node(NodeCommand::Preflist), ..VNODE },
     Builtin { name: "vnode.trace", arity: -2, syntax: "command [arg [arg ...]]", summary: "Run a command of a guest, and tell what each vnode did", run: Run::Node(NodeCommand::Wished), ..VNODE },
     Builtin { name: "vnode.with", arity: -3, syntax: "[N n] [R r] [W w] [PR n] [PW n] [DW n] [NODE_CONFIRMS n] [TIMEOUT ms] [ID token] [PARTIAL] -- command [arg [arg ...]]", summary: "Run a command of a guest with other quorums, or with an idempotency token", run: Run::Node(NodeCommand::Wished), ..VNODE },
@@ -121,5 +127,10 @@ static SLOWLOG: &[Builtin] = &[
 
 #[rustfmt::skip]
 static CLUSTER: &[Builtin] = &[
-    Builtin { name: "cluster|info", arity: 2, group: "cluster", summary: "Says cluster_enabled:0", run: Run::Here(info::cluster), ..BASE },
+    Builtin { name: "cluster|info", arity: 2, summary: "Whether the ring has hash slots", ..SLOTS },
+    Builtin { name: "cluster|slots", arity: 2, summary: "The node of each run of slots", ..SLOTS },
+    Builtin { name: "cluster|shards", arity: 2, summary: "The slots of each node", ..SLOTS },
+    Builtin { name: "cluster|nodes", arity: 2, summary: "The same as text", ..SLOTS },
+    Builtin { name: "cluster|myid", arity: 2, summary: "The id of this node", ..SLOTS },
+    Builtin { name: "cluster|keyslot", arity: 3, syntax: "key", summary: "The slot of a key", ..SLOTS },
 ];

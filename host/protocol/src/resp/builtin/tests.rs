@@ -254,7 +254,7 @@ fn refusals_use_the_words_of_redis() {
         "-NOPROTO unsupported protocol version\r\n"
     );
     assert!(Node::new().say("auth a b").starts_with("-WRONGPASS "));
-    assert!(Node::new().say("cluster slots").contains("VNODE.RING"));
+    assert!(Node::new().say("cluster meet").contains("VNODE.RING"));
     assert!(
         Node::new()
             .say("config set a b")

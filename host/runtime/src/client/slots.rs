@@ -1,0 +1,121 @@
+//! `CLUSTER`: the ring as hash slots, for clients that send each key to the node that runs it.
+//!
+//! The slots are only advice. A node forwards what it does not run, and never answers `MOVED`.
+
+use std::net::SocketAddr;
+
+use vnode::args::CommandArgs;
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode_protocol::resp::slots::{NO_SLOTS, SlotMap, SlotNode};
+use vnode_protocol::resp::value::Value;
+use vnode_ring::{Addresses, BITS_BELOW_SLOT, HashId, NodeName, PartitionId, View, slot};
+
+use crate::Runtime;
+use crate::replication::replicas;
+
+/// Runs a subcommand whose name and arity have been checked.
+pub(super) fn run(runtime: &Runtime, words: &CommandArgs) -> Result<Value, Failure> {
+    let view = runtime.view();
+    let has_slots = view.ring().hash() == HashId::Slots;
+    let map = || slot_map(&view, routed_service(runtime, &view));
+    Ok(match words.get(1).to_ascii_lowercase().as_slice() {
+        b"info" => SlotMap::info(has_slots.then(map).as_ref()),
+        _ if !has_slots => return Err(Failure::Usage(NO_SLOTS.into())),
+        b"keyslot" => Value::Int(slot(words.get(2)).into()),
+        b"myid" => Value::bulk(id_of(view.me())),
+        b"nodes" => map().nodes(),
+        b"shards" => map().shards(),
+        _ => map().slots(),
+    })
+}
+
+/// Services may run a slot on different nodes. Redis clients most likely use the one with `GET`.
+fn routed_service<'a>(runtime: &'a Runtime, view: &View) -> Option<&'a Service> {
+    let (served, names) = (runtime.served(view), view.map().services().short_names());
+    let with_get = served
+        .iter()
+        .find(|one| names.get("GET") == Some(&one.name()));
+    with_get.or(served.first()).map(|service| &***service)
+}
+
+fn slot_map(view: &View, service: Option<&Service>) -> SlotMap {
+    let members = view.map().members().iter();
+    let mut nodes = Vec::from_iter(members.map(|(name, member)| {
+        let (host, port) = client_address(&member.card.addresses);
+        SlotNode {
+            id: id_of(name),
+            host,
+            port,
+            is_me: name == view.me(),
+            is_up: view.is_up(name),
+            slots: Vec::new(),
+        }
+    }));
+    let size = view.ring().size();
+    let slot_of = |hash: u64| u16::try_from(hash >> BITS_BELOW_SLOT).unwrap_or(u16::MAX);
+    // The range of partition 1 has the lowest hashes.
+    for range in (1..=size.get()).map(|number| size.at(number)) {
+        let runner = service.and_then(|service| runner_of(view, service, range));
+        let runner = runner.or(view.my_position()).map(usize::from);
+        let Some(node) = runner.and_then(|runner| nodes.get_mut(runner)) else {
+            continue;
+        };
+        let (first, last) = size.hash_range(range);
+        let (first, last) = (slot_of(first), slot_of(last));
+        let joined = node.slots.pop_if(|before| before.end() + 1 == first);
+        node.slots
+            .push(joined.map_or(first, |before| *before.start())..=last);
+    }
+    let epoch = view.map().epoch();
+    SlotMap { epoch, nodes }
+}
+
+/// The position of the member that runs the commands of a range, if it is up.
+fn runner_of(view: &View, service: &Service, mut range: PartitionId) -> Option<u16> {
+    if service.placement.hash == HashId::Single {
+        range = view.ring().size().range_of(service.placement.hash_of(b""));
+    }
+    let runner = replicas::holders(view, service, range).first()?.node;
+    view.is_up(view.nodes().get(usize::from(runner))?)
+        .then_some(runner)
+}
+
+/// A member that listens on all interfaces is named by the host that its peers use.
+fn client_address(addresses: &Addresses) -> (String, u16) {
+    let resp = addresses.resp.parse::<SocketAddr>().ok();
+    let host = match resp.map(|resp| resp.ip()).filter(|ip| !ip.is_unspecified()) {
+        Some(ip) => ip.to_string(),
+        None => {
+            let (host, _) = addresses.peer.rsplit_once(':').unwrap_or_default();
+            host.trim_matches(['[', ']']).to_owned()
+        }
+    };
+    (host, resp.map_or(0, |resp| resp.port()))
+}
+
+fn id_of(node: &NodeName) -> String {
+    HashId::EtfSha1
+        .hash(b"node", node.as_str().as_bytes())
+        .to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_address_becomes_the_host_of_the_peer_address() {
+        for (resp, peer, host) in [
+            ("192.0.2.1:7379", "192.0.2.2:7381", "192.0.2.1"),
+            ("0.0.0.0:7379", "node1.example:7381", "node1.example"),
+            ("[::]:7379", "[2001:db8::1]:7381", "2001:db8::1"),
+        ] {
+            let (resp, peer, http) = (resp.into(), peer.into(), String::new());
+            assert_eq!(
+                client_address(&Addresses { resp, http, peer }),
+                (host.into(), 7379)
+            );
+        }
+    }
+}
