@@ -25,6 +25,7 @@ mod links;
 mod node;
 mod promises;
 mod same;
+mod scale;
 mod storm;
 mod strong;
 mod world;

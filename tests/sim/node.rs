@@ -77,6 +77,10 @@ pub(crate) struct Served {
     pub(crate) consistency: Option<Consistency>,
     /// What the operator can deploy.
     pub(crate) components: Vec<deploys::Component>,
+    /// Guests that a node runs once its cluster has them.
+    fetched: Vec<Arc<Guest>>,
+    /// Partitions of a new ring.
+    pub(crate) ring: u16,
 }
 
 impl Served {
@@ -94,6 +98,17 @@ impl Served {
             settings,
             consistency: None,
             components: Vec::new(),
+            fetched: Vec::new(),
+            ring: RING,
+        }
+    }
+
+    /// The same for a node that starts without guests.
+    pub(crate) fn fetching(&self) -> Served {
+        Served {
+            guests: Vec::new(),
+            fetched: self.guests.clone(),
+            ..self.clone()
         }
     }
 
@@ -124,7 +139,7 @@ fn config(name: &str, served: &Served) -> Config {
         .collect();
     config.name = Some(name.to_owned());
     config.advertise = Some(format!("{name}:{PEER}"));
-    config.ring_size = RING.into();
+    config.ring_size = served.ring.into();
     config.limits.transfers_retention = RETENTION;
     config
 }
@@ -172,6 +187,7 @@ pub(crate) async fn run(setup: Setup) -> turmoil::Result {
         .components
         .iter()
         .map(|(guest, _)| Arc::clone(guest));
+    let deployable = deployable.chain(setup.served.fetched.iter().cloned());
     simulated::run_with(parts, deployable.collect(), ready).await?;
     setup.board.lock().unwrap().leaves(setup.name);
     Ok(())

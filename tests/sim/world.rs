@@ -64,7 +64,7 @@ pub(crate) struct Backup {
 }
 
 /// In memory if there is such a place: a run waits for nothing but the disk.
-fn directory() -> TempDir {
+pub(crate) fn directory() -> TempDir {
     let memory = Path::new("/dev/shm");
     let directory = match memory.is_dir() {
         true => tempfile::tempdir_in(memory),

@@ -1,0 +1,213 @@
+//! How a large cluster forms, idles, and notices changes. `make scale` runs 100 nodes, and prints
+//! the figures of `host/docs/performance.md`.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tempfile::TempDir;
+use turmoil::{Builder, Protocol, Segment, Sim};
+use vnode_cluster::raft::runtime;
+use vnode_config::{GuestSource, ServiceSettings};
+use vnode_ring::View;
+
+use crate::disk::Disk;
+use crate::node::{self, Served, Setup, Wish};
+use crate::{board, deploys, world};
+
+/// Both the step of the simulation and the latency, so a message is in flight after exactly one step.
+const TICK: Duration = Duration::from_millis(5);
+const WITHIN: Duration = Duration::from_secs(120);
+const IDLE_FOR: Duration = Duration::from_secs(10);
+
+struct Fleet {
+    sim: Sim<'static>,
+    board: board::Shared,
+    wish: Arc<Mutex<Wish>>,
+    served: Served,
+    /// The open connections of each node, inbound and outbound.
+    connections: Arc<Mutex<BTreeMap<&'static str, usize>>>,
+    directory: TempDir,
+}
+
+impl Fleet {
+    fn new(ring: u16) -> Fleet {
+        crate::log();
+        runtime::seed_this_thread(Some(1));
+        let sim = Builder::new()
+            .rng_seed(1)
+            .simulation_duration(10 * WITHIN)
+            .min_message_latency(TICK)
+            .max_message_latency(TICK)
+            .tick_duration(TICK)
+            .tcp_capacity(1 << 12)
+            .build();
+        let mut served = Served::of(&[GuestSource::parse("kv")], ServiceSettings::default());
+        served.ring = ring;
+        let wish = Wish {
+            members: [].into(),
+            ring,
+            deploys: deploys::Goal::default(),
+        };
+        Fleet {
+            sim,
+            board: board::Shared::default(),
+            wish: Arc::new(Mutex::new(wish)),
+            served,
+            connections: Arc::default(),
+            directory: world::directory(),
+        }
+    }
+
+    /// Starts a node that joins the first one, and gets its guest from the cluster.
+    fn add(&mut self, number: u64) -> &'static str {
+        let name: &'static str = format!("n{number:03}").leak();
+        self.wish.lock().unwrap().members.insert(name);
+        let setup = Setup {
+            name,
+            number,
+            seed: 1,
+            path: self.directory.path().join(name),
+            disk: Disk::new(number, Default::default()),
+            clock: Arc::default(),
+            served: match number {
+                1 => self.served.clone(),
+                _ => self.served.fetching(),
+            },
+            board: Arc::clone(&self.board),
+            wish: Arc::clone(&self.wish),
+        };
+        let connections = Arc::clone(&self.connections);
+        self.sim.host(name, move || {
+            let (setup, connections) = (setup.clone(), Arc::clone(&connections));
+            async move {
+                tokio::task::spawn_local(async move {
+                    loop {
+                        let open = turmoil::established_tcp_stream_count();
+                        connections.lock().unwrap().insert(name, open);
+                        tokio::time::sleep(Duration::from_secs(1)).await;
+                    }
+                });
+                node::run(setup).await
+            }
+        });
+        name
+    }
+
+    /// Runs until `nodes` nodes are running and the view of each is like that. Prints the time.
+    fn until(&mut self, what: &str, nodes: usize, holds: impl Fn(&View) -> bool) {
+        let begun = self.sim.elapsed();
+        loop {
+            let board = self.board.lock().unwrap();
+            let views = board.live.values().map(|live| live.runtime().view());
+            let agreeing = views.filter(|view| holds(view)).count();
+            drop(board);
+            let took = self.sim.elapsed() - begun;
+            if agreeing == nodes {
+                return println!("{what}: {took:.2?}");
+            }
+            assert!(took < WITHIN, "{what}: {agreeing} of {nodes} nodes");
+            self.sim.step().unwrap();
+        }
+    }
+
+    /// Runs for a while, and returns the bytes and the writes that each node has sent per second.
+    fn traffic(&mut self, time: Duration) -> Vec<(u64, u64)> {
+        let (end, mut sent) = (
+            self.sim.elapsed() + time,
+            BTreeMap::<IpAddr, (u64, u64)>::new(),
+        );
+        while self.sim.elapsed() < end {
+            self.sim.step().unwrap();
+            self.sim.links(|links| {
+                for message in links.flatten() {
+                    if let Protocol::Tcp(Segment::Data(_, bytes)) = message.protocol() {
+                        let sum = sent.entry(message.pair().0.ip()).or_default();
+                        *sum = (sum.0 + bytes.len() as u64, sum.1 + 1);
+                    }
+                }
+            });
+        }
+        let per_second = |(bytes, writes)| (bytes / time.as_secs(), writes / time.as_secs());
+        sent.into_values().map(per_second).collect()
+    }
+}
+
+impl Drop for Fleet {
+    fn drop(&mut self) {
+        runtime::seed_this_thread(None);
+        if let Ok(mut board) = self.board.lock() {
+            board.live.clear();
+        }
+    }
+}
+
+fn up(view: &View) -> usize {
+    view.nodes()
+        .iter()
+        .filter(|node| view.is_seen(node))
+        .count()
+}
+
+/// Whether so many members are up and own their partitions.
+fn is_settled(view: &View, nodes: usize) -> bool {
+    let map = view.map();
+    up(view) == nodes
+        && map.transfers().is_empty()
+        && view
+            .nodes()
+            .iter()
+            .all(|node| view.ring().owners().contains(node))
+}
+
+/// Prints and returns the median and the maximum.
+fn spread(what: &str, figures: impl Iterator<Item = u64>) -> (u64, u64) {
+    let mut figures = Vec::from_iter(figures);
+    figures.sort_unstable();
+    let (median, most) = (figures[figures.len() / 2], figures[figures.len() - 1]);
+    println!("{what}: median {median}, most {most}");
+    (median, most)
+}
+
+#[test]
+fn a_large_cluster_settles_and_its_traffic_grows_only_with_the_number_of_peers() {
+    let count = crate::number("SCALE_NODES", 12);
+    let (nodes, peers) = (count as usize, count - 1);
+    let mut fleet = Fleet::new((4 * count as u16).next_power_of_two());
+    println!("{nodes} nodes, {} partitions", fleet.served.ring);
+    for number in 1..count {
+        fleet.add(number);
+    }
+    let first = nodes - 1;
+    fleet.until("all but one start and join", first, |view| {
+        view.nodes().len() == first
+    });
+    fleet.until("their plan settles", first, |view| is_settled(view, first));
+    let last = fleet.add(count);
+    fleet.until("one more starts, joins and settles", nodes, |view| {
+        is_settled(view, nodes)
+    });
+
+    fleet.traffic(IDLE_FOR / 2);
+    let traffic = fleet.traffic(IDLE_FOR);
+    let (bytes, _) = spread(
+        "idle bytes per second and node",
+        traffic.iter().map(|one| one.0),
+    );
+    spread(
+        "idle writes per second and node",
+        traffic.iter().map(|one| one.1),
+    );
+    let open = fleet.connections.lock().unwrap().clone().into_values();
+    let (_, open) = spread("connections of a node", open.map(|open| open as u64));
+    assert!(bytes < 4000 + 200 * peers);
+    // One control link and one data link in each direction.
+    assert!(open <= 4 * peers);
+
+    drop(fleet.board.lock().unwrap().dies(last));
+    fleet.sim.crash(last);
+    fleet.until("all see a crash", first, |view| up(view) == first);
+    fleet.sim.bounce(last);
+    fleet.until("all see the restart", nodes, |view| is_settled(view, nodes));
+}
