@@ -26,7 +26,7 @@ SOURCES = Cargo.toml Cargo.lock $(shell find host guest-sdk guests wit -type f \
 
 .PHONY: run build guests host faults test lint check-pure unit simulate conformance-guests
 .PHONY: sdks integration docs nodes tools quick release-check upgrade-test soak libraries fuzz
-.PHONY: bench pgo dist dist-check install-check clean
+.PHONY: scale bench pgo dist dist-check install-check clean
 
 run: build
 	@echo "== starting a node with kv, ping and counter (Ctrl-C stops it)"
@@ -64,7 +64,7 @@ lint: guests tools
 	@$(CARGO) clippy $(TESTED) --all-targets --features nodes -- -D warnings
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) -- -D warnings
 	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
-	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,deploy.sh languages.sh ranges.sh strong.sh timers.sh valkey.sh))
+	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,defaults.sh deploy.sh languages.sh peers.sh production.sh ranges.sh strong.sh timers.sh valkey.sh wallet.sh))
 
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets
@@ -79,6 +79,10 @@ unit: guests
 simulate: conformance-guests
 	@echo "== simulation of control planes, and of whole nodes and their clients, with faults"
 	@$(CARGO) test $(NODES) --features sim --test sim
+
+# Simulates a cluster of SCALE_NODES, and prints its traffic, connections and times.
+scale: guests
+	@SCALE_NODES=$${SCALE_NODES:-100} $(CARGO) test $(NODES) --features sim --test sim -- --nocapture scale::
 
 conformance-guests: guests
 	@echo "== guests in Python, JavaScript and TypeScript"
@@ -118,11 +122,12 @@ upgrade-test: nodes
 	@tests/upgrade/released-host.sh
 	@$(PROCESS_TESTS) -- --include-ignored replication::upgrade:: released::
 
-# Django, Flask, Express, huey and Celery against the redis guest, while a node is killed.
+# Django, Flask, Express, huey and Celery against the redis guest, while a node is killed, and
+# the cluster clients of redis-py and ioredis.
 libraries: nodes
 	@echo "== real libraries on the redis guest"
 	@tests/libraries/install.sh
-	@$(PROCESS_TESTS) -- --ignored --nocapture redis::libraries::
+	@$(PROCESS_TESTS) -- --ignored --nocapture redis::libraries:: slots::
 
 # Backups in S3, against SeaweedFS, which needs micromamba. `make soak` includes it.
 .PHONY: s3-test
@@ -157,6 +162,7 @@ bench: guests target/dist/host
 	@$(CARGO) bench --locked --workspace --bench micro -- moves
 	@host/benches/start.sh
 	@host/benches/redis.sh
+	@host/benches/wallet.sh
 
 # Builds target/dist/host with a freshly trained profile, even if no source has changed.
 pgo: guests

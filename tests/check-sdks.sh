@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Lints the SDKs, templates and examples in Python and TypeScript, and runs their native tests.
-# It also lints tests/libraries. tests/conformance/build-guests.sh installs the tools.
+# It also lints tests/libraries and host/benches/wallet.
+# tests/conformance/build-guests.sh installs the tools.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 cd "$root"
@@ -35,7 +36,8 @@ typescript() {
     (cd "$project" && npm run --silent lint && npm test --silent)
   done
   local modules=$root/guest-sdk/typescript/node_modules
-  (cd tests/libraries && NODE_PATH=$modules "$modules/.bin/eslint" .)
+  NODE_PATH=$modules "$modules/.bin/eslint" --config tests/libraries/eslint.config.cjs \
+    tests/libraries host/benches/wallet
 }
 
 # check LANGUAGE TOOL: an installation that failed has been reported, and fails only in CI.

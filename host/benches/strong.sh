@@ -13,7 +13,7 @@ usage: strong.sh [-m writes|failover|idle] [-r ROUNDS] [-b HOST_BINARY]
 USAGE
 }
 
-modes="writes failover idle" rounds=5 host=$PWD/target/dist/host
+modes="writes failover idle" rounds=5 host=$PWD/target/dist/host wallet=target/guests/wallet.wasm
 while getopts m:r:b:h option; do
     case $option in
         m) modes=$OPTARG ;;
@@ -24,51 +24,15 @@ while getopts m:r:b:h option; do
     esac
 done
 . host/benches/lib.sh
+. host/benches/peers.sh
 need redis-benchmark redis-cli awk
 need_host
 machine
-
-# start_cluster NAME FLAGS...: three nodes that serve wallets. Sets pids and ports.
-start_cluster() {
-    local name=$1 n
-    shift
-    start_node "${name}1" --vnode target/guests/wallet.wasm "$@"
-    export VNODE_ENDPOINT=$node_http
-    pids=("$node_pid") ports=("$node_port")
-    for n in 2 3; do
-        start_node "$name$n" --join "$VNODE_ENDPOINT" --auto-commit
-        pids+=("$node_pid") ports+=("$node_port")
-    done
-    "$host" cluster wait >/dev/null || fail "the nodes do not become one cluster"
-}
 
 stop_cluster() {
     for pid in "${pids[@]}"; do
         stop "$pid"
     done
-}
-
-# Starts three members of etcd with their default settings. Sets leader and members.
-start_etcd() {
-    local base=$((20000 + $$ % 10000)) n cluster='' endpoints=''
-    for n in 1 2 3; do
-        cluster+="${cluster:+,}e$n=http://127.0.0.1:$((base + n))"
-        endpoints+="${endpoints:+,}http://127.0.0.1:$((base + 3 + n))"
-    done
-    members=()
-    for n in 1 2 3; do
-        local peer=http://127.0.0.1:$((base + n)) client=http://127.0.0.1:$((base + 3 + n))
-        etcd --name "e$n" --data-dir "$work/etcd$n" --initial-cluster "$cluster" \
-            --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" \
-            --listen-client-urls "$client" --advertise-client-urls "$client" >"$work/etcd$n.log" 2>&1 &
-        members+=($!) started="$started $!"
-    done
-    for n in $(seq 50); do
-        leader=$(etcdctl --endpoints "$endpoints" endpoint status 2>/dev/null | awk -F', ' '$5 == "true" { print $1 }')
-        [ -z "$leader" ] || return 0
-        sleep 0.2
-    done
-    fail "etcd elects no leader: $(tail -1 "$work/etcd1.log")"
 }
 
 revision() {
@@ -99,7 +63,7 @@ writes() {
     value=$(printf '%0100d' 0)
     # A gRPC message of 107 bytes: a PutRequest with the key `hot` and the value.
     printf '\000\000\000\000\153\012\003hot\022\144%s' "$value" >"$work/put"
-    start_cluster writes
+    start_cluster writes --vnode $wallet
     for guest in kv counter; do
         "$host" service deploy $guest --consistency strong >/dev/null || fail "the deploy of $guest failed"
     done
@@ -139,7 +103,7 @@ failover() {
     for signal in KILL STOP TERM; do
         printf 'SIG%s, longest pause (failed commands):' $signal
         for victim in 0 1 2; do
-            start_cluster "$signal$victim-"
+            start_cluster "$signal$victim-" --vnode $wallet
             clients=()
             for n in $(seq 24); do
                 depositor "${ports[(victim + 1) % 3]}" "wallet$n" >"$work/pause$n" &
@@ -168,7 +132,7 @@ idle() {
     local size before
     need ss
     for size in 16 1024; do
-        start_cluster "idle$size-" --ring-size $size
+        start_cluster "idle$size-" --vnode $wallet --ring-size $size
         redis-benchmark -p "${ports[0]}" -n 10000 -r 10000 DEPOSIT __rand_int__ 1 >/dev/null 2>&1
         sleep 10
         before=$(sent)

@@ -36,6 +36,7 @@ done
 shift $((OPTIND - 1))
 node_flags=("$@")
 . host/benches/lib.sh
+. host/benches/peers.sh
 need redis-benchmark redis-cli awk
 need_host
 [ "$large" -gt $small ] || fail "-l must be above $small"
@@ -46,24 +47,6 @@ start_guest() {
     printf '[service.redis]\nplacement = "%s"\n' "$placement" >"$work/redis.toml"
     start_node "$1" --vnode redis --config "$work/redis.toml" "${node_flags[@]}"
     "$host" -e "$node_http" cluster wait >/dev/null || fail "the node does not settle"
-}
-
-# Starts Valkey on a free port, with its files beside the node's. Sets valkey_pid and valkey_port.
-start_valkey() {
-    local log=$work/valkey.log
-    for _ in $(seq 20); do
-        valkey_port=$((20000 + RANDOM % 10000))
-        : >"$log"
-        "$valkey" --bind 127.0.0.1 --port $valkey_port --dir "$work" --save '' \
-            --appendonly yes --appendfsync always >>"$log" 2>&1 &
-        valkey_pid=$! started="$started $!"
-        while kill -0 $valkey_pid 2>/dev/null; do
-            ! grep -q 'Ready to accept' "$log" || return 0
-            sleep 0.02
-        done
-        stop $valkey_pid
-    done
-    fail "Valkey does not start: $(tail -1 "$log")"
 }
 
 # rate PORT CLIENTS REQUESTS RANGE COMMAND...: commands per second. An error reply ends the run.
@@ -101,7 +84,7 @@ writes() {
         "0.7 ZADD zset __rand_int__ member:__rand_int__"
     )
     start_guest writes
-    start_valkey
+    start_valkey --appendfsync always
     # Round 0 warms both servers up, and is not counted.
     for round in $(seq 0 "$rounds"); do
         for row in "${!rows[@]}"; do
