@@ -1,5 +1,6 @@
 //! A ring with hash slots tells clients of Redis Cluster where each key runs.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
 use tests::resp::Reply;
@@ -127,8 +128,10 @@ fn the_cluster_clients_of_redis_py_and_ioredis_send_each_key_to_its_node() {
     let python = installed.join("venv/bin/python");
     for (program, script) in [(python, "cluster.py"), ("node".into(), "cluster.cjs")] {
         let cluster = Cluster::of_redis(3, "sharded", FLAGS);
-        cluster.seated();
-        crate::strong::await_in_sync(&cluster);
+        cluster.node(1).must(&["cluster", "wait"]);
+        eventually("each node to lead ranges", || {
+            (BTreeSet::from_iter(addresses(cluster.node(1))).len() == 3).then_some(())
+        });
         let mut command = Command::new(program);
         command
             .arg(scripts.join(script))
