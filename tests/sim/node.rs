@@ -70,7 +70,7 @@ pub(crate) struct Setup {
 /// What nodes serve.
 #[derive(Clone)]
 pub(crate) struct Served {
-    guests: Vec<Arc<Guest>>,
+    pub(crate) guests: Vec<Arc<Guest>>,
     /// Those of every service.
     settings: ServiceSettings,
     /// The mode in which they are first deployed, unless their guests decide.

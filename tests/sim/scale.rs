@@ -43,8 +43,15 @@ impl Fleet {
             .tick_duration(TICK)
             .tcp_capacity(1 << 12)
             .build();
-        let mut served = Served::of(&[GuestSource::parse("kv")], ServiceSettings::default());
+        let (file, directory) = (tests::guest("kv"), world::directory());
+        let source = GuestSource::parse(tests::arg(&file));
+        let mut served = Served::of(&[source], ServiceSettings::default());
         served.ring = ring;
+        // A simulated node does not store its own guests, and the others fetch this one.
+        let components = directory.path().join("n001/guests");
+        std::fs::create_dir_all(&components).unwrap();
+        let stored = components.join(format!("{}.wasm", served.guests[0].digest()));
+        std::fs::copy(file, stored).unwrap();
         let wish = Wish {
             members: [].into(),
             ring,
@@ -56,7 +63,7 @@ impl Fleet {
             wish: Arc::new(Mutex::new(wish)),
             served,
             connections: Arc::default(),
-            directory: world::directory(),
+            directory,
         }
     }
 
