@@ -215,7 +215,7 @@ mod tests {
             let (first, rest) = output.split_once('\n').unwrap();
             assert_eq!(first, format!("staged: {told}"));
             assert!(rest.ends_with("Review it with:  host cluster plan\n"));
-            let goes = rest.starts_with("What it holds is on its way");
+            let goes = rest.starts_with("Any keys that it has move");
             assert_eq!(goes, line.starts_with("join"), "{rest}");
             let line = format!("host cluster {line} --format json");
             let (_, output) = staged(&line, answer.clone());
