@@ -9,6 +9,7 @@
 //! is marked complete, and peers only ever hear the saved lineage.
 
 mod aliases;
+mod aliasing;
 mod completeness;
 mod file;
 mod lineage;
@@ -27,12 +28,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use vnode::service::Service;
 use vnode_cluster::FeatureLevel;
-use vnode_replica::{AliasState, ReplicaId, position};
+use vnode_replica::{ReplicaId, position};
 use vnode_ring::service::storage_name;
 use vnode_ring::{NodeName, PartitionId, View};
 use vnode_store::{Engine, StoreError};
 
-use self::aliases::Replicas;
 use self::completeness::{Completeness, Positions};
 use self::file::{Record, RecordFile};
 use self::lineage::Loss;
@@ -225,46 +225,6 @@ impl ReplicaState {
         });
     }
 
-    /// The complete replicas of a service that may become aliases, each with its keeper.
-    pub fn redundant(&self, service: &Service) -> Vec<(ReplicaId, PartitionId)> {
-        let state = self.lock();
-        let replicas = state.replicas(service.storage_name(), service.n());
-        replicas.map(Replicas::redundant).unwrap_or_default()
-    }
-
-    /// Makes aliases of those of these replicas that are still redundant. Their keepers must have
-    /// got all their rows since `era`.
-    pub fn retire(&self, era: u64, service: &Service, merged: &[(ReplicaId, PartitionId)]) {
-        self.change(|state| {
-            let (name, size) = (service.storage_name(), state.view.ring().size());
-            let replicas = state
-                .replicas(name, service.n())
-                .filter(|_| state.era == era);
-            let redundant = replicas.map(Replicas::redundant).unwrap_or_default();
-            for (replica, _) in redundant.iter().filter(|one| merged.contains(one)) {
-                state.record.complete.remove(name, size, *replica);
-            }
-        });
-    }
-
-    /// Whether the rows that this node has brought into its cluster may still be in only one of
-    /// their partitions.
-    pub fn has_joined(&self) -> bool {
-        self.lock().record.has_joined
-    }
-
-    /// Records that those rows are in all their partitions, unless it has joined again since `era`.
-    pub fn finish_join(&self, era: u64) {
-        self.change(|state| state.record.has_joined &= state.era != era);
-    }
-
-    /// Whether aliases have to be filled before anything moves.
-    pub fn has_filling_aliases(&self) -> bool {
-        let state = self.lock();
-        let mut services = state.services.iter();
-        services.any(|service| !service.gaps.aliases(AliasState::Filling).is_empty())
-    }
-
     /// The owned partitions with an incomplete replica.
     pub fn incomplete(&self) -> BTreeSet<PartitionId> {
         let state = self.lock();
@@ -439,44 +399,6 @@ impl State {
         self.arriving.clear();
         self.era = self.era.wrapping_add(1);
         self.readiness.reset();
-    }
-
-    /// The replicas of a service, if they may have aliases.
-    fn replicas<'a>(&'a self, service: &'a str, n: u16) -> Option<Replicas<'a>> {
-        self.may_alias.then_some(Replicas {
-            view: &self.view,
-            complete: &self.record.complete,
-            service,
-            n,
-        })
-    }
-
-    /// Tells each service which of its replicas are incomplete, and which are aliases.
-    fn publish_gaps(&mut self) {
-        for service in &self.services {
-            let (name, n) = (service.storage_name(), service.n());
-            let n = if service.is_strong() { 0 } else { n };
-            let aliases = self
-                .replicas(name, n)
-                .map(|all| all.aliases(&[&self.saved.complete, &self.saving]));
-            let aliases = aliases.unwrap_or_default();
-            let gaps = self.record.complete.gaps(&self.view, name, n);
-            let gaps = gaps.filter(|gap| !aliases.contains_key(gap)).collect();
-            if service.gaps.replace(gaps, aliases) {
-                // A copy that began before now would leave out what the alias has missed.
-                self.era = self.era.wrapping_add(1);
-            }
-        }
-    }
-
-    /// Makes aliases of the redundant replicas of a service that has no rows yet.
-    fn alias_empty_replicas(&mut self, service: &str, n: u16) {
-        let redundant = self.replicas(service, n).map(Replicas::redundant);
-        for (replica, _) in redundant.unwrap_or_default() {
-            self.record
-                .complete
-                .remove(service, self.view.ring().size(), replica);
-        }
     }
 
     /// Marks the replicas of newly deployed services as complete: there were no rows to miss. Only
