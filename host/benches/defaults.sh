@@ -38,16 +38,16 @@ declare -A targets
 rate() {
     local options command
     read -ra options <<<"${targets[$1]}"
-    # With --cluster, redis-benchmark replaces {tag} to reach the node of each connection.
-    local key=key:__rand_int__
-    [[ ${targets[$1]} != *--cluster* ]] || key="key:{tag}:__rand_int__"
+    # With --cluster, redis-benchmark replaces {tag} by one for any slot of the connection's node.
+    local key=key:__rand_int__ range=100000
+    [[ ${targets[$1]} != *--cluster* ]] || key="key:{tag}:__rand_int__" range=6
     case $1/$2 in
         */SET) command=(SET "$key" "$value") ;;
         */GET) command=(GET "$key") ;;
         valkey/logic) command=(FCALL add 1 "count-$key") ;;
         */logic) command=(INCR "$key") ;;
     esac
-    redis-benchmark "${options[@]}" -c 50 -P 16 -n "$requests" -r 100000 --csv "${command[@]}" \
+    redis-benchmark "${options[@]}" -c 50 -P 16 -n "$requests" -r "$range" --csv "${command[@]}" \
         2>/dev/null | awk -F'"' '$4 + 0 > 0 { print $4; found = 1 } END { exit !found }' ||
         fail "$2 failed on $1"
 }

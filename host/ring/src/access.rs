@@ -79,7 +79,7 @@ pub enum UserError {
     Exists(String),
     /// Nobody could manage users afterwards.
     #[error(
-        "the first user must be an admin, and the last admin must stay while there are other users"
+        "the first user must be an admin, and a cluster with users must keep one"
     )]
     NoAdmin,
     /// Access control would be off afterwards.
