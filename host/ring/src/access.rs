@@ -78,9 +78,7 @@ pub enum UserError {
     #[error("the user {0} exists already")]
     Exists(String),
     /// Nobody could manage users afterwards.
-    #[error(
-        "the first user must be an admin, and a cluster with users must keep one"
-    )]
+    #[error("the first user must be an admin, and a cluster with users must keep one")]
     NoAdmin,
     /// Access control would be off afterwards.
     #[error("{0} is the last user, without whom anybody can do anything")]
