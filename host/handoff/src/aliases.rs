@@ -24,7 +24,7 @@ use vnode_runtime::replication::throttle::Turns;
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::Changes;
 
-use crate::rows::{group_by_range, make_durable};
+use crate::rows::{group_by_range, make_durable, may_have_rows};
 use crate::sending::Stop;
 use crate::{HandoffManager, ownership, partition_sizes};
 
@@ -279,10 +279,4 @@ async fn copy(
         make_durable(runtime, service, target.partition).await?;
     }
     Ok(true)
-}
-
-fn may_have_rows(runtime: &Runtime, service: &Service, partition: PartitionId) -> bool {
-    let cell = runtime.scheduler.cell(service.index.into(), partition);
-    let cell = runtime.scheduler.cells().lock(cell);
-    cell.is_none_or(|cell| cell.may_have_rows())
 }

@@ -12,6 +12,13 @@ use vnode_runtime::replication::replicas::{self, To};
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::{Batch, Change};
 
+/// Returns `false` only if the local vnode of `partition` is known to be empty.
+pub(crate) fn may_have_rows(runtime: &Runtime, service: &Service, partition: PartitionId) -> bool {
+    let cell = runtime.scheduler.cell(service.index.into(), partition);
+    let cell = runtime.scheduler.cells().lock(cell);
+    cell.is_none_or(|cell| cell.may_have_rows())
+}
+
 pub(crate) fn group_by_range<'a>(
     size: RingSize,
     rows: impl Iterator<Item = Change<'a>>,

@@ -1,12 +1,13 @@
 //! Collects the members' reports about their replicas.
 
+use vnode_ring::NodeName;
 use vnode_ring::service::Mode;
-use vnode_ring::{NodeName, PartitionId};
 use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::hints;
 use vnode_runtime::replication::state::{Report, ServiceReport, Survey};
 
+use crate::rows::may_have_rows;
 use crate::{HandoffManager, trim};
 
 /// Asks every member that is up. Fails if one does not answer.
@@ -52,20 +53,11 @@ pub fn report(handoff: &HandoffManager) -> Report {
     // Before the services, so that one which is installed meanwhile is in either.
     report.unserved = handoff.unserved().services().clone();
     for service in handoff.runtime.causal_services() {
-        let has_rows = |partition: &PartitionId| {
-            let cell = handoff.runtime.scheduler.cells().lock(
-                handoff
-                    .runtime
-                    .scheduler
-                    .cell(service.index.into(), *partition),
-            );
-            cell.is_none_or(|cell| cell.may_have_rows())
-        };
         let occupied = handoff
             .runtime
             .ring_size()
             .partitions()
-            .filter(has_rows)
+            .filter(|partition| may_have_rows(&handoff.runtime, service, *partition))
             .collect();
         let about = ServiceReport {
             n: service.n(),
