@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::Vnode;
-use vnode::request::Work;
 use vnode::service::Service;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_replica::{AliasState, ReplicaId};
@@ -63,9 +62,9 @@ impl HandoffManager {
 
 /// The partitions of a service whose rows are about to be spread or trimmed.
 pub(crate) fn unsettled(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
-    // In the order in which a replica passes through these states.
-    let has_joined = runtime.replica_state.has_joined();
-    let spread = runtime.ring_size().partitions().filter(|_| has_joined);
+    // A replica passes through these states in this order, so one that moves on is not missed.
+    let spreads = runtime.replica_state.has_rows_to_spread();
+    let spread = runtime.ring_size().partitions().filter(|_| spreads);
     let mut replicas = runtime.replica_state.redundant(service);
     replicas.extend(service.gaps.aliases(AliasState::Retiring));
     let retiring = replicas.into_iter().map(|(replica, _)| replica.partition);
@@ -83,7 +82,7 @@ async fn round(handoff: &HandoffManager) -> Result<(), Stop> {
             vnodes::with_vnode(runtime, cell, Vnode::check_surplus).await?;
         }
     }
-    if runtime.replica_state.has_joined() {
+    if runtime.replica_state.has_rows_to_spread() {
         return spread(handoff).await;
     }
     let has_room = has_room(runtime, bytes_to_fill(runtime));
@@ -262,11 +261,10 @@ async fn copy(
         let (page, next) = replicas::local_rows(runtime, service, source, &cursor).await?;
         for (range, rows) in group_by_range(size, Changes::new(&page)) {
             for target in targets.iter().filter(|target| target.range == range) {
-                let (to, words) = (
-                    To::Here(target.partition),
-                    replicas::page_words(rows.as_bytes()),
-                );
-                replicas::request(runtime, service, range, to, Work::Merge, words).await?;
+                let to = To::Here(target.partition);
+                handoff
+                    .send_page(service, range, to, rows.as_bytes())
+                    .await?;
             }
         }
         if next.is_empty() {

@@ -91,7 +91,7 @@ async fn hand_back_one(
         objects: hint.objects,
         bytes: hint.bytes,
     };
-    if handoff.runtime.replica_state.has_joined() {
+    if handoff.runtime.replica_state.has_rows_to_spread() {
         return Err(Stop::Held(aliases::FILLING.into()));
     }
     let mut sending = handoff.begin_sending(hint.which(), owner, 0, total).await?;

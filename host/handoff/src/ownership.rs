@@ -380,5 +380,5 @@ pub(crate) fn ranges_of(
 ) -> impl Iterator<Item = PartitionId> + use<> {
     let size = runtime.ring_size();
     let several = 0..service.n().min(size.get());
-    several.map(move |behind| size.after(partition, size.get() - behind))
+    several.map(move |behind| size.before(partition, behind))
 }

@@ -137,7 +137,7 @@ async fn trim(
         let (page, next) =
             replicas::local_rows(&handoff.runtime, service, partition, &cursor).await?;
         // The replicas that take the rows of a range, if those are surplus.
-        let heirs = |range| match service.gaps.alias(partition, range) {
+        let holders_of = |range| match service.gaps.alias(partition, range) {
             Some(alias) if alias.state == AliasState::Idle => vec![alias.keeper],
             None if is_agreed && position(size, partition, range) >= n && service.n() <= n => {
                 Vec::from_iter((0..n).map(|position| size.after(range, position)))
@@ -145,7 +145,7 @@ async fn trim(
             _ => Vec::new(),
         };
         for (range, rows) in group_by_range(size, Changes::new(&page)) {
-            let replicas = heirs(range);
+            let replicas = holders_of(range);
             if replicas.is_empty() {
                 continue;
             }
@@ -154,7 +154,7 @@ async fn trim(
                 replicas::entrust(&handoff.runtime, service, range, owner, rows.as_bytes()).await?;
             }
             // Checked with the vnode in hand: these rows may count as a replica again by now.
-            let may_go = || heirs(range) == replicas;
+            let may_go = || holders_of(range) == replicas;
             let discard = |vnode: &mut Vnode| may_go().then(|| vnode.discard(&rows));
             let Some(discarded) = vnodes::with_vnode(&handoff.runtime, cell, discard).await? else {
                 return Ok(());

@@ -86,9 +86,15 @@ impl Gaps {
         aliases.map(|(id, alias)| (*id, alias.keeper)).collect()
     }
 
+    /// Whether any alias is in this state.
+    pub fn has_aliases(&self, state: AliasState) -> bool {
+        let tables = self.tables.read();
+        tables.aliases.values().any(|alias| alias.state == state)
+    }
+
     /// The positions at which `partition` is an idle alias, one bit for each.
     pub fn idle_positions(&self, size: RingSize, partition: PartitionId) -> u8 {
-        let is_idle = |at: &u16| self.is_idle(partition, size.after(partition, size.get() - at));
+        let is_idle = |at: &u16| self.is_idle(partition, size.before(partition, *at));
         (1..8).filter(is_idle).fold(0, |bits, at| bits | 1 << at)
     }
 

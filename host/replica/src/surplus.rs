@@ -41,7 +41,7 @@ impl Replica {
         let (size, partition, idle) = (self.ring_size, self.partition, self.idle);
         let (_, arc_end) = size.hash_range(partition);
         let idle = (1..8).filter(|position| idle >> position & 1 == 1);
-        let idle = idle.map(|position| size.after(partition, size.get() - position));
+        let idle = idle.map(|position| size.before(partition, position));
         let idle = idle.map(|range| size.hash_range(range).0);
         self.surplus = self.store.stats().bytes > 0
             && [0, arc_end.wrapping_add(1)]

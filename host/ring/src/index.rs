@@ -148,6 +148,12 @@ impl RingSize {
         self.at(partition.number().wrapping_add(steps))
     }
 
+    /// The partition `steps` earlier: the range of which `partition` is the replica at that position.
+    #[must_use]
+    pub fn before(self, partition: PartitionId, steps: u16) -> PartitionId {
+        self.at(partition.number().wrapping_sub(steps))
+    }
+
     /// The partition that holds the first replica of a key: the one at the next boundary after the key's hash.
     ///
     /// This is riak's rule (`chash:successors`): with `inc = 2^160 / N` it is `(hash / inc + 1) mod N`.

@@ -1,7 +1,7 @@
 //! The node's one record of how far its replicas can be trusted.
 //!
 //! Reads, readiness, status and `settled` all follow from it. [`completeness`] says which replicas
-//! hold all their rows, [`aliases`] which need none, [`lineage`] detects a store that was restored
+//! hold all their rows, [`keepers`] which need none, [`lineage`] detects a store that was restored
 //! from an older copy, and [`survey`] decides where missing rows come from. The loops that act on it
 //! are `vnode_handoff::{aliases, refill, restore}`.
 //!
@@ -9,9 +9,9 @@
 //! is marked complete, and peers only ever hear the saved lineage.
 
 mod aliases;
-mod aliasing;
 mod completeness;
 mod file;
+mod keepers;
 mod lineage;
 pub mod persist;
 mod readiness;

@@ -1,87 +1,90 @@
-//! Which of a node's replicas need no rows of their own. Pure decisions.
-//!
-//! Where a node owns several replicas of a range, the first complete one is the *keeper* of those
-//! after it. See `docs/design/replication.md`.
+//! Applies the decisions of [`keepers`](super::keepers) to the record, and to the services' gaps.
 
-use std::collections::BTreeMap;
+use vnode::service::Service;
+use vnode_replica::{AliasState, ReplicaId};
+use vnode_ring::PartitionId;
 
-use vnode_replica::{Alias, AliasState, ReplicaId, position};
-use vnode_ring::{PartitionId, View};
+use super::keepers::Replicas;
+use super::{ReplicaState, State};
 
-use super::completeness::Completeness;
+impl ReplicaState {
+    /// The complete replicas of a service that may become aliases, each with its keeper.
+    pub fn redundant(&self, service: &Service) -> Vec<(ReplicaId, PartitionId)> {
+        let state = self.lock();
+        let replicas = state.replicas(service.storage_name(), service.n());
+        replicas.map(Replicas::redundant).unwrap_or_default()
+    }
 
-/// The replicas of one service on the node of a view.
-#[derive(Clone, Copy)]
-pub(super) struct Replicas<'a> {
-    pub(super) view: &'a View,
-    pub(super) complete: &'a Completeness,
-    pub(super) service: &'a str,
-    pub(super) n: u16,
+    /// Makes aliases of those of these replicas that are still redundant. Their keepers must have
+    /// got all their rows since `era`.
+    pub fn retire(&self, era: u64, service: &Service, merged: &[(ReplicaId, PartitionId)]) {
+        self.change(|state| {
+            let (name, size) = (service.storage_name(), state.view.ring().size());
+            let replicas = state
+                .replicas(name, service.n())
+                .filter(|_| state.era == era);
+            let redundant = replicas.map(Replicas::redundant).unwrap_or_default();
+            for (replica, _) in redundant.iter().filter(|one| merged.contains(one)) {
+                state.record.complete.remove(name, size, *replica);
+            }
+        });
+    }
+
+    /// Whether the rows that this node has brought into its cluster may still be in only one of
+    /// their partitions.
+    pub fn has_rows_to_spread(&self) -> bool {
+        self.lock().record.has_joined
+    }
+
+    /// Records that those rows are in all their partitions, unless it has joined again since `era`.
+    pub fn finish_join(&self, era: u64) {
+        self.change(|state| state.record.has_joined &= state.era != era);
+    }
+
+    /// Whether aliases have to be filled before anything moves.
+    pub fn has_filling_aliases(&self) -> bool {
+        let state = self.lock();
+        let mut services = state.services.iter();
+        services.any(|service| service.gaps.has_aliases(AliasState::Filling))
+    }
 }
 
-impl Replicas<'_> {
-    /// The replicas that have a keeper and are not complete. Any of `saved` may be on disk.
-    pub(super) fn aliases(self, saved: &[&Completeness]) -> BTreeMap<ReplicaId, Alias> {
-        let lacking = self
-            .kept()
-            .filter(|(replica, _)| !self.is_in(self.complete, *replica));
-        let alias = |(replica, keeper)| {
-            let is_saved = saved.iter().any(|record| self.is_in(record, replica));
-            let state = match (self.needs_rows(replica), is_saved) {
-                (true, _) => AliasState::Filling,
-                (false, true) => AliasState::Retiring,
-                (false, false) => AliasState::Idle,
-            };
-            (replica, Alias { keeper, state })
-        };
-        lacking.map(alias).collect()
-    }
-
-    /// The complete replicas that may become aliases, each with its keeper.
-    pub(super) fn redundant(self) -> Vec<(ReplicaId, PartitionId)> {
-        let is_redundant =
-            |replica| self.is_in(self.complete, replica) && !self.needs_rows(replica);
-        self.kept()
-            .filter(|(replica, _)| is_redundant(*replica))
-            .collect()
-    }
-
-    /// Each replica that has a keeper, with that keeper.
-    fn kept(self) -> impl Iterator<Item = (ReplicaId, PartitionId)> {
-        let size = self.view.ring().size();
-        let owned = self.view.ring().partitions_of(self.view.me());
-        let replicas = owned.flat_map(move |partition| {
-            (1..self.n).map(move |position| ReplicaId {
-                partition,
-                range: size.after(partition, size.get() - position),
-            })
-        });
-        replicas.filter_map(move |replica| {
-            let keeper = self
-                .earlier(replica)
-                .find(|one| self.is_in(self.complete, *one))?;
-            Some((replica, keeper.partition))
+impl State {
+    /// The replicas of a service, if they may have aliases.
+    fn replicas<'a>(&'a self, service: &'a str, n: u16) -> Option<Replicas<'a>> {
+        self.may_alias.then_some(Replicas {
+            view: &self.view,
+            complete: &self.record.complete,
+            service,
+            n,
         })
     }
 
-    /// Whether a replica will move, or will be the only one of its range that stays on this node.
-    fn needs_rows(self, replica: ReplicaId) -> bool {
-        let map = self.view.map();
-        let moves = |one: ReplicaId| map.transfers().contains_key(&one.partition);
-        map.resize().is_some() || moves(replica) || self.earlier(replica).all(moves)
+    /// Tells each service which of its replicas are incomplete, and which are aliases.
+    pub(super) fn publish_gaps(&mut self) {
+        for service in &self.services {
+            let (name, n) = (service.storage_name(), service.n());
+            let n = if service.is_strong() { 0 } else { n };
+            let aliases = self
+                .replicas(name, n)
+                .map(|all| all.aliases(&[&self.saved.complete, &self.saving]));
+            let aliases = aliases.unwrap_or_default();
+            let gaps = self.record.complete.gaps(&self.view, name, n);
+            let gaps = gaps.filter(|gap| !aliases.contains_key(gap)).collect();
+            if service.gaps.replace(gaps, aliases) {
+                // A copy that began before now would leave out what the alias has missed.
+                self.era = self.era.wrapping_add(1);
+            }
+        }
     }
 
-    /// This node's replicas of the same range that come before `replica`.
-    fn earlier(self, replica: ReplicaId) -> impl Iterator<Item = ReplicaId> {
-        let (size, range) = (self.view.ring().size(), replica.range);
-        (0..position(size, replica.partition, range))
-            .map(move |steps| size.after(range, steps))
-            .filter(move |partition| self.view.owns(*partition))
-            .map(move |partition| ReplicaId { partition, range })
-    }
-
-    fn is_in(self, record: &Completeness, replica: ReplicaId) -> bool {
-        let at = position(self.view.ring().size(), replica.partition, replica.range);
-        record.of(self.service, replica.partition).contains(at)
+    /// Makes aliases of the redundant replicas of a service that has no rows yet.
+    pub(super) fn alias_empty_replicas(&mut self, service: &str, n: u16) {
+        let redundant = self.replicas(service, n).map(Replicas::redundant);
+        for (replica, _) in redundant.unwrap_or_default() {
+            self.record
+                .complete
+                .remove(service, self.view.ring().size(), replica);
+        }
     }
 }

@@ -138,7 +138,7 @@ impl Completeness {
                 let missing = (0..n).filter(move |position| !complete.contains(*position));
                 missing.map(move |position| ReplicaId {
                     partition,
-                    range: size.after(partition, size.get() - position),
+                    range: size.before(partition, position),
                 })
             })
     }

@@ -1,6 +1,6 @@
 use vnode_ring::{Card, ClusterId, ClusterMap, GuestCard, HashId, MapEvent, RingSize};
 
-use super::aliases::Replicas;
+use super::keepers::Replicas;
 use super::*;
 
 const KV: &[(&str, u16)] = &[("kv", 3)];

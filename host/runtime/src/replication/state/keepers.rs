@@ -1,0 +1,87 @@
+//! Which of a node's replicas need no rows of their own. Pure decisions.
+//!
+//! Where a node owns several replicas of a range, the first complete one is the *keeper* of those
+//! after it. See `docs/design/replication.md`.
+
+use std::collections::BTreeMap;
+
+use vnode_replica::{Alias, AliasState, ReplicaId, position};
+use vnode_ring::{PartitionId, View};
+
+use super::completeness::Completeness;
+
+/// The replicas of one service on the node of a view.
+#[derive(Clone, Copy)]
+pub(super) struct Replicas<'a> {
+    pub(super) view: &'a View,
+    pub(super) complete: &'a Completeness,
+    pub(super) service: &'a str,
+    pub(super) n: u16,
+}
+
+impl Replicas<'_> {
+    /// The replicas that have a keeper and are not complete. Any of `saved` may be on disk.
+    pub(super) fn aliases(self, saved: &[&Completeness]) -> BTreeMap<ReplicaId, Alias> {
+        let lacking = self
+            .kept()
+            .filter(|(replica, _)| !self.is_in(self.complete, *replica));
+        let alias = |(replica, keeper)| {
+            let is_saved = saved.iter().any(|record| self.is_in(record, replica));
+            let state = match (self.needs_rows(replica), is_saved) {
+                (true, _) => AliasState::Filling,
+                (false, true) => AliasState::Retiring,
+                (false, false) => AliasState::Idle,
+            };
+            (replica, Alias { keeper, state })
+        };
+        lacking.map(alias).collect()
+    }
+
+    /// The complete replicas that may become aliases, each with its keeper.
+    pub(super) fn redundant(self) -> Vec<(ReplicaId, PartitionId)> {
+        let is_redundant =
+            |replica| self.is_in(self.complete, replica) && !self.needs_rows(replica);
+        self.kept()
+            .filter(|(replica, _)| is_redundant(*replica))
+            .collect()
+    }
+
+    /// Each replica that has a keeper, with that keeper.
+    fn kept(self) -> impl Iterator<Item = (ReplicaId, PartitionId)> {
+        let size = self.view.ring().size();
+        let owned = self.view.ring().partitions_of(self.view.me());
+        let replicas = owned.flat_map(move |partition| {
+            (1..self.n).map(move |position| ReplicaId {
+                partition,
+                range: size.before(partition, position),
+            })
+        });
+        replicas.filter_map(move |replica| {
+            let keeper = self
+                .earlier(replica)
+                .find(|one| self.is_in(self.complete, *one))?;
+            Some((replica, keeper.partition))
+        })
+    }
+
+    /// Whether a replica will move, or will be the only one of its range that stays on this node.
+    fn needs_rows(self, replica: ReplicaId) -> bool {
+        let map = self.view.map();
+        let moves = |one: ReplicaId| map.transfers().contains_key(&one.partition);
+        map.resize().is_some() || moves(replica) || self.earlier(replica).all(moves)
+    }
+
+    /// This node's replicas of the same range that come before `replica`.
+    fn earlier(self, replica: ReplicaId) -> impl Iterator<Item = ReplicaId> {
+        let (size, range) = (self.view.ring().size(), replica.range);
+        (0..position(size, replica.partition, range))
+            .map(move |steps| size.after(range, steps))
+            .filter(move |partition| self.view.owns(*partition))
+            .map(move |partition| ReplicaId { partition, range })
+    }
+
+    fn is_in(self, record: &Completeness, replica: ReplicaId) -> bool {
+        let at = position(self.view.ring().size(), replica.partition, replica.range);
+        record.of(self.service, replica.partition).contains(at)
+    }
+}
