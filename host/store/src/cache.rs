@@ -1,6 +1,7 @@
 //! Rows of one partition that were read from tables and may be read again, within a budget in bytes.
 //!
-//! It holds no row that was written since: a write takes the row out, and the overlay has it then.
+//! It also remembers rows that the tables lack. It holds no row that was written since: a write
+//! takes the row out, and the overlay has it then.
 
 use std::hash::{BuildHasherDefault, Hasher};
 
@@ -25,14 +26,15 @@ pub(super) struct RowCache {
 #[derive(Clone)]
 struct Entry {
     hash: u64,
-    key_len: usize,
+    key_len: u32,
+    exists: bool,
     bytes: Box<[u8]>,
 }
 
 impl Entry {
-    fn object_of(&self, row: RowKey<'_>) -> Option<&[u8]> {
-        let (key, object) = self.bytes.split_at_checked(self.key_len)?;
-        (self.hash == row.hash && key == row.key).then_some(object)
+    fn object_of(&self, row: RowKey<'_>) -> Option<Option<&[u8]>> {
+        let (key, object) = self.bytes.split_at_checked(self.key_len as usize)?;
+        (self.hash == row.hash && key == row.key).then_some(self.exists.then_some(object))
     }
 }
 
@@ -51,20 +53,21 @@ impl RowCache {
         }
     }
 
-    /// The object of a row, if it is here.
-    pub(super) fn get(&self, row: RowKey<'_>) -> Option<&[u8]> {
+    /// What the tables have for a row, if that is cached.
+    pub(super) fn get(&self, row: RowKey<'_>) -> Option<Option<&[u8]>> {
         self.entries.get(&spot(row))?.object_of(row)
     }
 
     /// Keeps a row that was just read.
-    pub(super) fn insert(&mut self, row: RowKey<'_>, object: &[u8]) {
-        let mut bytes = Vec::with_capacity(row.key.len() + object.len());
-        bytes.extend_from_slice(row.key);
-        bytes.extend_from_slice(object);
+    pub(super) fn insert(&mut self, row: RowKey<'_>, object: Option<&[u8]>) {
+        let Ok(key_len) = u32::try_from(row.key.len()) else {
+            return;
+        };
         let entry = Entry {
             hash: row.hash,
-            key_len: row.key.len(),
-            bytes: bytes.into_boxed_slice(),
+            key_len,
+            exists: object.is_some(),
+            bytes: [row.key, object.unwrap_or_default()].concat().into(),
         };
         self.entries.insert(spot(row), entry);
     }
@@ -75,9 +78,7 @@ impl RowCache {
             return None;
         }
         let (_, entry) = self.entries.remove(&spot(row))?;
-        entry
-            .object_of(row)
-            .map(|object| row.key.len() + object.len())
+        Some(row.key.len() + entry.object_of(row)??.len())
     }
 
     /// Changes the budget when stores were opened or closed.

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Dot, StoreError, random, sealed};
 
-/// Numbers reserved at a time: one sync in so many writes, and 2^44 restarts until 64 bits are used up.
-const LEASE: u64 = 1_000_000;
+/// Numbers reserved at a time. A renewal syncs a file on the writer's thread, so it must be rare.
+const LEASE: u64 = if cfg!(test) { 1_000_000 } else { 1 << 32 };
 const FORMAT: u32 = 1;
 
 /// A partition of a service by number, in the order of its rows on disk.

@@ -24,8 +24,13 @@ use super::flush::{Flush, Slots};
 use super::journal::Journal;
 use super::layers;
 use super::overlay::Overlay;
-use super::tables::Tables;
-use super::{Ahead, Batch, Commit, Dot, Page, RowKey, Scan, Stats, Store, StoreError, Visit};
+use super::tables::{Io, Tables};
+use super::{
+    Ahead, Batch, Commit, Dot, Misses, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
+};
+
+/// Rows that a load reads for a scan that has missed.
+const LOAD_ROWS: usize = 1024;
 
 /// What the stores, the sync thread and the flush thread of one engine share.
 pub(super) struct Shared {
@@ -147,6 +152,7 @@ pub(super) struct DiskStore {
     place: Place,
     lease: Lease,
     cache: RowCache,
+    misses: Misses,
     /// The object that `get` lends out.
     object: Vec<u8>,
     scratch: Vec<u8>,
@@ -165,26 +171,56 @@ impl DiskStore {
             place,
             lease,
             cache,
+            misses: Misses::default(),
             object: Vec::new(),
             scratch: Vec::new(),
             dropped: None,
         }
     }
 
-    /// Reads from cache or tables into `self.object`; whether there is such a row.
-    fn read(&mut self, row: RowKey<'_>) -> Result<bool, StoreError> {
-        self.object.clear();
-        if let Some(object) = self.cache.get(row) {
-            self.object.extend_from_slice(object);
-            return Ok(true);
+    fn io(&self) -> Io {
+        match self.misses.are_deferred() {
+            true => Io::NonBlocking,
+            false => Io::Blocking,
         }
-        let Some(object) = self.shared.tables.get(self.place, row, &mut self.scratch)? else {
-            return Ok(false);
-        };
-        self.object.extend_from_slice(&object);
-        self.cache.set_budget(self.shared.cache_share());
-        self.cache.insert(row, &object);
-        Ok(true)
+    }
+
+    /// Reads a row from the tables, and caches it.
+    fn read(&mut self, row: RowKey<'_>) -> Result<Option<fjall::Slice>, StoreError> {
+        let (place, io) = (self.place, self.io());
+        match self.shared.tables.get((place, row), &mut self.scratch, io) {
+            Ok(object) => {
+                self.cache.set_budget(self.shared.cache_share());
+                self.cache.insert(row, object.as_deref());
+                Ok(object)
+            }
+            Err(StoreError::WouldBlock) => {
+                let (shared, hash, key) = (Arc::clone(&self.shared), row.hash, row.key.to_vec());
+                Err(self.misses.add(move || {
+                    let row = RowKey { hash, key: &key };
+                    drop(
+                        shared
+                            .tables
+                            .get((place, row), &mut Vec::new(), Io::Blocking),
+                    );
+                }))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Records the miss of a scan. Its load reads the first rows of a hash.
+    fn note_scan_error(&mut self, error: StoreError, hash: u64) -> StoreError {
+        if !matches!(error, StoreError::WouldBlock) {
+            return error;
+        }
+        let (shared, place) = (Arc::clone(&self.shared), self.place);
+        self.misses.add(move || {
+            let from = Bound::Included(RowKey { hash, key: b"" });
+            let mut cursor = shared.tables.range(place, (from, hash), Io::Blocking);
+            let rows = std::iter::from_fn(|| cursor.next().ok()?);
+            rows.take(LOAD_ROWS).for_each(drop);
+        })
     }
 }
 
@@ -202,11 +238,36 @@ impl Store for DiskStore {
             None if !overlay.in_tables => return Ok(None),
             None => drop(overlay),
         }
-        Ok(self.read(row)?.then_some(&*self.object))
+        let read;
+        let object = match self.cache.get(row) {
+            Some(object) => object,
+            None => {
+                read = self.read(row)?;
+                read.as_deref()
+            }
+        };
+        self.object.clear();
+        self.object.extend_from_slice(object.unwrap_or_default());
+        Ok(object.map(|_| &*self.object))
+    }
+
+    fn touch(&mut self, row: RowKey<'_>) {
+        let is_recent = self.slot.lock().get(row).is_some();
+        if !is_recent && self.cache.get(row).is_none() {
+            drop(self.read(row));
+        }
+    }
+
+    fn misses(&mut self) -> Option<&mut Misses> {
+        let in_tables = self.misses.are_deferred() || self.slot.lock().in_tables;
+        in_tables.then_some(&mut self.misses)
     }
 
     fn expect(&self, hash: u64, ahead: Ahead) {
-        self.slot.lock().active.expect(hash, ahead);
+        let overlay = self.slot.lock();
+        for rows in std::iter::once(&overlay.active).chain(overlay.frozen()) {
+            rows.expect(hash, ahead);
+        }
     }
 
     fn apply(&mut self, batch: &Batch) -> Result<Commit, StoreError> {
@@ -244,7 +305,7 @@ impl Store for DiskStore {
             frozen.flat_map(|rows| rows.range(scan.from)),
             overlay
                 .in_tables
-                .then(|| tables.range(self.place, scan.from, scan.to_hash)),
+                .then(|| tables.range(self.place, (scan.from, scan.to_hash), self.io())),
             |one, other| one.cmp(&other),
             |row, object| match object {
                 _ if row.hash > scan.to_hash => ControlFlow::Break(Page::Last),
@@ -252,10 +313,12 @@ impl Store for DiskStore {
                 Some(object) => visit(row, object).map_break(|()| Page::More),
                 None => ControlFlow::Continue(()),
             },
-        )?;
-        if stopped.is_none() && limits.first && scan.is_whole() {
+        );
+        if matches!(stopped, Ok(None)) && limits.first && scan.is_whole() {
             overlay.found_empty();
         }
+        drop(overlay);
+        let stopped = stopped.map_err(|error| self.note_scan_error(error, scan.to_hash))?;
         Ok(stopped.unwrap_or(Page::Last))
     }
 
@@ -268,13 +331,15 @@ impl Store for DiskStore {
             frozen.flat_map(|rows| rows.range_back(before)),
             overlay
                 .in_tables
-                .then(|| tables.range_back(self.place, before)),
+                .then(|| tables.range_back(self.place, before, self.io())),
             |one, other| other.cmp(&one),
             |row, object| match object {
                 Some(object) => visit(row, object).map_break(|()| Page::More),
                 None => ControlFlow::Continue(()),
             },
-        )?;
+        );
+        drop(overlay);
+        let stopped = stopped.map_err(|error| self.note_scan_error(error, before.hash))?;
         Ok(stopped.unwrap_or(Page::Last))
     }
 

@@ -50,7 +50,7 @@ pub struct DiskSettings {
     pub write_buffer_bytes: u64,
     /// Size of the journal that starts a flush, and so about the most that a start after a crash reads; 256 MiB by default.
     pub journal_bytes: u64,
-    /// Size of the tables that merging makes, four of which are the first level and forty the second; 64 MiB by default.
+    /// Size of the tables that merging makes, eight of which are the first level and eighty the second; 64 MiB by default.
     pub table_bytes: u64,
 }
 

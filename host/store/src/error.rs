@@ -59,6 +59,9 @@ pub enum StoreError {
         /// How long the call waited.
         waited: Duration,
     },
+    /// A read needs the disk while [misses](crate::Misses) are deferred.
+    #[error("the row is not in memory yet; try again")]
+    WouldBlock,
     /// The `memory` backend has reached its limit. Reads and deletes still work.
     #[error("the memory store is full: rows take {used} bytes, the limit is {max} (memory_max)")]
     OutOfMemory {

@@ -26,6 +26,7 @@ mod journal;
 mod layers;
 mod manifest;
 mod memory;
+mod misses;
 mod overlay;
 pub mod prefetch;
 mod reclaim;
@@ -47,6 +48,7 @@ pub use budget::MemoryLimits;
 pub use engine::{DiskSettings, Durability, Durable, Engine, Health};
 pub use error::StoreError;
 pub use histogram::Histogram;
+pub use misses::{Load, Misses};
 pub use prefetch::prefetch;
 #[cfg(any(test, feature = "fuzz"))]
 pub use recovery::fuzz;
@@ -189,6 +191,16 @@ pub trait Store: Send {
     /// long the next [`get`](Store::get) or [`apply`](Store::apply) takes.
     fn expect(&self, hash: u64, ahead: Ahead);
 
+    /// Controls whether reads wait for the disk. `None` if no read can have to.
+    fn misses(&mut self) -> Option<&mut Misses> {
+        None
+    }
+
+    /// Brings a row into memory like [`get`](Store::get), but does not copy it or report errors.
+    fn touch(&mut self, row: RowKey<'_>) {
+        drop(self.get(row));
+    }
+
     /// Checks that there is room for a command to store a live object of that size in a row.
     ///
     /// Fails with [`StoreError::OutOfMemory`] when the store is full and the row would grow.
@@ -224,7 +236,7 @@ pub trait Store: Send {
         Ok(Page::after(visited))
     }
 
-    /// A new name for a write. Once in a million calls this waits for the disk, since a name must not come back after
+    /// A new name for a write. Once in 2^32 calls this waits for the disk, since a name must not come back after
     /// a crash.
     fn next_dot(&mut self) -> Result<Dot, StoreError>;
 

@@ -2,11 +2,13 @@
 //!
 //! fjall is used for what it does well: sorted runs with checksummed blocks, Bloom filters and compaction. Its journal and
 //! its memtables stay empty: rows come in as whole sorted runs, which are durable when [`Tables::ingest`] returns.
-//! A row's key is service u16, partition u16, hash u64 (all big-endian), key; the first four bytes alone are the partition's
-//! own row with its [`Totals`].
+//! Reads go through a [`Snapshot`], which is replaced after each flush and compaction.
 
+mod blocks;
 mod cancel;
+mod keys;
 mod sample;
+mod snapshot;
 
 use std::io;
 use std::ops::Bound;
@@ -18,42 +20,33 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use fjall::compaction::Leveled;
 use fjall::config::PartitioningPolicy;
 use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
-use parking_lot::{RwLock, RwLockReadGuard};
+use lsm_tree::BoxedIterator;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use self::cancel::Cancellation;
+use self::keys::{decode_totals, encode_key, encode_totals, prefix};
+use self::snapshot::{Snapshot, Span};
 use super::catalog::Place;
 use super::engine::DiskSettings;
 use super::rows::Rows;
 use super::{RowKey, StoreError, manifest};
 
+pub(super) use self::blocks::Io;
+pub(super) use self::keys::{Totals, decode_key};
 pub(super) use self::sample::Sample;
 
-const PREFIX: usize = 12;
+/// Flushed tables that are merged at once. Every merge rewrites the next level, so fjall's default
+/// of 4 writes about a third more, for one table less in each read.
+const RUNS_PER_MERGE: u8 = 8;
 /// Tables that wait to be merged; past it flushing waits for the merging.
-const RUNS_MAX: usize = 16;
+const RUNS_MAX: usize = 24;
 /// The same during a full compaction, when nothing else is merged: slower reads are better than
 /// refused writes.
 const RUNS_MAX_WHILE_COMPACTING: usize = 128;
-/// Lets a compaction drop every replaced row and delete its input files at once. No read uses a
-/// snapshot: each sees the newest tables and keeps their files alive while it runs. fjall's own
-/// watermark advances only with later writes, so an idle node would keep the old files.
+/// Lets a compaction drop every replaced row and delete its input files at once. No read asks for
+/// an old version: each sees the newest tables and keeps their files alive while it runs. fjall's
+/// own watermark advances only with later writes, so an idle node would keep the old files.
 const GC_WATERMARK: SeqNo = SeqNo::MAX;
-
-/// In the stored bytes of a partition: they are guessed.
-const GUESSED: u64 = 1 << 63;
-
-/// What a partition's tables amount to.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Totals {
-    /// Live rows.
-    pub(super) live: u64,
-    /// Bytes of keys and objects.
-    pub(super) bytes: u64,
-    /// There may be more bytes than that.
-    pub(super) guessed: bool,
-    /// Last commit of the journal that they contain.
-    pub(super) commit: u64,
-}
 
 /// The tables of a node.
 pub(super) struct Tables {
@@ -71,6 +64,10 @@ pub(super) struct Tables {
 }
 
 struct Open {
+    snapshot: RwLock<Arc<Snapshot>>,
+    /// Older snapshots that are still being read. Whoever drops the last reference to a table
+    /// deletes its file, which takes too long for a reader.
+    retired: Mutex<Vec<Arc<Snapshot>>>,
     /// Holds the lock on the directory.
     _database: Database,
     rows: Keyspace,
@@ -84,7 +81,6 @@ impl Open {
     ) -> Result<Self, StoreError> {
         manifest::check(path)?;
         let filter = Arc::new(cancellation.clone());
-        let levels = Leveled::default().with_table_target_size(settings.table_bytes);
         contain("open", path, || {
             let database = Database::builder(path)
                 .cache_size(settings.block_cache_bytes)
@@ -98,15 +94,31 @@ impl Open {
             let rows = database.keyspace("rows", || {
                 KeyspaceCreateOptions::default()
                     .manual_journal_persist(true)
-                    .compaction_strategy(Arc::new(levels))
+                    .compaction_strategy(Arc::new(strategy(settings)))
                     .index_block_partitioning_policy(PartitioningPolicy::all(true))
                     .filter_block_partitioning_policy(PartitioningPolicy::all(true))
             })?;
             Ok(Self {
+                snapshot: RwLock::new(Arc::new(Snapshot::of(&rows.tree))),
+                retired: Mutex::default(),
                 _database: database,
                 rows,
             })
         })
+    }
+
+    fn snapshot(&self) -> Arc<Snapshot> {
+        Arc::clone(&self.snapshot.read())
+    }
+
+    /// Lets reads see the current tables, and deletes the replaced ones that no read uses.
+    fn publish(&self) {
+        // Held throughout, so that an older snapshot cannot replace a newer one.
+        let mut retired = self.retired.lock();
+        let current = Arc::new(Snapshot::of(&self.rows.tree));
+        let replaced = std::mem::replace(&mut *self.snapshot.write(), current);
+        retired.push(replaced);
+        retired.retain(|snapshot| Arc::strong_count(snapshot) > 1);
     }
 
     /// Changes whenever the set of tables does.
@@ -185,18 +197,20 @@ impl Tables {
     /// The object of a row. `scratch` is for putting the key together.
     pub(super) fn get(
         &self,
-        place: Place,
-        row: RowKey<'_>,
+        (place, row): (Place, RowKey<'_>),
         scratch: &mut Vec<u8>,
+        io: Io,
     ) -> Result<Option<fjall::Slice>, StoreError> {
         encode_key(place, row, scratch);
-        self.call("read a row from", |open| open.rows.get(&*scratch))
+        self.call("read a row from", |open| {
+            Ok(open.snapshot().get(scratch, io)?)
+        })
     }
 
     /// What was known of a partition when it was last flushed.
     pub(super) fn totals(&self, place: Place) -> Result<Totals, StoreError> {
-        let key = prefix(place);
-        let Some(bytes) = self.call("read a partition from", |open| open.rows.get(key))? else {
+        let read = |open: &Open| Ok(open.snapshot().get(&prefix(place), Io::Blocking)?);
+        let Some(bytes) = self.call("read a partition from", read)? else {
             return Ok(Totals::default());
         };
         decode_totals(&bytes).ok_or_else(|| StoreError::Corrupt {
@@ -210,47 +224,29 @@ impl Tables {
     }
 
     /// The rows of a partition from `from` to the end of `to_hash`, in order.
-    pub(super) fn range(&self, place: Place, from: Bound<RowKey<'_>>, to_hash: u64) -> Cursor<'_> {
-        let key = |row| {
-            let mut key = Vec::new();
-            encode_key(place, row, &mut key);
-            key
-        };
-        let from = match from {
-            Bound::Included(row) => Bound::Included(key(row)),
-            Bound::Excluded(row) => Bound::Excluded(key(row)),
-            Bound::Unbounded => Bound::Included(key(RowKey { hash: 0, key: &[] })),
-        };
-        let to = match to_hash.checked_add(1) {
-            Some(hash) => key(RowKey { hash, key: &[] }),
-            None => after(place).to_vec(),
-        };
-        self.cursor(from, to)
+    pub(super) fn range(
+        &self,
+        place: Place,
+        (from, to_hash): (Bound<RowKey<'_>>, u64),
+        io: Io,
+    ) -> Cursor<'_> {
+        self.cursor(&keys::span(place, from, to_hash), io)
     }
 
     /// The rows of a partition that have the hash of `before` and a lower key, highest first.
-    pub(super) fn range_back(&self, place: Place, before: RowKey<'_>) -> Cursor<'_> {
-        let (mut from, mut to) = (Vec::new(), Vec::new());
-        encode_key(place, RowKey { key: &[], ..before }, &mut from);
-        encode_key(place, before, &mut to);
+    pub(super) fn range_back(&self, place: Place, before: RowKey<'_>, io: Io) -> Cursor<'_> {
         Cursor {
             is_reversed: true,
-            ..self.cursor(Bound::Included(from), to)
+            ..self.cursor(&keys::span_before(place, before), io)
         }
     }
 
-    fn cursor(&self, from: Bound<Vec<u8>>, to: Vec<u8>) -> Cursor<'_> {
-        let empty = matches!(&from, Bound::Included(key) | Bound::Excluded(key) if *key >= to);
+    fn cursor(&self, span: &Span, io: Io) -> Cursor<'_> {
         let open = self.read();
-        let iter = match &*open {
-            Some(open) if !empty => Some(open.rows.range((from, Bound::Excluded(to)))),
-            _ => None,
-        };
         Cursor {
             tables: self,
-            iter,
+            entries: open.as_ref().map(|open| open.snapshot().range(span, io)),
             is_reversed: false,
-            done: empty,
             _open: open,
         }
     }
@@ -275,7 +271,9 @@ impl Tables {
                     }
                 }
             }
-            ingestion.finish()
+            ingestion.finish()?;
+            open.publish();
+            Ok(())
         });
         self.littered.fetch_or(written.is_err(), Ordering::Relaxed);
         written
@@ -297,10 +295,9 @@ impl Tables {
     pub(super) fn merge(&self) -> Result<bool, StoreError> {
         self.clear_up()?;
         self.check_room(self.tight.load(Ordering::Relaxed))?;
-        let merged = self.compact(|rows| {
-            let strategy = Arc::clone(&rows.config.compaction_strategy);
-            rows.tree.compact(strategy, GC_WATERMARK)
-        });
+        // Not the keyspace's own, which is the one that it was created with.
+        let strategy = Arc::new(strategy(&self.settings));
+        let merged = self.compact(|rows| rows.tree.compact(strategy, GC_WATERMARK));
         let tight = match &merged {
             Err(error) if is_full(error) => self.room().saturating_add(self.settings.table_bytes),
             _ => 0,
@@ -327,6 +324,7 @@ impl Tables {
         let changed = self.call("merge", |open| {
             let before = open.version();
             run(&open.rows)?;
+            open.publish();
             Ok(open.version() != before)
         });
         if self.cancellation.is_cancelled() {
@@ -373,8 +371,14 @@ impl Tables {
     pub(super) fn disk_bytes(&self) -> u64 {
         self.read()
             .as_ref()
-            .map_or(0, |open| open.rows.disk_space())
+            .map_or(0, |open| open.snapshot().disk_bytes())
     }
+}
+
+fn strategy(settings: &DiskSettings) -> Leveled {
+    Leveled::default()
+        .with_table_target_size(settings.table_bytes)
+        .with_l0_threshold(RUNS_PER_MERGE)
 }
 
 /// Table files to keep open: a quarter of the process's limit, up to fjall's default.
@@ -386,10 +390,8 @@ fn open_files_max() -> usize {
 /// Rows of one partition in the tables.
 pub(super) struct Cursor<'t> {
     tables: &'t Tables,
-    iter: Option<fjall::Iter>,
+    entries: Option<BoxedIterator<'static>>,
     is_reversed: bool,
-    /// The range is empty whatever there is.
-    done: bool,
     /// Keeps the tables open while they are read.
     _open: RwLockReadGuard<'t, Option<Open>>,
 }
@@ -397,77 +399,17 @@ pub(super) struct Cursor<'t> {
 impl Cursor<'_> {
     /// The next row, key with its prefix and object.
     pub(super) fn next(&mut self) -> Result<Option<(fjall::Slice, fjall::Slice)>, StoreError> {
-        match &mut self.iter {
-            Some(iter) => contain("read rows from", &self.tables.path, || {
-                let row = match self.is_reversed {
-                    true => iter.next_back(),
-                    false => iter.next(),
-                };
-                row.map(fjall::Guard::into_inner).transpose()
-            }),
-            None if self.done => Ok(None),
-            None => Err(self.tables.not_open()),
-        }
+        let Some(entries) = &mut self.entries else {
+            return Err(self.tables.not_open());
+        };
+        contain("read rows from", &self.tables.path, || {
+            let entry = match self.is_reversed {
+                true => entries.next_back(),
+                false => entries.next(),
+            };
+            Ok(entry.transpose()?.map(|one| (one.key.user_key, one.value)))
+        })
     }
-}
-
-/// The row of a key in the tables; `None` when it is none.
-pub(super) fn decode_key(key: &[u8]) -> Option<RowKey<'_>> {
-    let (prefix, key) = key.split_first_chunk::<PREFIX>()?;
-    let (_, hash) = prefix.split_first_chunk::<4>()?;
-    let (hash, _) = hash.split_first_chunk()?;
-    Some(RowKey {
-        hash: u64::from_be_bytes(*hash),
-        key,
-    })
-}
-
-fn decode_place(key: &[u8]) -> Option<Place> {
-    let (service, rest) = key.split_first_chunk()?;
-    Some(Place {
-        service: u16::from_be_bytes(*service),
-        partition: u16::from_be_bytes(*rest.first_chunk()?),
-    })
-}
-
-fn encode_key(place: Place, row: RowKey<'_>, into: &mut Vec<u8>) {
-    into.clear();
-    into.reserve(PREFIX + row.key.len());
-    into.extend_from_slice(&prefix(place));
-    into.extend_from_slice(&row.hash.to_be_bytes());
-    into.extend_from_slice(row.key);
-}
-
-fn prefix(place: Place) -> [u8; 4] {
-    (u32::from(place.service) << 16 | u32::from(place.partition)).to_be_bytes()
-}
-
-/// The prefix after a partition. No service has the last number, so there is one.
-fn after(place: Place) -> [u8; 4] {
-    (u32::from(place.service) << 16 | u32::from(place.partition))
-        .saturating_add(1)
-        .to_be_bytes()
-}
-
-fn encode_totals(totals: Totals) -> Vec<u8> {
-    let bytes = totals.bytes | if totals.guessed { GUESSED } else { 0 };
-    [totals.live, bytes, totals.commit]
-        .into_iter()
-        .flat_map(u64::to_be_bytes)
-        .collect()
-}
-
-fn decode_totals(bytes: &[u8]) -> Option<Totals> {
-    let (live, rest) = bytes.split_first_chunk()?;
-    let (total, rest) = rest.split_first_chunk()?;
-    let (commit, rest) = rest.split_first_chunk()?;
-    let total = u64::from_be_bytes(*total);
-    rest.is_empty().then(|| Totals {
-        live: u64::from_be_bytes(*live),
-        bytes: total & !GUESSED,
-        guessed: total & GUESSED != 0,
-        commit: u64::from_be_bytes(*commit),
-    })
 }
 
 /// Runs a call of fjall. Its parsers check most of what they read, but some damage ends in a failed assertion there,
@@ -507,8 +449,9 @@ fn explain(action: &'static str, path: &Path, error: fjall::Error) -> StoreError
             };
         }
     };
-    // These are what reading a file that was cut or overwritten ends in.
     match source.kind() {
+        io::ErrorKind::WouldBlock => StoreError::WouldBlock,
+        // These are what reading a file that was cut or overwritten ends in.
         io::ErrorKind::UnexpectedEof
         | io::ErrorKind::InvalidData
         | io::ErrorKind::InvalidInput
@@ -564,10 +507,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let tables = half_removed(directory.path());
         assert!((48..=52).contains(&garbage_percent(&tables)));
-        let scan = tables.range(PLACE, Bound::Unbounded, u64::MAX);
+        let scan = tables.range(PLACE, (Bound::Unbounded, u64::MAX), Io::Blocking);
         tables.compact_fully().unwrap();
         assert_eq!(garbage_percent(&tables), 0);
         assert_eq!(count(scan), ROWS / 2);
+        tables.merge().unwrap();
         let files = std::fs::read_dir(directory.path().join("keyspaces/1/tables"));
         assert_eq!(files.unwrap().count(), 1);
     }
@@ -583,7 +527,7 @@ mod tests {
         let tables = Tables::open(directory.path(), &DiskSettings::default()).unwrap();
         assert_eq!(garbage_percent(&tables), before);
         assert_eq!(
-            count(tables.range(PLACE, Bound::Unbounded, u64::MAX)),
+            count(tables.range(PLACE, (Bound::Unbounded, u64::MAX), Io::Blocking)),
             ROWS / 2
         );
     }
@@ -611,7 +555,9 @@ mod tests {
         assert_eq!(files(), 2);
         tables.merge().unwrap();
         assert_eq!(files(), 1);
-        let found = tables.get(place(1), row, &mut Vec::new()).unwrap();
+        let found = tables
+            .get((place(1), row), &mut Vec::new(), Io::Blocking)
+            .unwrap();
         assert_eq!(found.as_deref(), Some(b"v".as_slice()));
     }
 }

@@ -10,7 +10,7 @@ use lsm_tree::table::block::decoder::ParsedItem;
 use lsm_tree::table::{Block, BlockHandle, IndexBlock, KeyedBlockHandle};
 use lsm_tree::{AbstractTree, AnyTree, SeqNo, Slice, Table};
 
-use super::{decode_key, decode_place};
+use super::keys::{decode_key, decode_place};
 use crate::RowKey;
 use crate::catalog::Place;
 

@@ -1,0 +1,127 @@
+//! Reads the blocks of table files through fjall's caches, optionally without waiting for the disk.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+
+use lsm_tree::table::block::BlockType;
+use lsm_tree::table::{Block, BlockHandle};
+use lsm_tree::{
+    AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, GlobalTableId, Table, TreeId,
+};
+
+/// What a read does about a block that is only on disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Io {
+    /// Waits for it.
+    Blocking,
+    /// Fails with [`io::ErrorKind::WouldBlock`].
+    NonBlocking,
+}
+
+/// The caches of one tree.
+#[derive(Clone)]
+pub(super) struct Blocks {
+    tree: TreeId,
+    cache: Arc<Cache>,
+    files: Option<Arc<DescriptorTable>>,
+}
+
+impl Blocks {
+    pub(super) fn of(tree: &AnyTree) -> Blocks {
+        let config = tree.tree_config();
+        Blocks {
+            tree: tree.id(),
+            cache: Arc::clone(&config.cache),
+            files: config.descriptor_table.clone(),
+        }
+    }
+
+    /// A verified block, which is cached from now on.
+    pub(super) fn get(
+        &self,
+        table: &Table,
+        (handle, kind): (BlockHandle, BlockType),
+        io: Io,
+    ) -> lsm_tree::Result<Block> {
+        let id = self.id(table);
+        if let Some(block) = self.cache.get_block(id, handle.offset()) {
+            return Ok(block);
+        }
+        let block = self.read(table, (handle, kind), io)?;
+        self.cache.insert_block(id, handle.offset(), block.clone());
+        Ok(block)
+    }
+
+    /// A verified block, bypassing the cache.
+    pub(super) fn read(
+        &self,
+        table: &Table,
+        (handle, kind): (BlockHandle, BlockType),
+        io: Io,
+    ) -> lsm_tree::Result<Block> {
+        let file = self.file(table, io)?;
+        let mut bytes = vec![0; handle.size() as usize];
+        match io {
+            Io::Blocking => file.read_exact_at(&mut bytes, *handle.offset())?,
+            Io::NonBlocking => read_cached_at(&file, &mut bytes, *handle.offset())?,
+        }
+        let compression = match kind {
+            BlockType::Data => table.metadata.data_block_compression,
+            BlockType::Index => table.metadata.index_block_compression,
+            _ => CompressionType::None,
+        };
+        let block = Block::from_reader(&mut bytes.as_slice(), compression)?;
+        match block.header.block_type == kind {
+            true => Ok(block),
+            false => Err(lsm_tree::Error::InvalidHeader("Block")),
+        }
+    }
+
+    fn file(&self, table: &Table, io: Io) -> io::Result<Arc<File>> {
+        let (id, files) = (self.id(table), self.files.as_deref());
+        if let Some(file) = files.and_then(|files| files.access_for_table(&id)) {
+            return Ok(file);
+        }
+        if io == Io::NonBlocking {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let file = Arc::new(File::open(&*table.path)?);
+        if let Some(files) = files {
+            files.insert_for_table(id, Arc::clone(&file));
+        }
+        Ok(file)
+    }
+
+    fn id(&self, table: &Table) -> GlobalTableId {
+        (self.tree, table.id()).into()
+    }
+}
+
+/// Fills `bytes` from the page cache. On a miss, Linux starts to read them in the background.
+///
+/// A file system without `RWF_NOWAIT` gets a blocking read, and so does any error.
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "std has no preadv2")]
+fn read_cached_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+    use std::os::fd::AsRawFd;
+
+    let at = offset.try_into().map_err(|_| io::ErrorKind::InvalidInput)?;
+    let buffer = libc::iovec {
+        iov_base: bytes.as_mut_ptr().cast(),
+        iov_len: bytes.len(),
+    };
+    // SAFETY: the file is open, and the one buffer is borrowed for the duration of the call.
+    let read = unsafe { libc::preadv2(file.as_raw_fd(), &buffer, 1, at, libc::RWF_NOWAIT) };
+    match usize::try_from(read).map_err(|_| io::Error::last_os_error().kind()) {
+        Ok(read) if read == bytes.len() => Ok(()),
+        Ok(_) | Err(io::ErrorKind::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
+        Err(_) => file.read_exact_at(bytes, offset),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn read_cached_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+    file.read_exact_at(bytes, offset)
+}

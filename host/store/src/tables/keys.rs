@@ -1,0 +1,118 @@
+//! How rows and totals are encoded in the tables.
+//!
+//! A row's key is service u16, partition u16, hash u64 (all big-endian), key. The first four bytes
+//! alone are the key of the partition's [`Totals`].
+
+use std::ops::Bound;
+
+use super::snapshot::Span;
+use crate::RowKey;
+use crate::catalog::Place;
+
+const PREFIX: usize = 12;
+
+/// In the stored bytes of a partition: they are guessed.
+const GUESSED: u64 = 1 << 63;
+
+/// What a partition's tables amount to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Totals {
+    /// Live rows.
+    pub(crate) live: u64,
+    /// Bytes of keys and objects.
+    pub(crate) bytes: u64,
+    /// There may be more bytes than that.
+    pub(crate) guessed: bool,
+    /// Last commit of the journal that they contain.
+    pub(crate) commit: u64,
+}
+
+/// The row of a key in the tables; `None` when it is none.
+pub(crate) fn decode_key(key: &[u8]) -> Option<RowKey<'_>> {
+    let (prefix, key) = key.split_first_chunk::<PREFIX>()?;
+    let (_, hash) = prefix.split_first_chunk::<4>()?;
+    let (hash, _) = hash.split_first_chunk()?;
+    Some(RowKey {
+        hash: u64::from_be_bytes(*hash),
+        key,
+    })
+}
+
+pub(super) fn decode_place(key: &[u8]) -> Option<Place> {
+    let (service, rest) = key.split_first_chunk()?;
+    Some(Place {
+        service: u16::from_be_bytes(*service),
+        partition: u16::from_be_bytes(*rest.first_chunk()?),
+    })
+}
+
+pub(super) fn encode_key(place: Place, row: RowKey<'_>, into: &mut Vec<u8>) {
+    into.clear();
+    into.reserve(PREFIX + row.key.len());
+    into.extend_from_slice(&prefix(place));
+    into.extend_from_slice(&row.hash.to_be_bytes());
+    into.extend_from_slice(row.key);
+}
+
+pub(super) fn prefix(place: Place) -> [u8; 4] {
+    (u32::from(place.service) << 16 | u32::from(place.partition)).to_be_bytes()
+}
+
+/// The prefix after a partition. No service has the last number, so there is one.
+fn after(place: Place) -> [u8; 4] {
+    (u32::from(place.service) << 16 | u32::from(place.partition))
+        .saturating_add(1)
+        .to_be_bytes()
+}
+
+pub(super) fn encode_totals(totals: Totals) -> Vec<u8> {
+    let bytes = totals.bytes | if totals.guessed { GUESSED } else { 0 };
+    [totals.live, bytes, totals.commit]
+        .into_iter()
+        .flat_map(u64::to_be_bytes)
+        .collect()
+}
+
+pub(super) fn decode_totals(bytes: &[u8]) -> Option<Totals> {
+    let (live, rest) = bytes.split_first_chunk()?;
+    let (total, rest) = rest.split_first_chunk()?;
+    let (commit, rest) = rest.split_first_chunk()?;
+    let total = u64::from_be_bytes(*total);
+    rest.is_empty().then(|| Totals {
+        live: u64::from_be_bytes(*live),
+        bytes: total & !GUESSED,
+        guessed: total & GUESSED != 0,
+        commit: u64::from_be_bytes(*commit),
+    })
+}
+
+/// The rows of a partition from `from` to the end of `to_hash`.
+pub(super) fn span(place: Place, from: Bound<RowKey<'_>>, to_hash: u64) -> Span {
+    let start = match from {
+        Bound::Included(row) => key(place, row),
+        Bound::Excluded(row) => [key(place, row), vec![0]].concat(),
+        Bound::Unbounded => key(place, RowKey { hash: 0, key: &[] }),
+    };
+    let end = match to_hash.checked_add(1) {
+        Some(hash) => key(place, RowKey { hash, key: &[] }),
+        None => after(place).to_vec(),
+    };
+    Span {
+        start: start.into(),
+        end: end.into(),
+    }
+}
+
+/// The rows of a partition that have the hash of `before` and a lower key.
+pub(super) fn span_before(place: Place, before: RowKey<'_>) -> Span {
+    Span {
+        start: key(place, RowKey { key: &[], ..before }).into(),
+        end: key(place, before).into(),
+    }
+}
+
+fn key(place: Place, row: RowKey<'_>) -> Vec<u8> {
+    let mut key = Vec::new();
+    encode_key(place, row, &mut key);
+    key
+}

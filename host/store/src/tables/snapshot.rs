@@ -1,0 +1,275 @@
+//! Point reads and scans of one set of tables.
+//!
+//! fjall's own reads take a lock that it holds while it syncs a new list of tables, and they always
+//! wait for the disk. These use its parsers and caches, but do neither.
+
+use std::sync::Arc;
+
+use lsm_tree::merge::Merger;
+use lsm_tree::mvcc_stream::MvccStream;
+use lsm_tree::table::block::BlockType;
+use lsm_tree::table::block::decoder::ParsedItem;
+use lsm_tree::table::filter::block::FilterBlock;
+use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
+use lsm_tree::table::{BlockHandle, DataBlock, IndexBlock};
+use lsm_tree::{AbstractTree, AnyTree, BoxedIterator, InternalValue, Result, SeqNo, Slice, Table};
+
+use super::blocks::{Blocks, Io};
+
+/// The keys from `start` up to, but not including, `end`.
+#[derive(Clone)]
+pub(super) struct Span {
+    pub(super) start: Slice,
+    pub(super) end: Slice,
+}
+
+/// The tables at one moment. Their files exist for as long as this does.
+pub(super) struct Snapshot {
+    blocks: Blocks,
+    /// Newest first. The tables of a run are in order and do not overlap.
+    runs: Vec<Vec<Table>>,
+}
+
+impl Snapshot {
+    pub(super) fn of(tree: &AnyTree) -> Snapshot {
+        let version = tree.current_version();
+        let runs = version.iter_levels().flat_map(|level| level.iter());
+        Snapshot {
+            blocks: Blocks::of(tree),
+            runs: runs.map(|run| run.to_vec()).collect(),
+        }
+    }
+
+    pub(super) fn disk_bytes(&self) -> u64 {
+        let tables = self.runs.iter().flatten();
+        tables.map(|table| table.metadata.file_size).sum()
+    }
+
+    /// The newest value of a key.
+    pub(super) fn get(&self, key: &[u8], io: Io) -> Result<Option<Slice>> {
+        let hash = Bloom::get_hash(key);
+        for run in &self.runs {
+            if let Some(table) = tables_from(run, key).first()
+                && table.metadata.key_range.contains_key(key)
+                && self.may_contain(table, (key, hash), io)?
+                && let Some(entry) = self.find(table, key, io)?
+            {
+                return Ok((!entry.is_tombstone()).then_some(entry.value));
+            }
+        }
+        Ok(None)
+    }
+
+    fn may_contain(&self, table: &Table, (key, hash): (&[u8], u64), io: Io) -> Result<bool> {
+        let filter = match table.regions.filter_tli {
+            Some(partitions) => self.first_block(table, partitions, key, io)?,
+            None => table.regions.filter,
+        };
+        let Some(filter) = filter else {
+            return Ok(true);
+        };
+        let block = self.blocks.get(table, (filter, BlockType::Filter), io)?;
+        FilterBlock::new(block).maybe_contains_hash(hash)
+    }
+
+    fn find(&self, table: &Table, key: &[u8], io: Io) -> Result<Option<InternalValue>> {
+        let mut handle = self.first_block(table, table.regions.tli, key, io)?;
+        if let Some(partition) = handle.filter(|_| is_partitioned(table)) {
+            handle = self.first_block(table, partition, key, io)?;
+        }
+        let Some(handle) = handle else {
+            return Ok(None);
+        };
+        // The row goes into the row cache, which leaves the block cache to filters and indexes.
+        let block = self.blocks.read(table, (handle, BlockType::Data), io)?;
+        Ok(DataBlock::new(block).point_read(key, SeqNo::MAX))
+    }
+
+    /// The first block in an index that reaches `key`.
+    fn first_block(
+        &self,
+        table: &Table,
+        index: BlockHandle,
+        key: &[u8],
+        io: Io,
+    ) -> Result<Option<BlockHandle>> {
+        Ok(self.blocks_of(table, index, (key, key), io)?.pop())
+    }
+
+    /// The blocks in an index, from the first that reaches `start` to the first that reaches `end`.
+    fn blocks_of(
+        &self,
+        table: &Table,
+        index: BlockHandle,
+        (start, end): (&[u8], &[u8]),
+        io: Io,
+    ) -> Result<Vec<BlockHandle>> {
+        let index = IndexBlock::new(self.blocks.get(table, (index, BlockType::Index), io)?);
+        let (mut entries, mut handles) = (index.iter(), Vec::new());
+        if entries.seek(start, SeqNo::MAX) {
+            for entry in entries {
+                let entry = entry.materialize(index.as_slice());
+                let is_last = **entry.end_key() >= *end;
+                handles.push(entry.into_inner());
+                if is_last {
+                    break;
+                }
+            }
+        }
+        Ok(handles)
+    }
+
+    /// The newest value of each key in a span, in order. Blocks are read when they are reached.
+    pub(super) fn range(self: &Arc<Self>, span: &Span, io: Io) -> BoxedIterator<'static> {
+        let runs = self.runs.iter().map(|run| {
+            let tables = tables_from(run, &span.start).iter();
+            let tables = tables.take_while(|table| *table.metadata.key_range.min() < span.end);
+            let scans = tables.map(|table| TableScan {
+                snapshot: Arc::clone(self),
+                table: table.clone(),
+                span: span.clone(),
+                io,
+            });
+            let scans: Vec<_> = scans.collect();
+            scans.into_iter().flat_map(TableScan::entries)
+        });
+        let newest = MvccStream::new(Merger::new(runs.collect()));
+        Box::new(newest.filter(|entry| !entry.as_ref().is_ok_and(InternalValue::is_tombstone)))
+    }
+}
+
+/// The tables of a run, from the first that reaches `key`.
+fn tables_from<'r>(run: &'r [Table], key: &[u8]) -> &'r [Table] {
+    let first = run.partition_point(|table| **table.metadata.key_range.max() < *key);
+    run.get(first..).unwrap_or_default()
+}
+
+/// Whether the top-level index lists further indexes instead of data blocks.
+fn is_partitioned(table: &Table) -> bool {
+    table.regions.index.is_some()
+}
+
+/// One table's part of a scan.
+struct TableScan {
+    /// Dropped before the snapshot, so that no reader is left to delete the file.
+    table: Table,
+    snapshot: Arc<Snapshot>,
+    span: Span,
+    io: Io,
+}
+
+impl TableScan {
+    /// All versions of all keys in the span.
+    fn entries(self) -> impl DoubleEndedIterator<Item = Result<InternalValue>> {
+        let (top, scan) = (self.table.regions.tli, Arc::new(self));
+        let indexes = match is_partitioned(&scan.table) {
+            true => scan.blocks(top),
+            false => Ok(vec![top]),
+        };
+        let outer = Arc::clone(&scan);
+        each(indexes)
+            .flat_map(move |index| each(index.and_then(|index| outer.blocks(index))))
+            .flat_map(move |block| each(block.and_then(|block| scan.block_entries(block))))
+    }
+
+    fn blocks(&self, index: BlockHandle) -> Result<Vec<BlockHandle>> {
+        let span = (&*self.span.start, &*self.span.end);
+        self.snapshot.blocks_of(&self.table, index, span, self.io)
+    }
+
+    fn block_entries(&self, handle: BlockHandle) -> Result<Vec<InternalValue>> {
+        let blocks = &self.snapshot.blocks;
+        let block = DataBlock::new(blocks.get(&self.table, (handle, BlockType::Data), self.io)?);
+        let mut entries = block.iter();
+        // It stops at the next key if this one is absent, whatever it returns.
+        entries.seek(&self.span.start);
+        let entries = entries.map(|entry| entry.materialize(block.as_slice()));
+        let mut entries: Vec<_> = entries
+            .skip_while(|entry| entry.key.user_key < self.span.start)
+            .take_while(|entry| entry.key.user_key < self.span.end)
+            .collect();
+        for entry in &mut entries {
+            entry.key.seqno += self.table.global_seqno();
+        }
+        Ok(entries)
+    }
+}
+
+/// The items of a list, or the one error.
+fn each<T>(list: Result<Vec<T>>) -> impl DoubleEndedIterator<Item = Result<T>> {
+    let (items, error) = match list {
+        Ok(items) => (items, None),
+        Err(error) => (Vec::new(), Some(Err(error))),
+    };
+    items.into_iter().map(Ok).chain(error)
+}
+
+#[cfg(test)]
+mod tests {
+    use lsm_tree::config::{BlockSizePolicy, PartitioningPolicy};
+    use lsm_tree::{Config, Guard, SequenceNumberCounter};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Keys of 500 bytes fill an index partition after a few blocks.
+    fn key(number: u16) -> Slice {
+        [&number.to_be_bytes()[..], &[0; 498]].concat().into()
+    }
+
+    /// Each run is flushed. With a watermark of 0, tables keep the old versions of their keys.
+    fn tree(path: &std::path::Path, runs: &[Vec<(u16, bool)>], is_partitioned: bool) -> AnyTree {
+        let seqnos = SequenceNumberCounter::default();
+        let tree = Config::new(path, seqnos.clone(), SequenceNumberCounter::default())
+            .data_block_size_policy(BlockSizePolicy::all(600))
+            .index_block_partitioning_policy(PartitioningPolicy::all(is_partitioned))
+            .filter_block_partitioning_policy(PartitioningPolicy::all(is_partitioned))
+            .open()
+            .unwrap();
+        for (nth, run) in runs.iter().enumerate() {
+            for (number, is_live) in run {
+                let seqno = seqnos.next();
+                match is_live {
+                    true => tree.insert(key(*number), seqno.to_le_bytes().repeat(25), seqno),
+                    false => tree.remove(key(*number), seqno),
+                };
+            }
+            tree.flush_active_memtable(0).unwrap();
+            if nth == 1 {
+                tree.major_compact(16 * 1024, 0).unwrap();
+            }
+        }
+        tree
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
+        #[test]
+        fn reads_agree_with_those_of_the_library(
+            runs in prop::collection::vec(prop::collection::vec((0..200_u16, any::<bool>()), 1..200), 1..5),
+            spans in prop::collection::vec((0..210_u16, 0..100_u16), 20),
+            is_partitioned: bool,
+        ) {
+            let directory = tempfile::tempdir().unwrap();
+            let tree = tree(directory.path(), &runs, is_partitioned);
+            let snapshot = Arc::new(Snapshot::of(&tree));
+            for key in (0..210).map(key) {
+                let found = snapshot.get(&key, Io::Blocking).unwrap();
+                prop_assert_eq!(found, tree.get(&key, SeqNo::MAX).unwrap());
+            }
+            for (start, length) in spans {
+                let span = Span { start: key(start), end: key(start + length) };
+                let expected = tree.range(span.start.clone()..span.end.clone(), SeqNo::MAX, None);
+                let mut expected: Vec<_> = expected.map(|row| row.into_inner().unwrap()).collect();
+                let rows = || {
+                    let entries = snapshot.range(&span, Io::Blocking).map(Result::unwrap);
+                    entries.map(|entry| (entry.key.user_key, entry.value))
+                };
+                prop_assert_eq!(&rows().collect::<Vec<_>>(), &expected);
+                expected.reverse();
+                prop_assert_eq!(&rows().rev().collect::<Vec<_>>(), &expected);
+            }
+        }
+    }
+}
