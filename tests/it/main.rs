@@ -16,6 +16,7 @@ mod chat;
 mod cli;
 mod clients;
 mod cluster;
+mod cold_rows;
 mod config;
 mod counter;
 mod coverage;

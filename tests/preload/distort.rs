@@ -1,7 +1,8 @@
-//! A library for `LD_PRELOAD` that shifts a process's wall clock and delays its syncs.
+//! A library for `LD_PRELOAD` that shifts a process's wall clock and slows its disk.
 //!
-//! `DISTORT` names a file with three native `i64`, which is shared with the test: the shift in
-//! seconds, the delay in milliseconds, and the number of syncs that were delayed.
+//! `DISTORT` names a file with six native `i64`, which is shared with the test: the shift in
+//! seconds; the delay of syncs in milliseconds, and the number that were delayed; whether the page
+//! cache seems empty; whether reads at an offset block, and the number that have.
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::os::fd::AsRawFd;
@@ -13,9 +14,11 @@ const RTLD_NEXT: isize = -1;
 const CLOCK_REALTIME: c_int = 0;
 const READ_WRITE: c_int = 3;
 const MAP_SHARED: c_int = 1;
+const EAGAIN: c_int = 11;
 
 unsafe extern "C" {
     fn dlsym(handle: isize, name: *const c_char) -> *const c_void;
+    fn __errno_location() -> *mut c_int;
     fn mmap(
         at: usize,
         len: usize,
@@ -26,12 +29,12 @@ unsafe extern "C" {
     ) -> *const c_void;
 }
 
-static SHARED: LazyLock<&[AtomicI64; 3]> = LazyLock::new(|| {
+static SHARED: LazyLock<&[AtomicI64; 6]> = LazyLock::new(|| {
     let path = std::env::var_os("DISTORT").expect("DISTORT names a file");
     let file = std::fs::File::options().read(true).write(true).open(path);
     let file = file.expect("the file opens");
-    // SAFETY: the file has three numbers, and the mapping is never removed.
-    unsafe { &*mmap(0, 24, READ_WRITE, MAP_SHARED, file.as_raw_fd(), 0).cast() }
+    // SAFETY: the file has six numbers, and the mapping is never removed.
+    unsafe { &*mmap(0, 48, READ_WRITE, MAP_SHARED, file.as_raw_fd(), 0).cast() }
 });
 
 /// The C library's own function, which must have the type `F`.
@@ -69,4 +72,35 @@ extern "C" fn fsync(fd: c_int) -> c_int {
 #[unsafe(no_mangle)]
 extern "C" fn fdatasync(fd: c_int) -> c_int {
     sync(c"fdatasync", fd)
+}
+
+/// A node uses this only with `RWF_NOWAIT`.
+#[unsafe(no_mangle)]
+extern "C" fn preadv2(fd: c_int, buffers: usize, count: c_int, at: i64, flags: c_int) -> isize {
+    type Real = extern "C" fn(c_int, usize, c_int, i64, c_int) -> isize;
+    if SHARED[3].load(Relaxed) != 0 {
+        // SAFETY: it points to this thread's errno.
+        unsafe { *__errno_location() = EAGAIN };
+        return -1;
+    }
+    // SAFETY: that is its type on 64-bit Linux.
+    unsafe { real::<Real>(c"preadv2")(fd, buffers, count, at, flags) }
+}
+
+/// Compaction is left alone, so that only the reads of requests are counted.
+#[unsafe(no_mangle)]
+extern "C" fn pread64(fd: c_int, buffer: usize, length: usize, at: i64) -> isize {
+    type Real = extern "C" fn(c_int, usize, usize, i64) -> isize;
+    let is_blocked = || SHARED[4].load(Relaxed) != 0;
+    let is_compaction = || {
+        std::fs::read("/proc/thread-self/comm").is_ok_and(|name| name.starts_with(b"store-merge"))
+    };
+    if is_blocked() && !is_compaction() {
+        SHARED[5].fetch_add(1, Relaxed);
+        while is_blocked() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+    // SAFETY: that is its type on 64-bit Linux.
+    unsafe { real::<Real>(c"pread64")(fd, buffer, length, at) }
 }

@@ -2,7 +2,7 @@
 //!
 //! It keeps what the `disk` backend promises under `sync always`. A commit is in memory at once and on disk with the next sync, whose
 //! end is what acknowledgements wait for. A crash takes away what was not synced, but for some of the oldest of it: a journal is
-//! written in order. After a crash every partition writes under another name.
+//! written in order. After a crash every partition writes under another name. Some reads miss the cache.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -12,10 +12,13 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 use vnode_store::{
-    Ahead, Batch, Commit, Dot, Durable, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
+    Ahead, Batch, Commit, Dot, Durable, Misses, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
 };
 
 use crate::book;
+
+/// One of so many reads that may not wait would have to.
+const MISS_EVERY: u32 = 17;
 
 type Key = (u64, Vec<u8>);
 /// A service's name and a partition.
@@ -146,6 +149,8 @@ pub(crate) struct DiskStore {
     dot: Dot,
     /// What was read last.
     found: Vec<u8>,
+    misses: Misses,
+    reads: u32,
 }
 
 impl DiskStore {
@@ -160,12 +165,25 @@ impl DiskStore {
             place,
             dot: Dot { actor, seq: 0 },
             found: Vec::new(),
+            misses: Misses::default(),
+            reads: 0,
         }
+    }
+
+    fn may_miss(&mut self) -> Result<(), StoreError> {
+        if self.misses.are_deferred() {
+            self.reads += 1;
+            if self.reads.is_multiple_of(MISS_EVERY) {
+                return Err(self.misses.add(|| {}));
+            }
+        }
+        Ok(())
     }
 }
 
 impl Store for DiskStore {
     fn get(&mut self, row: RowKey<'_>) -> Result<Option<&[u8]>, StoreError> {
+        self.may_miss()?;
         let disk = self.disk.lock().unwrap();
         match disk.places[&self.place]
             .rows
@@ -177,6 +195,10 @@ impl Store for DiskStore {
                 Ok(Some(&self.found))
             }
         }
+    }
+
+    fn misses(&mut self) -> Option<&mut Misses> {
+        Some(&mut self.misses)
     }
 
     fn expect(&self, _hash: u64, _ahead: Ahead) {}
@@ -206,6 +228,7 @@ impl Store for DiskStore {
     }
 
     fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
+        self.may_miss()?;
         let disk = self.disk.lock().unwrap();
         let owned = |row: RowKey<'_>| (row.hash, row.key.to_vec());
         let range = (scan.from.map(owned), Bound::Unbounded);

@@ -10,6 +10,9 @@ use crate::{Starter, arg};
 const SHIFT_AT: u64 = 0;
 const DELAY_AT: u64 = 8;
 const DELAYED_AT: u64 = 16;
+const EVICT_AT: u64 = 24;
+const BLOCK_AT: u64 = 32;
+const BLOCKED_AT: u64 = 40;
 
 /// The compiled library, and a file for each node that controls it.
 #[derive(Clone)]
@@ -34,7 +37,7 @@ impl Distortion {
     }
 
     pub(crate) fn apply(&self, number: usize, starter: Starter) -> Starter {
-        self.file(number).set_len(24).expect("a file");
+        self.file(number).set_len(48).expect("a file");
         let starter = starter.env("LD_PRELOAD", arg(&self.0.join("libdistort.so")));
         starter.env("DISTORT", arg(&self.path(number)))
     }
@@ -51,9 +54,29 @@ impl Distortion {
 
     /// How many syncs of a node have been delayed.
     pub fn delayed_syncs(&self, number: usize) -> i64 {
+        self.read(number, DELAYED_AT)
+    }
+
+    /// Has every read of a node's tables miss the page cache.
+    pub fn evict_pages(&self, number: usize) {
+        self.write(number, EVICT_AT, 1);
+    }
+
+    /// The same, and has those reads wait for the disk until they are no longer blocked.
+    pub fn block_reads(&self, number: usize, is_blocked: bool) {
+        self.evict_pages(number);
+        self.write(number, BLOCK_AT, is_blocked.into());
+    }
+
+    /// How many reads of a node have been blocked.
+    pub fn blocked_reads(&self, number: usize) -> i64 {
+        self.read(number, BLOCKED_AT)
+    }
+
+    fn read(&self, number: usize, at: u64) -> i64 {
         let mut bytes = [0; 8];
         self.file(number)
-            .read_exact_at(&mut bytes, DELAYED_AT)
+            .read_exact_at(&mut bytes, at)
             .expect("a count");
         i64::from_ne_bytes(bytes)
     }

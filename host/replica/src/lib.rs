@@ -30,6 +30,7 @@ mod key_counts;
 mod log;
 mod memo;
 mod merge;
+mod misses;
 mod overwrite;
 mod range_counters;
 mod read;

@@ -13,20 +13,36 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{Replica, cursor};
 
-/// A tag with up to so many rows is scanned for each digest. That of a larger one is cached.
+/// A tag with up to so many rows is cheap to scan again.
 const SMALL_ROWS: usize = 16;
-/// The cache starts over when it has so many digests.
+/// When the cache has so many digests it drops those of small tags, or all if few are small.
 const CACHED_MAX: usize = 4096;
 /// Rows of one step of a scan.
 const STEP_ROWS: usize = 1024;
 
-/// The digests of large tags, by the tag's hash and the coordinator's actor.
+/// The digests of tags, by the tag's hash and the coordinator's actor.
 #[derive(Default)]
-pub(crate) struct TagDigests(BTreeMap<(u64, u64), u64>);
+pub(crate) struct TagDigests(BTreeMap<(u64, u64), Cached>);
+
+struct Cached {
+    digest: u64,
+    /// The tag was not small when it was scanned.
+    is_large: bool,
+}
 
 impl TagDigests {
     pub(crate) fn clear(&mut self) {
         self.0.clear();
+    }
+
+    fn insert(&mut self, tag: (u64, u64), cached: Cached) {
+        if self.0.len() >= CACHED_MAX {
+            self.0.retain(|_, cached| cached.is_large);
+            if self.0.len() > CACHED_MAX * 3 / 4 {
+                self.clear();
+            }
+        }
+        self.0.insert(tag, cached);
     }
 
     /// Updates the digests for a batch that is about to be applied to `store`.
@@ -40,9 +56,9 @@ impl TagDigests {
         }
         for change in batch.changes() {
             let row = change.row;
-            for ((_, actor), digest) in self.0.range_mut((row.hash, 0)..=(row.hash, u64::MAX)) {
+            for ((_, actor), cached) in self.0.range_mut((row.hash, 0)..=(row.hash, u64::MAX)) {
                 for object in [store.get(row)?, change.object].into_iter().flatten() {
-                    *digest ^= row_digest(row.key, object, *actor);
+                    cached.digest ^= row_digest(row.key, object, *actor);
                 }
             }
         }
@@ -54,8 +70,8 @@ impl Replica {
     /// The digest of what actors other than `actor` have written to the rows with this hash; 0 if
     /// they have written nothing.
     pub fn tag_digest(&mut self, hash: u64, actor: u64) -> Result<u64, StoreError> {
-        if let Some(digest) = self.tags.0.get(&(hash, actor)) {
-            return Ok(*digest);
+        if let Some(cached) = self.tags.0.get(&(hash, actor)) {
+            return Ok(cached.digest);
         }
         let (mut digest, mut rows, mut reached) = (0, 0, Vec::new());
         loop {
@@ -76,12 +92,8 @@ impl Replica {
                 break;
             }
         }
-        if rows > SMALL_ROWS {
-            if self.tags.0.len() >= CACHED_MAX {
-                self.tags.clear();
-            }
-            self.tags.0.insert((hash, actor), digest);
-        }
+        let is_large = rows > SMALL_ROWS;
+        self.tags.insert((hash, actor), Cached { digest, is_large });
         Ok(digest)
     }
 }

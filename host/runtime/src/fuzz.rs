@@ -74,7 +74,13 @@ fn recode(bytes: &[u8], piece: usize) -> Option<Vec<Vec<u8>>> {
             match (asked, answer) {
                 (Ok(Asked::Services(end, names)), _) => frame::put_services(&mut out, end, &names),
                 (Ok(Asked::Command(one)), _) => {
-                    frame::put_command(&mut out, one.id, one.epoch, &one.request, &one.entrusted);
+                    frame::put_command(
+                        &mut out,
+                        one.id,
+                        one.epoch,
+                        &one.request,
+                        (one.witness, &one.entrusted),
+                    );
                 }
                 (_, Ok(Answer::Reply(id, reply))) => frame::put_reply(&mut out, id, reply),
                 (_, Ok(Answer::Stale(id, epoch))) => frame::put_stale(&mut out, id, epoch),

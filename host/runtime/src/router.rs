@@ -21,6 +21,7 @@ pub(crate) mod submit;
 pub mod trace;
 pub(crate) mod transaction;
 mod waiting;
+mod witness;
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -7,6 +7,7 @@
 pub mod blocking_pool;
 pub mod cell;
 mod delivery;
+pub mod disk_threads;
 mod event_loop;
 pub mod executor;
 pub mod idle;

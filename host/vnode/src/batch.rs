@@ -215,7 +215,9 @@ impl Vnode {
                 stats.count(ended, took);
             }
         }
-        replies.written.extend(written);
+        if let Some(written) = written {
+            replies.push_written(written);
+        }
         if let Some(terms) = terms {
             self.hold(terms, replies);
         }

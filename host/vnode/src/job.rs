@@ -35,6 +35,8 @@ pub(crate) enum Stopped {
     Down(Failure),
     /// The guest failed, and its instance must be dropped.
     Guest(GuestError),
+    /// It would have waited for the disk on an executor, and had no effect.
+    Cold,
 }
 
 impl From<Failure> for Stopped {
@@ -136,9 +138,18 @@ impl Vnode {
         budget: Duration,
     ) -> Result<Done<CoveragePage>, Stopped> {
         let is_timed = self.sampler.is_due();
+        // A guard or a shadow would take the interruption for a failure of its guest.
+        let is_watched = self.guard.is_some() || self.shadow.is_some();
+        let is_inline = budget < self.budget() && job.page.is_none() && !is_watched;
         let instance = self.instance()?;
+        let defers = is_inline && instance.state().replica_mut().defer_misses();
         let begun = is_timed.then(tokio::time::Instant::now);
         let prepared = job.prepare(instance, budget);
+        // Whatever the command has made of a failed read, its result does not count.
+        if defers && !instance.state().replica_mut().take_misses().is_empty() {
+            self.interrupt_for_disk();
+            return Err(Stopped::Cold);
+        }
         let took = begun.map(|begun| begun.elapsed());
         let done = prepared.map(|prepared| instance.commit(prepared));
         if let Some(took) = took {

@@ -6,6 +6,7 @@
 //!   guest.
 //! - [`request`] is a command and its reply, [`args`] its arguments, and [`failure`] its errors.
 //! - `batch` runs many commands in one [`call`], which several vnodes may share.
+//! - [`cold`] keeps executors from waiting for the disk.
 //! - `shadow` dry-runs another version beside the serving one; [`comparison`] keeps the results.
 //! - [`guard`] runs the old and the new version of a rollout on every command.
 //! - [`tag`] extends a quorum read to the rows that a command does not declare.
@@ -27,6 +28,7 @@ mod batch;
 pub mod call;
 pub mod caller;
 mod cleanup;
+pub mod cold;
 pub mod comparison;
 mod compat;
 mod expiry;
@@ -63,9 +65,10 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use vnode_replica::Replica;
 use vnode_ring::{PartitionId, Role};
-use vnode_store::Commit;
+use vnode_store::{Commit, StoreError};
 use vnode_wasm::{Done, GuestError, Instance, Scope, TypedCommand, VnodeState, answers};
 
+use self::cold::Cold;
 use self::failure::Failure;
 use self::guard::{Candidate, Guard};
 use self::guest_version::GuestVersion;
@@ -138,6 +141,7 @@ pub struct Vnode {
     restarts: u64,
     overruns: u64,
     sampler: CallSampler,
+    cold: Cold,
 }
 
 /// What a run left undone.
@@ -193,6 +197,7 @@ impl Vnode {
             restarts: 0,
             overruns: 0,
             sampler: CallSampler::default(),
+            cold: Cold::default(),
         }
     }
 
@@ -273,9 +278,15 @@ impl Vnode {
         if !self.admit(mailbox, replies) {
             return Some(Ran::All);
         }
-        self.attend(mailbox, replies);
+        self.attend_inline(mailbox, replies);
         if mailbox.is_empty() {
             return Some(Ran::All);
+        }
+        let on_disk =
+            std::iter::from_fn(|| mailbox.pop_front_if(|front| self.needs_disk_thread(front)));
+        let on_disk: Vec<_> = on_disk.collect();
+        if !on_disk.is_empty() {
+            return Some(Ran::Left(on_disk));
         }
         if let Some(request) = mailbox.pop_front_if(|front| front.work == Work::Tasks) {
             self.serve_tasks(*request, replies);
@@ -292,6 +303,7 @@ impl Vnode {
         if let Some(request) = mailbox.pop_front_if(|front| self.runs_typed(front)) {
             return Some(match self.run_one(request, replies, stats, budget) {
                 None => Ran::All,
+                Some(request) if self.needs_disk_thread(&request) => Ran::Left(vec![request]),
                 Some(request) => Ran::Overran(vec![request]),
             });
         }
@@ -336,8 +348,8 @@ impl Vnode {
         }
     }
 
-    /// Runs one command through the typed interface. Gives it back when the guest ran out of a
-    /// budget that is smaller than the command's own.
+    /// Runs one command through the typed interface. With a budget that is smaller than the command's
+    /// own, gives it back if the guest runs out of that or would wait for the disk.
     pub fn run_one(
         &mut self,
         mut request: Box<Request>,
@@ -436,6 +448,7 @@ impl Vnode {
             Ok(Done::Refused { code, message }) => Err(Failure::Refused { code, message }),
             Ok(Done::Store(error)) => Err(Failure::of_store(&error, partition)),
             Err(Stopped::Down(failure)) => Err(failure),
+            Err(Stopped::Cold) => Err(Failure::of_store(&StoreError::WouldBlock, partition)),
             Err(Stopped::Guest(error)) => {
                 self.drop_instance(&error, budget);
                 Err(Failure::of_guest(error, partition, &command.name, budget))

@@ -159,11 +159,31 @@ fn marked(version: Option<&str>, mark: &'static [u8]) -> Cow<'static, [u8]> {
 impl Vnode {
     /// Does what replicas do, from the front of the mailbox, up to the first command.
     pub(super) fn attend(&mut self, mailbox: &mut VecDeque<Box<Request>>, replies: &mut Replies) {
+        self.attend_until(mailbox, replies, |_, _| false);
+    }
+
+    /// The same on an executor, which also stops at a scan that may need the disk.
+    pub(super) fn attend_inline(
+        &mut self,
+        mailbox: &mut VecDeque<Box<Request>>,
+        replies: &mut Replies,
+    ) {
+        self.attend_until(mailbox, replies, Vnode::needs_disk_thread);
+    }
+
+    fn attend_until(
+        &mut self,
+        mailbox: &mut VecDeque<Box<Request>>,
+        replies: &mut Replies,
+        stops: impl Fn(&mut Vnode, &Request) -> bool,
+    ) {
         if mailbox.front().is_none_or(|front| front.work.runs()) {
             return;
         }
         let told = self.actor();
-        while let Some(front) = mailbox.pop_front_if(|front| !front.work.runs()) {
+        while let Some(front) =
+            mailbox.pop_front_if(|front| !front.work.runs() && !stops(self, front))
+        {
             match front.work {
                 Work::Command | Work::Each | Work::Once | Work::Claim => {}
                 Work::Notify | Work::Tasks | Work::Watch | Work::Backup => {}
@@ -379,6 +399,25 @@ impl Vnode {
         Ok(())
     }
 
+    /// What a fetch would find under the key of a command of the batch interface. `None` if it has
+    /// several keys, this replica is incomplete, or the row is only on disk.
+    pub fn peek_digest(&mut self, request: &Request) -> Option<u64> {
+        let spec = self.guest_version.command(request.command)?;
+        let mut positions = spec.key_positions(request.words.len());
+        let (Some(position), None) = (positions.next(), positions.next()) else {
+            return None;
+        };
+        if self.runs_typed(request) || self.service.gaps.contains(self.partition, request.range) {
+            return None;
+        }
+        let (hash, key) = (request.hash, request.words.get(position));
+        let replica = self.guest.state()?.replica_mut();
+        replica.defer_misses();
+        let digest = replica.digest(RowKey { hash, key });
+        replica.take_misses();
+        digest.ok()
+    }
+
     /// Has the rows come nearer that these commands want.
     pub fn expect(&self, commands: &VecDeque<Box<Request>>, ahead: Ahead) {
         let store = match &self.guest {
@@ -463,7 +502,9 @@ fn stage(
 }
 
 /// The rows that pairs of words name, each with a digest.
-fn pairs(words: &CommandArgs) -> impl Iterator<Item = Result<(RowKey<'_>, u64), Refusal>> {
+pub(crate) fn pairs(
+    words: &CommandArgs,
+) -> impl Iterator<Item = Result<(RowKey<'_>, u64), Refusal>> {
     (0..words.len() / 2).map(|nth| {
         let held = Held::from_bytes(words.get(2 * nth + 1)).ok_or(Refusal::BadRows)?;
         let row = RowKey {
@@ -491,8 +532,8 @@ fn fetch(
             }
         }
     }
-    match request.words.len() {
-        words if words % 2 == 1 => tag::answer(replica, request.words.get(words - 1), out),
-        _ => Ok(()),
+    for (hash, actor) in tag::queried(&request.words) {
+        out.extend(replica.tag_digest(hash, actor)?.to_le_bytes());
     }
+    Ok(())
 }

@@ -1,13 +1,13 @@
 //! A vnode's part in extending a quorum read to the rows that a command does not declare.
 //!
 //! Only the typed interface can reach such rows. Before a command runs through it, the replicas
-//! compare their [digests](Replica::tag_digest) of its tag along with its keys.
+//! compare their [digests](vnode_replica::Replica::tag_digest) of its tag along with its keys.
 
 use vnode_protocol::descriptor::CommandKind;
-use vnode_replica::Replica;
 use vnode_wasm::Refusal;
 
 use crate::Vnode;
+use crate::args::CommandArgs;
 use crate::request::{Request, Work};
 
 /// The coordinator's digest of a command's tag.
@@ -32,17 +32,13 @@ pub(crate) fn numbers(bytes: &[u8]) -> impl Iterator<Item = u64> {
     bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes)
 }
 
-/// Appends the digests that a [`query`] asks for.
-pub(crate) fn answer(
-    replica: &mut Replica,
-    query: &[u8],
-    out: &mut impl Extend<u8>,
-) -> Result<(), Refusal> {
-    let mut fields = numbers(query);
-    while let (Some(hash), Some(actor)) = (fields.next(), fields.next()) {
-        out.extend(replica.tag_digest(hash, actor)?.to_le_bytes());
-    }
-    Ok(())
+/// The hash and actor of each tag in the [`query`] of a fetch with these words.
+pub(crate) fn queried(words: &CommandArgs) -> impl Iterator<Item = (u64, u64)> {
+    let mut fields = numbers(match words.len() % 2 {
+        1 => words.get(words.len() - 1),
+        _ => &[],
+    });
+    std::iter::from_fn(move || fields.next().zip(fields.next()))
 }
 
 impl Vnode {
@@ -56,13 +52,18 @@ impl Vnode {
             })
     }
 
+    /// Whether a command's quorum read must cover its tag.
+    pub(crate) fn covers_tag(&self, request: &Request) -> bool {
+        self.runs_typed(request) && self.has_read_quorum(request)
+    }
+
     /// The local digest of the tag of a command's first key, if its quorum read must cover that.
     /// Marks the command as [`alone`](Request::alone), which shows later that it was covered.
     pub(crate) fn tag_digest(
         &mut self,
         request: &mut Request,
     ) -> Result<Option<TagDigest>, Refusal> {
-        if !self.runs_typed(request) || !self.has_read_quorum(request) {
+        if !self.covers_tag(request) {
             return Ok(None);
         }
         request.alone = true;

@@ -92,6 +92,7 @@ impl Vnode {
                 Err(Failure::of_store(&error, partition))
             }
             Err(Stopped::Down(failure)) => Err(failure),
+            Err(Stopped::Cold) => return None,
             Err(Stopped::Guest(error)) => {
                 self.drop_instance(&error, budget);
                 if self.needs_more_time(&error, budget) {
@@ -128,7 +129,7 @@ impl Vnode {
                 written.replies.add(subscribers, DONE);
             }
             written.trace = request.trace;
-            return replies.written.push(written);
+            return replies.push_written(written);
         }
         finish(
             &self.guest_version,

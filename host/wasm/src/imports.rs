@@ -61,7 +61,8 @@ impl From<SiblingsTooBig> for Error {
 type Answer<T> = wasmtime::Result<Result<T, Error>>;
 
 impl VnodeState {
-    /// Runs one request of the guest; too many of them in one command end it, and so does one for which there was no time left.
+    /// Runs one request of the guest; too many of them in one command end it, and so does one for which there was no time left,
+    /// or that must not wait for the disk.
     fn answer<T>(
         &mut self,
         request: impl FnOnce(&mut VnodeState) -> Result<T, Refusal>,
@@ -69,7 +70,9 @@ impl VnodeState {
         self.count_call()
             .map_err(|refusal| wasmtime::Error::msg(refusal.to_string()))?;
         let answer = request(self);
-        if answer.as_ref().is_err_and(Refusal::is_overrun) {
+        if let Err(refusal) = &answer
+            && (refusal.is_overrun() || self.replica_mut().count_misses() > 0)
+        {
             return Err(Trap::Interrupt.into());
         }
         Ok(answer.map_err(Error::from))

@@ -271,7 +271,8 @@ impl Task {
             command.target,
             &command.words,
         ));
-        let call = call::execute_for(&self.runtime, command, token, || self.has_left());
+        let client = (Some(self.executor.borrow().index), || self.has_left());
+        let call = call::execute_for(&self.runtime, command, token, client);
         let (reply, steps) = self.meanwhile(call).await;
         self.stop_timer(*timer);
         if writes {

@@ -9,6 +9,7 @@
 //!             service:u16  command:u16  partition:u16  range:u16  role:u8  work:u8  flags:u8
 //!             n:u8 r:u8 w:u8 pr:u8 pw:u8 dw:u8 node_confirms:u8  timeout_ms:u32  count:u32  (word:text)*
 //!             [caller:text]                                                  with flag 2; flag 1 is "traced"
+//!             [witness:u64]                                                  with flag 4
 //!             (end  id:u64  reply:text)*                                     replies that go out when this is done
 //! reply     = 2:u8  id:u64  answer
 //! stale     = 3:u8  id:u64  epoch:u64
@@ -44,6 +45,8 @@ const STALE: u8 = 3;
 const TRACED: u8 = 1;
 /// Users exist only from feature level 2, so release 0.1.0 never gets this flag.
 const HAS_CALLER: u8 = 2;
+/// Sent only from feature level 2.
+const HAS_WITNESS: u8 = 4;
 
 /// Not a frame of this layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,6 +64,8 @@ pub(crate) struct Command {
     pub(crate) epoch: u64,
     /// Its service and command are positions at the sender, and nobody waits for its reply yet.
     pub(crate) request: Box<Request>,
+    /// The sender's digest of the command's key; see `router::witness`.
+    pub(crate) witness: Option<u64>,
     /// Replies that the receiver waits for, and gives out itself once this is done.
     pub(crate) entrusted: Vec<Entrusted>,
 }
@@ -242,10 +247,14 @@ impl<'a> Reader<'a> {
             arrived,
             reply_to: ReplyTo::Nobody,
         });
+        let witness = (flags & HAS_WITNESS != 0)
+            .then(|| self.array())
+            .transpose()?;
         Ok(Command {
             id,
             epoch,
             request,
+            witness: witness.map(u64::from_le_bytes),
             entrusted: self.entrusted()?,
         })
     }
@@ -433,7 +442,7 @@ pub(crate) fn put_command(
     id: u64,
     epoch: u64,
     request: &Request,
-    entrusted: &[Entrusted],
+    (witness, entrusted): (Option<u64>, &[Entrusted]),
 ) {
     frame(out, COMMAND, |out| {
         let numbers = [id, epoch, request.id, request.now_ms, request.hash];
@@ -468,7 +477,9 @@ pub(crate) fn put_command(
             Work::Notify => u8::MAX,
         };
         let caller = request.words.caller();
-        let flags = request.trace.as_ref().map_or(0, |_| TRACED) | caller.map_or(0, |_| HAS_CALLER);
+        let flags = request.trace.as_ref().map_or(0, |_| TRACED)
+            | caller.map_or(0, |_| HAS_CALLER)
+            | witness.map_or(0, |_| HAS_WITNESS);
         out.extend_from_slice(&[role, work, flags]);
         let of = request.consistency;
         out.extend_from_slice(&[of.n, of.r, of.w, of.pr, of.pw, of.dw, of.node_confirms]);
@@ -480,6 +491,7 @@ pub(crate) fn put_command(
         if let Some(caller) = caller {
             put_text(out, caller.as_bytes());
         }
+        out.extend(witness.into_iter().flat_map(u64::to_le_bytes));
         for Entrusted { end, id, reply } in entrusted {
             put_end(out, *end);
             out.extend_from_slice(&id.to_le_bytes());
@@ -578,6 +590,7 @@ mod tests {
             numbers in any::<[u64; 3]>(),
             left in prop::collection::vec((any::<(u16, u64, u64)>(), prop::collection::vec(any::<u8>(), 0..9)), 0..3),
             fallback in any::<bool>(),
+            witness in any::<Option<u64>>(),
             chunk in 1_usize..40,
         ) {
             let role = if fallback { Role::Fallback } else { Role::Primary };
@@ -592,7 +605,7 @@ mod tests {
             });
             let entrusted: Vec<Entrusted> = entrusted.collect();
             put_services(&mut bytes, end, &services);
-            put_command(&mut bytes, 5, 9, &request, &entrusted);
+            put_command(&mut bytes, 5, 9, &request, (witness, &entrusted));
             let mut answers = Vec::new();
             put_reply(&mut answers, 6, &reply);
             put_stale(&mut answers, 7, 12);
@@ -601,7 +614,7 @@ mod tests {
             let asked = asked.unwrap();
             let [Asked::Services(of, named), Asked::Command(command)] = &asked[..] else { panic!("{asked:?}") };
             prop_assert_eq!((of, named), (&end, &services));
-            prop_assert_eq!((command.id, command.epoch), (5, 9));
+            prop_assert_eq!((command.id, command.epoch, command.witness), (5, 9, witness));
             let read = &command.request;
             prop_assert_eq!([read.id, read.now_ms, read.hash], numbers);
             prop_assert_eq!((read.service, read.command), (3, 1));

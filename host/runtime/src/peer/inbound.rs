@@ -432,6 +432,7 @@ impl Task {
             id,
             epoch,
             mut request,
+            witness,
             entrusted,
         } = command;
         link.under_way.set(link.under_way.get() + 1);
@@ -462,7 +463,7 @@ impl Task {
             .any(|(other, _)| other.service == request.service)
         {
             true => Some(request),
-            false => self.serve_command(&mut executor, request, epoch),
+            false => self.serve_command(&mut executor, request, (epoch, witness)),
         };
         match waits {
             Some(request) if early.len() < EARLY_MAX => early.push_back((request, epoch)),
@@ -476,12 +477,12 @@ impl Task {
         &self,
         executor: &mut Executor,
         mut request: Box<Request>,
-        epoch: u64,
+        (epoch, witness): (u64, Option<u64>),
     ) -> Option<Box<Request>> {
         let mut names = self.names.borrow_mut();
         if let Some(target) = names.translate(&self.runtime.registry, &request) {
             (request.service, request.command) = target;
-            executor.serve(request, epoch);
+            executor.serve(request, epoch, witness);
             return None;
         }
         let (view, service) = (self.runtime.view(), names.service_of(&request));
@@ -510,7 +511,9 @@ impl Task {
                     .any(|(other, _)| other.service == request.service)
                 {
                     early.push_back((request, epoch));
-                } else if let Some(request) = self.serve_command(&mut executor, request, epoch) {
+                } else if let Some(request) =
+                    self.serve_command(&mut executor, request, (epoch, None))
+                {
                     early.push_back((request, epoch));
                 }
             }

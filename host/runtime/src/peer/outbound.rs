@@ -107,7 +107,13 @@ impl Outbound {
         let entry = pending.vacant_entry();
         let id = frame::id(entry.key(), nth, waiting, options.patient);
         let mut out = self.out.borrow_mut();
-        frame::put_command(out.tail(), id, epoch, &request, &options.delegated);
+        frame::put_command(
+            out.tail(),
+            id,
+            epoch,
+            &request,
+            (options.witness, &options.delegated),
+        );
         entry.insert(Pending { nth, request });
         let staged = out.len();
         drop(out);

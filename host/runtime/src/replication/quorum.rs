@@ -5,7 +5,7 @@
 //!
 //! | Event                                   | Function                                          |
 //! |-----------------------------------------|---------------------------------------------------|
-//! | A command arrived                       | `on_command`                                      |
+//! | A command arrived                       | `on_command`, or `on_witnessed` from a peer       |
 //! | The local vnode committed a write       | `on_write_committed`                              |
 //! | The local vnode looked up a read's keys | `on_keys_looked_up`                               |
 //! | The local store refused a write         | `on_store_refused`                                |
@@ -13,6 +13,7 @@
 //! | The router redirected a request         | `on_resubmitted`, `on_routed`                     |
 //! | The view changed                        | `on_view_changed`                                 |
 //! | Time passed                             | `on_tick`, `expire_requests`, `recheck_replicas`  |
+//! | A pass ended                            | `hedge`                                           |
 //!
 //! Start with `write`, which follows a `SET` from its arrival to its reply, and then `read`.
 //!
@@ -29,6 +30,7 @@ mod delegated_reply;
 mod duty;
 mod each;
 mod failover;
+mod fanout;
 mod in_flight;
 mod incomplete;
 mod port;
@@ -55,6 +57,7 @@ use vnode_ring::{Holder, PartitionId, View};
 use self::catch_up::Pulled;
 use self::duty::Detours;
 pub(crate) use self::duty::Duty;
+use self::fanout::Fanout;
 use self::in_flight::{InFlight, RequestId};
 pub(crate) use self::port::{Port, SendOptions};
 use self::read_repair::PendingReadRepair;
@@ -76,6 +79,7 @@ pub(crate) struct Replicator {
     /// Oldest first.
     pending_repairs: VecDeque<PendingReadRepair>,
     pulled: Pulled,
+    fanout: Fanout,
     rejoin_window: RejoinWindow,
     duty: Duty,
     detours: Detours,
@@ -93,6 +97,7 @@ impl Replicator {
             answers: Vec::new(),
             pending_repairs: VecDeque::new(),
             pulled: Pulled::default(),
+            fanout: Fanout::default(),
             rejoin_window: RejoinWindow::at_start(view),
             duty: Duty::default(),
             detours: Detours::default(),
@@ -119,6 +124,7 @@ impl Replicator {
     /// Opens the rejoin window for the members that have come back.
     pub(crate) fn on_view_changed(&mut self, old: &View, new: &View) {
         self.rejoin_window.open_for_rejoined(old, new);
+        self.fanout.on_view_changed(old, new);
     }
 
     /// A request is being routed again, perhaps through other nodes. If it is a replica's copy of

@@ -21,7 +21,7 @@ use crate::router::once::{self, Token};
 use crate::router::options::{RequestOptions, WithOptions};
 use crate::router::reply::{self, Reply};
 use crate::router::route::{self, Route};
-use crate::router::submit::{Submission, submit};
+use crate::router::submit::{Submission, submit_on};
 use crate::router::trace::{self, Recorder};
 use crate::router::transaction::{self, Plan};
 use crate::router::{coverage, retry, waiting};
@@ -74,21 +74,22 @@ pub async fn execute_once(
     command: WithOptions,
     token: Option<Token>,
 ) -> (Reply, Vec<Step>) {
-    execute_for(runtime, command, token, || false).await
+    execute_for(runtime, command, token, (None, || false)).await
 }
 
-/// The same for a client that can leave unnoticed, which ends a wait.
+/// The same for a client of an executor. It can leave unnoticed, which ends a wait.
 pub(crate) async fn execute_for(
     runtime: &Arc<Runtime>,
     command: WithOptions,
     token: Option<Token>,
-    has_left: impl Fn() -> bool,
+    (executor, has_left): (Option<usize>, impl Fn() -> bool),
 ) -> (Reply, Vec<Step>) {
     let _under_way = runtime.router.begin_call();
     let call = Call {
         options: command.wishes,
         recorder: command.traced.then(Recorder::default),
         token,
+        executor,
     };
     let reply = dispatch(runtime, command.target, command.words, &call, has_left).await;
     let reply = reply.unwrap_or_else(Reply::from);
@@ -273,9 +274,9 @@ impl Running<'_> {
         mut total: Aggregation<'_>,
     ) -> Result<(), Failure> {
         let call = &Call {
-            options: self.call.options,
             recorder: None,
             token: None,
+            ..*self.call
         };
         let untraced = Running { call, ..*self };
         while let Some(replies) = untraced.on_next_keys(words, &mut done).await {
@@ -361,7 +362,13 @@ impl Running<'_> {
             consistency: self.consistency,
             is_traced: self.call.recorder.is_some() && work.is_named(),
         };
-        submit(self.runtime, submission, self.spec.writes()).await
+        submit_on(
+            self.runtime,
+            self.call.executor,
+            submission,
+            self.spec.writes(),
+        )
+        .await
     }
 }
 
@@ -371,4 +378,6 @@ pub(crate) struct Call {
     /// Takes down who had a part, if somebody wants to hear.
     pub(crate) recorder: Option<Recorder>,
     pub(crate) token: Option<Token>,
+    /// The executor on which the command's task runs, if it does.
+    executor: Option<usize>,
 }

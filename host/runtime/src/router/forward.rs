@@ -52,7 +52,11 @@ impl Executor {
                 if request.partition != request.range && request.work.is_named() {
                     self.begin_detours(&mut request);
                 }
-                self.send_to(&holder, request);
+                let options = SendOptions {
+                    witness: self.witness_for(&request, &holder),
+                    ..SendOptions::default()
+                };
+                self.send_with(&holder, request, &options);
             }
             None => {
                 let partition = request.range;
@@ -189,7 +193,7 @@ impl Executor {
     }
 
     /// Takes a command that another node sent here when the map was at `epoch`.
-    pub(crate) fn serve(&mut self, request: Box<Request>, epoch: u64) {
+    pub(crate) fn serve(&mut self, request: Box<Request>, epoch: u64, witness: Option<u64>) {
         if self.runtime.replica_state.is_quarantined() {
             return self.refuse_quarantined(request);
         }
@@ -214,7 +218,9 @@ impl Executor {
         if request.role == Role::Primary && !self.view.owns(request.partition) {
             return self.reject(request);
         }
-        Replicator::on_command(self, request);
+        // At another epoch, the sender may not be a replica.
+        let witness = witness.filter(|_| epoch == self.view.map().epoch());
+        Replicator::on_witnessed(self, request, witness);
     }
 
     /// Answers a command that this node is not to run with `stale` if another node sent it over a link of this executor, and sends
@@ -342,7 +348,7 @@ impl Executor {
     pub(crate) fn retry_held(&mut self) {
         for held in std::mem::take(&mut self.held) {
             match held.request.reply_to.sender() {
-                ReplyTo::Peer { .. } => self.serve(held.request, held.epoch),
+                ReplyTo::Peer { .. } => self.serve(held.request, held.epoch, None),
                 _ if held.epoch > self.view.map().epoch() => self.held.push_back(held),
                 _ => self.submit(held.request),
             }

@@ -29,8 +29,20 @@ pub(crate) async fn submit(
     submission: Submission,
     writes: bool,
 ) -> Result<Vec<u8>, Failure> {
+    submit_on(runtime, None, submission, writes).await
+}
+
+/// The same for a task that may run on an executor. Its requests then stay on that thread, where
+/// those for several keys share guest calls, fetches and writes to peers.
+pub(crate) async fn submit_on(
+    runtime: &Runtime,
+    executor: Option<usize>,
+    submission: Submission,
+    writes: bool,
+) -> Result<Vec<u8>, Failure> {
     let (scheduler, (reply_to, reply)) = (&runtime.scheduler, oneshot::channel());
-    let executor = scheduler.executor_of(scheduler.cell(submission.service, submission.range));
+    let of_vnode = || scheduler.executor_of(scheduler.cell(submission.service, submission.range));
+    let executor = executor.unwrap_or_else(of_vnode);
     let inbox = scheduler.inboxes().get(executor).ok_or(Failure::Draining)?;
     let within = submission.consistency.within();
     inbox.send(Message::Request(Box::new(Request {

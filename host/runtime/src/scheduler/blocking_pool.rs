@@ -197,7 +197,7 @@ fn work(shared: &Shared) {
     }
 }
 
-fn run(loan: Loan) {
+pub(super) fn run(loan: Loan) {
     let mut vnode = loan.vnode;
     let mut replies = Replies::default();
     let mut rest = VecDeque::new();

@@ -37,6 +37,12 @@ pub struct VnodeCell {
     placed: bool,
     /// Commands for whoever has the vnode next.
     mailbox: VecDeque<Box<Request>>,
+    /// So many requests at the front of the mailbox were found to need no cold row.
+    checked: usize,
+    /// So many requests in the mailbox wait for a [load](vnode::cold).
+    cold: usize,
+    /// A load has ended since the vnode was last taken.
+    has_loaded: bool,
     pages: VecDeque<Box<PageRequest>>,
     /// Whether the last errand was a page.
     paged: bool,
@@ -81,7 +87,11 @@ pub(crate) struct Rejected {
 /// What a vnode was taken for.
 pub(crate) enum Errand {
     /// These commands, here and now.
-    Run(VecDeque<Box<Request>>),
+    Run {
+        commands: VecDeque<Box<Request>>,
+        /// So many of the first need no check for cold rows.
+        checked: usize,
+    },
     /// Something that may take long.
     Lend(Work),
 }
@@ -335,6 +345,8 @@ impl VnodeCell {
             return Some((vnode, Errand::Lend(Work::Page(page))));
         }
         self.paged = false;
+        (self.cold, self.has_loaded) = (0, false);
+        let checked = std::mem::take(&mut self.checked);
         if self.apart_until.is_some_and(|until| Instant::now() < until) {
             self.lent = true;
             let count = self.mailbox.len().min(LOAN_COMMANDS_MAX);
@@ -342,7 +354,8 @@ impl VnodeCell {
             return Some((vnode, Errand::Lend(Work::Commands(commands))));
         }
         self.apart_until = None;
-        Some((vnode, Errand::Run(std::mem::take(&mut self.mailbox))))
+        let commands = std::mem::take(&mut self.mailbox);
+        Some((vnode, Errand::Run { commands, checked }))
     }
 
     /// The vnode, if it is here, and those of its requests that need not wait.
@@ -352,9 +365,35 @@ impl VnodeCell {
         }
         let vnode = self.vnode.take()?;
         let all = std::mem::take(&mut self.mailbox).into_iter();
-        let (shows, rest) = all.partition(|request| exempt(request.work));
+        let (commands, rest) = all.partition(|request| exempt(request.work));
         self.mailbox = rest;
-        Some((vnode, Errand::Run(shows)))
+        (self.cold, self.checked) = (0, 0);
+        // They would keep the executor busy if they went back to wait for a load.
+        let checked = usize::MAX;
+        Some((vnode, Errand::Run { commands, checked }))
+    }
+
+    /// Takes back requests that wait for a load. They do not count as work until one ends.
+    pub(crate) fn unread_cold(&mut self, requests: &mut VecDeque<Box<Request>>) {
+        self.cold = requests.len();
+        self.unread(requests);
+    }
+
+    /// Takes back requests that need no cold row.
+    pub(crate) fn unread_checked(&mut self, requests: &mut VecDeque<Box<Request>>) {
+        self.checked = requests.len();
+        self.unread(requests);
+    }
+
+    /// A load has ended.
+    pub(crate) fn note_load(&mut self) {
+        self.has_loaded = true;
+    }
+
+    /// See [`Vnode::peek_digest`]. `None` also unless the vnode is here and serves as the owner.
+    pub(crate) fn peek_digest(&mut self, request: &Request) -> Option<u64> {
+        let serves = self.serves() && !self.held && self.strong.is_none();
+        self.vnode.as_mut().filter(|_| serves)?.peek_digest(request)
     }
 
     /// Takes back commands that were not run: they came before what has come meanwhile. Leaves `commands` empty.
@@ -399,7 +438,10 @@ impl VnodeCell {
             _ if self.closed => !self.mailbox.is_empty(),
             _ if self.held || self.filling => false,
             Some(exempt) => self.mailbox.iter().any(|request| exempt(request.work)),
-            None => !self.mailbox.is_empty() || !self.pages.is_empty(),
+            None => {
+                let cold = if self.has_loaded { 0 } else { self.cold };
+                self.mailbox.len() > cold || !self.pages.is_empty()
+            }
         }
     }
 }

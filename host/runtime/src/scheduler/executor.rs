@@ -26,8 +26,8 @@ use vnode::failure::Failure;
 use vnode::request::{Replies, ReplyTo, Request};
 use vnode::service::Ended;
 use vnode::{Call, refuse_late};
-use vnode_cluster::Greeter;
 use vnode_cluster::stream::PeerStream;
+use vnode_cluster::{FeatureLevel, Greeter};
 use vnode_ring::View;
 use vnode_store::{Acknowledge, Commit, Verdict};
 
@@ -102,6 +102,8 @@ pub struct Executor {
     pub(crate) outbound: OutboundLinks,
     pub(crate) held: VecDeque<Held>,
     pub(crate) replicator: Replicator,
+    /// All members understand witnesses (`router::witness`).
+    pub(crate) sends_witnesses: bool,
     pub(crate) strong: Waiting,
     /// Commands that were of late under way at once between this node and another one.
     pub(crate) crowd: usize,
@@ -143,6 +145,7 @@ impl Executor {
             outbound: OutboundLinks::default(),
             held: VecDeque::new(),
             replicator,
+            sends_witnesses: false,
             strong: Waiting::default(),
             crowd: 0,
             service_names: forward::service_names(&runtime),
@@ -345,6 +348,8 @@ impl Executor {
                 break;
             }
         }
+        Replicator::hedge(self, now);
+        self.settle_own();
         for (executor, reply_batch) in self.reply_batches.iter_mut().enumerate() {
             if !reply_batch.entries.is_empty()
                 && let Some(inbox) = self.runtime.scheduler.inboxes().get(executor)
@@ -365,6 +370,7 @@ impl Executor {
     pub(super) fn tick(&mut self, now: Instant) {
         self.refuse_overdue();
         self.connections.check_timeouts();
+        self.sends_witnesses = self.runtime.cluster.feature_level() >= FeatureLevel::V2;
         let read_only = self.runtime.peer_health.is_read_only();
         self.replicator.on_tick(now, read_only);
     }
@@ -385,9 +391,12 @@ impl Executor {
         few.iter().all(|count| *count <= LITTLE)
     }
 
-    /// Whether something is not written yet, because it had better go out with more.
+    /// Whether something is not written yet, because it had better go out with more or may not be
+    /// needed.
     pub(super) fn holds(&self) -> bool {
-        self.connections.count_dirty() > 0 || self.inbound.has_dirty()
+        self.connections.count_dirty() > 0
+            || self.inbound.has_dirty()
+            || self.replicator.has_hedges()
     }
 
     pub(super) fn settle_own(&mut self) {
@@ -431,11 +440,12 @@ impl Executor {
             }
             _ => delivery.deliver(reply.to, bytes),
         });
-        for written in std::mem::take(&mut replies.written) {
-            Replicator::on_write_committed(self, written);
-        }
+        // A vnode looks keys up before it runs commands. In the same order, replicas do not differ.
         if !replies.looked.is_empty() {
             Replicator::on_keys_looked_up(self, replies.take_looked());
+        }
+        for written in std::mem::take(&mut replies.written) {
+            Replicator::on_write_committed(self, written);
         }
         for (exchange, message) in replies.to_followers.drain(..) {
             self.send_to_follower(exchange, message);

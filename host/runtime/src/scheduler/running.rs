@@ -4,19 +4,28 @@
 //! cells until the call is over, so only so many join.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::call::{BatchMember, run_together};
+use vnode::request::Work as Todo;
+use vnode::service::CommandStats;
 use vnode::{Ran, Vnode, refuse_late};
 use vnode_store::Ahead;
 
 use crate::Runtime;
 use crate::scheduler::blocking_pool::{Loan, Work};
 use crate::scheduler::cell::{Errand, VnodeTable};
+use crate::scheduler::disk_threads;
 use crate::scheduler::executor::{Executor, INLINE_BUDGET};
 
 /// Vnodes of one call.
 const MEMBERS_MAX: usize = 16;
+/// A vnode's turn has no further call after so many commands, or after so long.
+const TURN_COMMANDS_MAX: usize = 32;
+const TURN_FOR: Duration = Duration::from_millis(1);
+/// Replies are sent in the middle of a turn once they have this size.
+const TURN_BYTES_MAX: usize = 64 * 1024;
 
 impl Executor {
     /// Runs each vnode once that is due now.
@@ -65,16 +74,33 @@ impl Executor {
             self.reroute(request);
         }
         match taken? {
-            (vnode, Errand::Run(commands)) => Some(BatchMember {
-                seat: number,
-                vnode,
-                mailbox: commands,
-                ran: Ran::All,
-            }),
+            (vnode, Errand::Run { commands, checked }) => {
+                let mut member = BatchMember {
+                    seat: number,
+                    vnode,
+                    mailbox: commands,
+                    ran: Ran::All,
+                };
+                self.set_aside_cold(runtime, &mut member, checked);
+                Some(member)
+            }
             (vnode, Errand::Lend(work)) => {
                 self.lend(runtime, number, vnode, work);
                 None
             }
+        }
+    }
+
+    /// Returns the requests that need cold rows to their cell, and starts to load those.
+    fn set_aside_cold(&self, runtime: &Arc<Runtime>, member: &mut BatchMember, checked: usize) {
+        let mut waiting = member.vnode.set_aside_cold(&mut member.mailbox, checked);
+        if !waiting.requests.is_empty()
+            && let Some(mut cell) = runtime.scheduler.cells().lock(member.seat)
+        {
+            cell.unread_cold(&mut waiting.requests);
+        }
+        if let Some(load) = waiting.load {
+            disk_threads::load(runtime, (self.index, member.seat), load);
         }
     }
 
@@ -86,14 +112,15 @@ impl Executor {
             self.run_call(runtime);
         }
         let stats = &member.vnode.guest_version().stats(self.index);
+        self.refuse_late_ones(&mut member, stats, now);
         let BatchMember { vnode, mailbox, .. } = &mut member;
-        while let Some(late) = mailbox.pop_front_if(|first| first.is_late(now)) {
-            refuse_late(vnode.guest_version(), late, &mut self.replies, stats);
-        }
         let (call, replies) = (&mut self.call, &mut self.replies);
         match vnode.join(call, mailbox, replies, stats, INLINE_BUDGET) {
             Some(ran) => {
                 member.ran = ran;
+                if self.members.is_empty() {
+                    self.finish_turn(&mut member, stats);
+                }
                 self.bring_back(runtime, member);
             }
             None => self.members.push(member),
@@ -120,10 +147,47 @@ impl Executor {
                 let (call, replies) = (&mut self.call, &mut self.replies);
                 member.ran = vnode.run(call, mailbox, replies, stats, INLINE_BUDGET);
                 self.settle_own();
+            } else {
+                self.finish_turn(&mut member, stats);
             }
             self.bring_back(runtime, member);
         }
         self.members = members;
+    }
+
+    /// Runs more of a vnode's commands that each need a call of their own: typed ones, and those
+    /// that read one key. Their writes then reach the other replicas in one request.
+    fn finish_turn(&mut self, member: &mut BatchMember, stats: &[CommandStats]) {
+        if member.mailbox.is_empty() {
+            return;
+        }
+        let begun = Instant::now();
+        let mut later = member
+            .mailbox
+            .split_off(member.mailbox.len().min(TURN_COMMANDS_MAX));
+        let (mut now, mut left) = (begun, usize::MAX);
+        while let (Some(next), Ran::All) = (member.mailbox.front(), &member.ran)
+            && member.mailbox.len() < left
+            && now.saturating_duration_since(begun) < TURN_FOR
+        {
+            if next.work == Todo::Look || self.replies.bytes() > TURN_BYTES_MAX {
+                // The replicas should have the earlier writes when they compare its digests.
+                self.settle_own();
+            }
+            left = member.mailbox.len();
+            self.refuse_late_ones(member, stats, now);
+            let BatchMember { vnode, mailbox, .. } = member;
+            let (call, replies) = (&mut self.call, &mut self.replies);
+            member.ran = vnode.run(call, mailbox, replies, stats, INLINE_BUDGET);
+            now = Instant::now();
+        }
+        member.mailbox.append(&mut later);
+    }
+
+    fn refuse_late_ones(&mut self, member: &mut BatchMember, stats: &[CommandStats], now: Instant) {
+        while let Some(late) = member.mailbox.pop_front_if(|first| first.is_late(now)) {
+            refuse_late(member.vnode.guest_version(), late, &mut self.replies, stats);
+        }
     }
 
     /// Brings a vnode back to its cell, or to a slow thread with what it has left undone.
@@ -137,7 +201,7 @@ impl Executor {
         let Some(mut cell) = runtime.scheduler.cells().lock(number) else {
             return;
         };
-        cell.unread(&mut commands);
+        cell.unread_checked(&mut commands);
         if let Some(staged) = self.staged.of(number, runtime.scheduler.cells())
             && staged.commands.is_empty()
         {
@@ -165,16 +229,22 @@ impl Executor {
         self.lend(runtime, number, vnode, Work::Commands(requests));
     }
 
-    /// Gives a vnode to a slow thread.
-    fn lend(&mut self, runtime: &Arc<Runtime>, number: usize, vnode: Box<Vnode>, work: Work) {
+    /// Gives a vnode to a disk thread, or else to the blocking pool.
+    fn lend(&mut self, runtime: &Arc<Runtime>, number: usize, mut vnode: Box<Vnode>, work: Work) {
         let stats = vnode.guest_version().stats(self.index);
-        self.slow.lend(Loan {
+        let needs_disk = matches!(&work, Work::Commands(requests)
+            if requests.iter().all(|request| vnode.needs_disk_thread(request)));
+        let loan = Loan {
             cell: number,
             vnode,
             lender: self.index,
             runtime: Arc::clone(runtime),
             stats,
             work,
-        });
+        };
+        match needs_disk {
+            true => disk_threads::lend(loan),
+            false => self.slow.lend(loan),
+        }
     }
 }

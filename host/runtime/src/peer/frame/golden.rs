@@ -40,7 +40,13 @@ fn requests() {
                 json!({ "executor": end.executor, "link": end.link, "services": services })
             }
             Asked::Command(one) => {
-                put_command(&mut out, one.id, one.epoch, &one.request, &one.entrusted);
+                put_command(
+                    &mut out,
+                    one.id,
+                    one.epoch,
+                    &one.request,
+                    (one.witness, &one.entrusted),
+                );
                 describe(&one)
             }
         };

@@ -52,8 +52,8 @@ pub(super) fn plan(
             });
         }
         options.push(SendOptions {
-            patient: false,
             delegated,
+            ..SendOptions::default()
         });
     }
     let patient = written.replies.are_left();

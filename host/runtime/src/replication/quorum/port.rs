@@ -40,6 +40,9 @@ pub(crate) trait Port {
     /// How many idle aliases the first replica of `range` has on this node.
     fn idle_aliases_of_first(&self, service: u16, range: PartitionId) -> u8;
 
+    /// The digest that a command's vnode has under its only key, if that is at hand.
+    fn local_digest(&self, request: &Request) -> Option<u64>;
+
     /// Whether the link to the holder's node has failed and is not restored yet.
     fn is_link_broken(&self, holder: &Holder) -> bool;
 
@@ -101,6 +104,8 @@ pub(crate) trait Port {
 pub(crate) struct SendOptions {
     /// No client waits for the answer, so the node may delay it to batch it with others.
     pub(crate) patient: bool,
+    /// The digest that this node's replica has under the command's key.
+    pub(crate) witness: Option<u64>,
     /// Replies that the node passes to its own clients once it has applied the request.
     pub(crate) delegated: Vec<Entrusted>,
 }

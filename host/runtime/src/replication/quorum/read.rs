@@ -1,8 +1,9 @@
 //! The path of a quorum read, in order.
 //!
 //! 1. The local vnode looks up the digests of the command's keys.
-//! 2. [`Replicator::on_keys_looked_up`] sends them to the other replicas in a [`Work::Fetch`]. Each
-//!    answers with the objects that differ, and with its digest of the [tag] if asked.
+//! 2. [`Replicator::on_keys_looked_up`] sends them in a [`Work::Fetch`] to the replicas that
+//!    `fanout` chooses. Each answers with the objects that differ, and with its digest of the
+//!    [tag] if asked.
 //! 3. Once the read quorum is met, the local vnode merges what it lacks (`catch_up`).
 //! 4. The guest runs the command on the local vnode, as it would without replicas.
 //!

@@ -157,6 +157,7 @@ pub(super) fn send_repairs(port: &mut impl Port, id: RequestId, answer: &[u8]) {
             return;
         }
         port.count_repaired(rows.len());
+        port.replicator_mut().fanout.on_repair(Instant::now());
         let mut merge = merge_of(&rows, &repair.fetch);
         (merge.partition, merge.role) = (holder.partition, holder.role);
         port.send(holder, merge, &SendOptions::default());

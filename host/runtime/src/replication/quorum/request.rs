@@ -113,6 +113,8 @@ struct Replica {
     version: Option<Arc<str>>,
     /// For an alias, the position of the replica whose answer counts for it too.
     keeper: Option<usize>,
+    /// It has not been asked, because the others may suffice.
+    is_reserve: bool,
 }
 
 impl Replica {
@@ -156,6 +158,7 @@ impl QuorumRequest {
             answered: None,
             version: None,
             keeper: None,
+            is_reserve: false,
         };
         QuorumRequest {
             view,
@@ -278,8 +281,36 @@ impl QuorumRequest {
         incomplete < usize::from(n) && !self.replicas.iter().enumerate().any(is_evidence)
     }
 
+    /// Whether all that were asked have answered.
     pub(super) fn all_answered(&self) -> bool {
-        self.replicas.iter().all(|one| one.answered.is_some())
+        self.silent().next().is_none()
+    }
+
+    /// The replicas that were asked and have not answered.
+    pub(super) fn silent(&self) -> impl Iterator<Item = &Holder> {
+        let replicas = self.replicas.iter();
+        let silent = replicas.filter(|one| one.answered.is_none() && !one.is_reserve);
+        silent.map(|one| &one.holder)
+    }
+
+    /// Notes that the replicas at these positions are not asked yet.
+    pub(super) fn hold_in_reserve(&mut self, positions: &[usize]) {
+        for (position, replica) in self.replicas.iter_mut().enumerate() {
+            replica.is_reserve = positions.contains(&position);
+        }
+    }
+
+    pub(super) fn has_reserve(&self) -> bool {
+        self.replicas.iter().any(|one| one.is_reserve)
+    }
+
+    /// The replicas in reserve and their positions. They count as asked from now on.
+    pub(super) fn take_reserve(&mut self) -> SmallVec<[(usize, Holder); REPLICAS]> {
+        let replicas = self.replicas.iter_mut().enumerate();
+        let reserve = replicas.filter_map(|(position, one)| {
+            std::mem::take(&mut one.is_reserve).then_some((position, one.holder))
+        });
+        reserve.collect()
     }
 
     pub(super) fn is_expired(&self, now: Instant) -> bool {

@@ -2,6 +2,7 @@
 
 mod aliases;
 mod duty;
+mod fanout;
 mod read;
 #[cfg(not(feature = "sim"))]
 mod with_executor;
@@ -51,7 +52,12 @@ struct TestPort {
     local: usize,
     commands: [CommandSpec; 2],
 
+    /// When all commands arrive, so that a slow test is no pause between reads.
+    now: Instant,
+    read_quorum: u8,
     has_gap: bool,
+    /// What the local vnode has under the key, if that is at hand.
+    digest: Option<u64>,
     /// The state of the later replicas on this node, if they are aliases of the local one.
     aliases: Option<AliasState>,
     read_only: bool,
@@ -108,7 +114,10 @@ impl TestPort {
                 spec("GET", CommandKind::Read),
                 spec("SET", CommandKind::Write),
             ],
+            now: Instant::now(),
+            read_quorum: 2,
             has_gap: false,
+            digest: None,
             aliases: None,
             read_only: false,
             durability: Verdict::Now,
@@ -135,10 +144,11 @@ impl TestPort {
             words: CommandArgs::copy([name, b"k"]),
             consistency: Consistency {
                 n: 3,
-                r: 2,
+                r: self.read_quorum,
                 w: 2,
                 ..Consistency::single(TIMEOUT)
             },
+            arrived: self.now,
             ..*request(1)
         })
     }
@@ -221,6 +231,10 @@ impl Port for TestPort {
             .filter(|one| self.view.is_here(one));
         let idle = here.filter(|_| self.local == 0 && self.aliases == Some(AliasState::Idle));
         idle.count().try_into().unwrap()
+    }
+
+    fn local_digest(&self, _: &Request) -> Option<u64> {
+        self.digest
     }
 
     fn is_link_broken(&self, holder: &Holder) -> bool {

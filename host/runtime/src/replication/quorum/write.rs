@@ -26,13 +26,19 @@ use vnode_store::Verdict;
 use super::in_flight::RequestId;
 use super::request::{Purpose, QuorumRequest, ReplicaAnswer};
 use super::{
-    Port, REPLICAS, Replicator, aliases, catch_up, delegated_reply, duty, each, failover,
+    Port, REPLICAS, Replicator, aliases, catch_up, delegated_reply, duty, each, failover, fanout,
     in_flight, incomplete, read, read_repair, shortfall, split, trace,
 };
 
 impl Replicator {
     /// Takes a request for a local vnode. If it is a client's command, this node coordinates it.
     pub(crate) fn on_command(port: &mut impl Port, request: Box<Request>) {
+        Self::on_witnessed(port, request, None);
+    }
+
+    /// The same with the digest that a replica on another node has under the command's key. It is
+    /// given only if that replica and this one make the command's read quorum.
+    pub(crate) fn on_witnessed(port: &mut impl Port, request: Box<Request>, witness: Option<u64>) {
         match request.work {
             Work::Command => {}
             Work::Once | Work::Claim => {
@@ -97,7 +103,9 @@ impl Replicator {
         });
         match spec.map(|spec| spec.kind) {
             Some(CommandKind::Each) if consistency.n > 1 => return each::run(port, request),
-            Some(CommandKind::Read | CommandKind::Write) if reads_first => {
+            Some(CommandKind::Read | CommandKind::Write)
+                if reads_first && !is_witnessed(port, &request, witness) =>
+            {
                 request.work = Work::Look;
             }
             _ => {}
@@ -187,7 +195,16 @@ impl Replicator {
             Some(local) if fits_ring => delegated_reply::plan(port, &mut pending, local, &holders),
             _ => SmallVec::new(),
         };
+        let reserve = match local {
+            Some(_) if fits_ring => fanout::reserve(port, (request, &pending), &holders, &skipped),
+            _ => SmallVec::new(),
+        };
+        pending.hold_in_reserve(&reserve);
         let id = in_flight(port).insert(pending);
+        if !reserve.is_empty() {
+            port.replicator_mut().fanout.start_timer(id);
+            skipped.extend(reserve);
+        }
 
         for (replica, (holder, partition)) in targets.iter().enumerate() {
             if skipped.contains(&replica) {
@@ -289,6 +306,9 @@ impl Replicator {
         let all_answered = request.all_answered();
         if !request.decided {
             match request.collector.outcome() {
+                Outcome::Waiting if all_answered && request.has_reserve() => {
+                    return fanout::ask_reserve(port, id);
+                }
                 Outcome::Waiting => {}
                 // A trace reports on every replica.
                 Outcome::Enough if request.purpose.is_traced() && !all_answered => {}
@@ -324,7 +344,15 @@ impl Replicator {
                     }
                 });
             }
-            Purpose::Read(_) => read::run_commands(port, id),
+            Purpose::Read(_) => {
+                let Replicator {
+                    fanout, requests, ..
+                } = port.replicator_mut();
+                if let Some(request) = requests.get(id) {
+                    fanout.note_laggards(request);
+                }
+                read::run_commands(port, id);
+            }
             Purpose::Each(each) => {
                 let (to, mut reply) = each.take_reply();
                 if each.traced {
@@ -350,6 +378,14 @@ impl Replicator {
             read_repair::after_read(port, read, &holders);
         }
     }
+}
+
+/// Whether a witness stands in for the quorum read of a command.
+fn is_witnessed(port: &mut impl Port, request: &Request, witness: Option<u64>) -> bool {
+    witness.is_some()
+        && request.trace.is_none()
+        && !fanout::needs_fetch(port, request)
+        && port.local_digest(request) == witness
 }
 
 /// Moves the rows of a write into a request that makes a replica merge them.

@@ -49,6 +49,10 @@ impl Port for Executor {
         service.map_or(0, |service| service.gaps.idle_aliases_of_first(range))
     }
 
+    fn local_digest(&self, request: &Request) -> Option<u64> {
+        self.peek_digest(request, request.partition)
+    }
+
     fn is_link_broken(&self, holder: &Holder) -> bool {
         self.outbound.is_broken(holder.node.into())
     }

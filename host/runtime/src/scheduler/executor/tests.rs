@@ -81,7 +81,7 @@ fn send_and_move(
     let mut frames = Vec::new();
     for nth in numbers {
         let id = frame::id(nth, 0, 1, false);
-        frame::put_command(&mut frames, id, epoch, &node.incr("k").0, &[]);
+        frame::put_command(&mut frames, id, epoch, &node.incr("k").0, (None, &[]));
     }
     let (first, rest) = frames.split_at(frames.len() - 7);
     link.write_all(first).expect("sends");

@@ -29,7 +29,7 @@ fn object(version: u64) -> Vec<u8> {
 }
 
 /// A replica's answer to the fetch of one key.
-fn answer(header: &[u8], fetched: Fetched<'_>) -> Vec<u8> {
+pub(super) fn answer(header: &[u8], fetched: Fetched<'_>) -> Vec<u8> {
     let (length, object) = match fetched {
         Fetched::Same => (u32::MAX, &[][..]),
         Fetched::Nothing => (0, &[][..]),
@@ -38,17 +38,17 @@ fn answer(header: &[u8], fetched: Fetched<'_>) -> Vec<u8> {
     [header, &length.to_le_bytes(), object].concat()
 }
 
-fn same() -> Vec<u8> {
+pub(super) fn same() -> Vec<u8> {
     answer(DONE, Fetched::Same)
 }
 
-fn has(version: u64) -> Vec<u8> {
+pub(super) fn has(version: u64) -> Vec<u8> {
     answer(DONE, Fetched::Object(&object(version)))
 }
 
 /// Takes a `GET` up to the point where it waits for the other replicas. The local replica has this
 /// version of the key.
-fn get(port: &mut TestPort, version: Option<u64>) {
+pub(super) fn get(port: &mut TestPort, version: Option<u64>) {
     let command = port.command(GET);
     Replicator::on_command(port, command);
     let request = port.queued.pop().expect("it runs locally");
@@ -64,7 +64,7 @@ fn get(port: &mut TestPort, version: Option<u64>) {
 }
 
 /// Removes the requests for the local vnode, and returns what they ask for.
-fn take_queued(port: &mut TestPort) -> Vec<Work> {
+pub(super) fn take_queued(port: &mut TestPort) -> Vec<Work> {
     port.queued.drain(..).map(|request| request.work).collect()
 }
 
@@ -266,7 +266,7 @@ fn get_with_tag(port: &mut TestPort, theirs: &[u64]) {
     };
     Replicator::on_keys_looked_up(port, [(looked, Some(TAG))]);
     Replicator::process_answers(port);
-    port.take_sent(2);
+    port.sent.retain(|sent| sent.holder != port.holders[2]);
     let digests = theirs.iter().flat_map(|digest| digest.to_le_bytes());
     port.answer(1, &Vec::from_iter(same().into_iter().chain(digests)));
 }

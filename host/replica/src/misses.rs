@@ -1,0 +1,33 @@
+//! Reads that must not wait for the disk. See [`Misses`].
+
+use vnode_store::{Load, Misses, RowKey};
+
+use crate::Replica;
+
+impl Replica {
+    /// Whether any read may have to wait for the disk.
+    pub fn has_cold_rows(&mut self) -> bool {
+        self.store.misses().is_some()
+    }
+
+    /// Makes reads that need the disk fail until [`take_misses`](Self::take_misses). Returns false
+    /// if no read can need it.
+    pub fn defer_misses(&mut self) -> bool {
+        self.store.misses().map(Misses::defer).is_some()
+    }
+
+    /// The number of reads that have failed for that reason.
+    pub fn count_misses(&mut self) -> usize {
+        self.store.misses().map_or(0, |misses| misses.count())
+    }
+
+    /// Lets reads wait again, and returns the loads for those that failed.
+    pub fn take_misses(&mut self) -> Vec<Load> {
+        self.store.misses().map(Misses::take).unwrap_or_default()
+    }
+
+    /// Brings a row into memory.
+    pub fn touch(&mut self, row: RowKey<'_>) {
+        self.store.touch(row);
+    }
+}

@@ -1,0 +1,182 @@
+//! Which replicas a read asks: as few as its quorum needs, unless there is a reason to ask all.
+//!
+//! The others are the read's *reserve*. They are asked when an answer does not count, or when none
+//! comes in time. Reads that ask all replicas keep read repair going, and show which are fastest.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use smallvec::SmallVec;
+use tokio::time::Instant;
+use vnode::request::Request;
+use vnode_ring::quorum::Outcome;
+use vnode_ring::{Holder, View};
+
+use super::in_flight::RequestId;
+use super::request::{Purpose, QuorumRequest};
+use super::{Port, REPLICAS, Replicator, SendOptions, in_flight, incomplete};
+
+/// How long a read waits before it asks its reserve. A guest may hold a replica's thread for 20 ms.
+pub(super) const HEDGE_AFTER: Duration = Duration::from_millis(25);
+/// One of so many reads asks all replicas, and so does the first after a pause.
+pub(super) const SAMPLE_EVERY: u32 = 64;
+const PAUSE: Duration = Duration::from_millis(100);
+/// After a repair all reads do for so long, because a stale replica rarely lacks only one key.
+const THOROUGH_FOR: Duration = Duration::from_secs(5);
+
+/// What one executor knows about the replicas of its reads.
+#[derive(Default)]
+pub(super) struct Fanout {
+    last_read: Option<Instant>,
+    since_sample: u32,
+    /// A command was chosen as a sample before its fetch.
+    owes_sample: bool,
+    thorough_until: Option<Instant>,
+    /// For each node of the view that has lagged behind a quorum, the number of that event.
+    lagged: BTreeMap<u16, u64>,
+    lags: u64,
+    /// The reads that had a reserve, and when they ask it. Oldest first.
+    hedges: VecDeque<(Instant, RequestId)>,
+}
+
+impl Fanout {
+    /// Whether a read that arrived at `now` should hear from all replicas.
+    fn wants_all(&mut self, now: Instant) -> bool {
+        let last = self.last_read.replace(now);
+        self.since_sample = match last.is_some_and(|last| now < last + PAUSE) {
+            true => (self.since_sample + 1) % SAMPLE_EVERY,
+            false => 0,
+        };
+        self.since_sample == 0 || self.thorough_until.is_some_and(|until| now < until)
+    }
+
+    /// Read repair has found a stale replica.
+    pub(super) fn on_repair(&mut self, now: Instant) {
+        self.thorough_until = Some(now + THOROUGH_FOR);
+    }
+
+    /// Makes the nodes that still owe an answer to a request the last choice.
+    pub(super) fn note_laggards(&mut self, request: &QuorumRequest) {
+        for holder in request.silent() {
+            self.lags += 1;
+            self.lagged.insert(holder.node, self.lags);
+        }
+    }
+
+    /// Node numbers mean something else in a view with other members.
+    pub(super) fn on_view_changed(&mut self, old: &View, new: &View) {
+        if old.nodes() != new.nodes() {
+            self.lagged.clear();
+        }
+    }
+
+    pub(super) fn start_timer(&mut self, id: RequestId) {
+        self.hedges.push_back((Instant::now() + HEDGE_AFTER, id));
+    }
+}
+
+impl Replicator {
+    /// Whether a read may still have to ask its reserve.
+    pub(crate) fn has_hedges(&self) -> bool {
+        !self.fanout.hedges.is_empty()
+    }
+
+    /// Asks the reserves of the reads that have waited long enough.
+    pub(crate) fn hedge(port: &mut impl Port, now: Instant) {
+        while let Some(&(due, id)) = port.replicator().fanout.hedges.front() {
+            let Replicator {
+                fanout, requests, ..
+            } = port.replicator_mut();
+            let request = requests.get(id).filter(|request| request.has_reserve());
+            if request.is_some() && now < due {
+                return;
+            }
+            fanout.hedges.pop_front();
+            if let Some(request) = request {
+                fanout.note_laggards(request);
+                ask_reserve(port, id);
+            }
+        }
+    }
+}
+
+/// Whether a replica of a request's range may be missing writes, as far as this node knows.
+fn is_unsettled(port: &impl Port, request: &Request) -> bool {
+    let (view, n) = (port.view(), request.consistency.n.into());
+    !view
+        .holders(request.range, n)
+        .iter()
+        .all(Holder::is_primary)
+        || port
+            .replicator()
+            .rejoin_window
+            .covers(view, request.range, n)
+        || incomplete::is_incomplete(port, request)
+}
+
+/// Whether a command must make a quorum read even if a witness could stand in for it.
+pub(super) fn needs_fetch(port: &mut impl Port, command: &Request) -> bool {
+    is_unsettled(port, command) || {
+        let fanout = &mut port.replicator_mut().fanout;
+        let wants_all = fanout.wants_all(command.arrived);
+        fanout.owes_sample |= wants_all;
+        wants_all
+    }
+}
+
+/// The positions of the replicas that a fetch can leave out. Those at `answering` need no request.
+pub(super) fn reserve(
+    port: &mut impl Port,
+    (fetch, request): (&Request, &QuorumRequest),
+    holders: &[Holder],
+    answering: &[usize],
+) -> SmallVec<[usize; REPLICAS]> {
+    let Purpose::Read(read) = &request.purpose else {
+        return SmallVec::new();
+    };
+    let has_time = fetch.consistency.within() >= 4 * HEDGE_AFTER;
+    let is_plain = read.earlier_digests.is_none() && !request.purpose.is_traced();
+    if !has_time || !is_plain || is_unsettled(port, fetch) {
+        return SmallVec::new();
+    }
+    let fanout = &mut port.replicator_mut().fanout;
+    if std::mem::take(&mut fanout.owes_sample) || fanout.wants_all(fetch.arrived) {
+        return SmallVec::new();
+    }
+    let lagged = &port.replicator().fanout.lagged;
+    let rank = |one: &Holder| (port.is_link_broken(one), lagged.get(&one.node).copied());
+    let others = (0..holders.len()).filter(|replica| !answering.contains(replica));
+    let mut others: SmallVec<[usize; REPLICAS]> = others.collect();
+    others.sort_by_key(|replica| holders.get(*replica).map(rank));
+    let is_enough = |asked: &usize| {
+        let replicas = answering.iter().chain(others.iter().take(*asked));
+        request.collector.with(replicas.copied()) == Outcome::Enough
+    };
+    let asked = (0..others.len()).find(is_enough).unwrap_or(others.len());
+    others.into_iter().skip(asked).collect()
+}
+
+/// Sends a read's fetch to the replicas that it has left out.
+pub(super) fn ask_reserve(port: &mut impl Port, id: RequestId) {
+    let Some(request) = in_flight(port).get_mut(id) else {
+        return;
+    };
+    let reserve = request.take_reserve();
+    let Purpose::Read(read) = &request.purpose else {
+        return;
+    };
+    let fetch = read.fetch.copy();
+    for (replica, holder) in reserve {
+        let copy = Box::new(Request {
+            partition: holder.partition,
+            role: holder.role,
+            reply_to: port.replicator().address(id, replica),
+            ..fetch.copy()
+        });
+        let n = copy.consistency.n.into();
+        match port.fits_ring(&copy) && port.view().holders(copy.range, n).contains(&holder) {
+            true => port.send(&holder, copy, &SendOptions::default()),
+            false => port.retry(copy),
+        }
+    }
+}

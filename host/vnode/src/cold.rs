@@ -1,0 +1,267 @@
+//! Keeps an executor from waiting for the disk.
+//!
+//! Each kind of request that may need a *cold* row, one that is only on disk, has its way around:
+//!
+//! - One that names its rows stays in the mailbox while another thread loads them. Requests for
+//!   other tags pass it.
+//! - A typed command finds out while it runs. It is interrupted and runs again on a disk thread,
+//!   and so do the vnode's other typed commands for a second.
+//! - A scan always runs on a disk thread.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use smallvec::SmallVec;
+use tokio::time::Instant;
+use vnode_replica::Replica;
+use vnode_store::{Changes, RowKey};
+use vnode_wasm::Placement;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::guest_version::GuestVersion;
+use crate::replica::pairs;
+use crate::request::{Request, Work};
+use crate::{Vnode, tag};
+
+/// An interruption costs a new instance, so a vnode has at most one in this time.
+const TYPED_ON_DISK_FOR: Duration = Duration::from_secs(1);
+
+type IsDone = Arc<AtomicBool>;
+
+/// What a vnode remembers about its cold rows.
+#[derive(Default)]
+pub(crate) struct Cold {
+    /// The loads that waiting requests depend on, by [`Need::id`]. A request runs once its loads
+    /// are done, even if they have failed or their rows are cold again.
+    loads: BTreeMap<u64, IsDone>,
+    typed_on_disk_until: Option<Instant>,
+}
+
+/// Reads that bring cold rows into memory.
+pub struct Load {
+    reads: Vec<vnode_store::Load>,
+    is_done: IsDone,
+}
+
+impl Load {
+    /// Blocks until the rows are read. The vnode must be scheduled afterwards.
+    pub fn run(self) {
+        self.reads.into_iter().for_each(|read| read());
+        self.is_done.store(true, Ordering::Release);
+    }
+}
+
+/// The requests that were taken out of a mailbox.
+#[derive(Default)]
+pub struct Waiting {
+    /// In their order. They belong behind the other requests of that mailbox.
+    pub requests: VecDeque<Box<Request>>,
+    /// What they need, apart from earlier loads.
+    pub load: Option<Load>,
+}
+
+/// Something that a request is known to read.
+#[derive(Clone, Copy)]
+enum Need<'a> {
+    Row(RowKey<'a>),
+    TagDigest { hash: u64, actor: u64 },
+}
+
+impl Need<'_> {
+    fn hash(self) -> u64 {
+        match self {
+            Need::Row(RowKey { hash, .. }) | Need::TagDigest { hash, .. } => hash,
+        }
+    }
+
+    fn id(self) -> u64 {
+        match self {
+            Need::Row(row) => xxh3_64_with_seed(row.key, row.hash),
+            Need::TagDigest { hash, .. } => hash,
+        }
+    }
+
+    /// Reads it if that needs no disk, and returns whether it does.
+    fn is_cold(self, replica: &mut Replica) -> bool {
+        let before = replica.count_misses();
+        match self {
+            Need::Row(row) => replica.touch(row),
+            Need::TagDigest { hash, actor } => drop(replica.tag_digest(hash, actor)),
+        }
+        replica.count_misses() > before
+    }
+}
+
+/// Visits what a request is known to read. `actor` is set if that includes its tag's digest.
+fn visit_needs<'a>(
+    request: &'a Request,
+    (version, placement): (&GuestVersion, &Placement),
+    actor: Option<u64>,
+    mut visit: impl FnMut(Need<'a>),
+) {
+    let words = &request.words;
+    match request.work {
+        Work::Merge => Changes::new(words.get(0)).for_each(|change| visit(Need::Row(change.row))),
+        Work::Fetch => {
+            let rows = pairs(words).flatten();
+            rows.for_each(|(row, _)| visit(Need::Row(row)));
+            tag::queried(words).for_each(|(hash, actor)| visit(Need::TagDigest { hash, actor }));
+        }
+        work if work.is_named() => {
+            let spec = version.command(request.command).into_iter();
+            let positions = spec.flat_map(|spec| spec.key_positions(words.len()));
+            for (nth, key) in positions.map(|at| words.get(at)).enumerate() {
+                let hash = request.hash_of(nth, key, placement);
+                visit(Need::Row(RowKey { hash, key }));
+            }
+            if let Some(actor) = actor {
+                let hash = request.hash;
+                visit(Need::TagDigest { hash, actor });
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Keeps the order that matters when requests pass waiting ones.
+#[derive(Default)]
+struct Order {
+    /// The [atomic groups](Placement::atomic_group) of the waiting requests.
+    groups: BTreeSet<u64>,
+    /// A waiting request names no row, so it may concern any.
+    is_closed: bool,
+}
+
+impl Order {
+    /// Whether a request must wait: because it `is_cold` itself, or for an earlier one.
+    fn holds(&mut self, work: Work, groups: &[u64], is_cold: bool) -> bool {
+        if work.is_protocol() {
+            return false;
+        }
+        self.is_closed |= groups.is_empty() && !self.groups.is_empty();
+        let waits = is_cold || self.is_closed || groups.iter().any(|one| self.groups.contains(one));
+        if waits {
+            self.groups.extend(groups);
+        }
+        waits
+    }
+}
+
+impl Vnode {
+    /// Takes the requests out of a mailbox that would wait for the disk, and those that must not
+    /// pass them. The first `checked` are known to be ready.
+    pub fn set_aside_cold(
+        &mut self,
+        mailbox: &mut VecDeque<Box<Request>>,
+        checked: usize,
+    ) -> Waiting {
+        let mut waiting = Waiting::default();
+        if checked >= mailbox.len() || !self.replica().is_some_and(Replica::defer_misses) {
+            return waiting;
+        }
+        let earlier = std::mem::take(&mut self.cold.loads);
+        let (mut order, mut next) = (Order::default(), None);
+        mailbox.rotate_left(checked);
+        for _ in checked..mailbox.len() {
+            let Some(request) = mailbox.pop_front() else {
+                break;
+            };
+            match self.must_wait(&request, (&earlier, &mut next), &mut order) {
+                true => waiting.requests.push_back(request),
+                false => mailbox.push_back(request),
+            }
+        }
+        let reads = self.replica().map(Replica::take_misses).unwrap_or_default();
+        waiting.load = next.map(|is_done| Load { reads, is_done });
+        waiting
+    }
+
+    /// Reads what a request needs. Cold rows that no `earlier` load has join the `next` one.
+    fn must_wait(
+        &mut self,
+        request: &Request,
+        (earlier, next): (&BTreeMap<u64, IsDone>, &mut Option<IsDone>),
+        order: &mut Order,
+    ) -> bool {
+        let covers_tag = request.work == Work::Look && self.covers_tag(request);
+        let Some(state) = self.guest.state() else {
+            return false;
+        };
+        let (replica, placement) = (state.replica_mut(), &self.service.placement);
+        let actor = covers_tag.then(|| replica.actor());
+        let mut groups: SmallVec<[u64; 8]> = SmallVec::new();
+        let mut loads: SmallVec<[(u64, IsDone); 2]> = SmallVec::new();
+        let is_loading = !earlier.is_empty() || next.is_some();
+        visit_needs(request, (&self.guest_version, placement), actor, |need| {
+            groups.push(placement.atomic_group(need.hash()));
+            let id = is_loading.then(|| need.id());
+            let known = id.and_then(|id| earlier.get(&id).or(self.cold.loads.get(&id)));
+            let load = known.or_else(|| {
+                need.is_cold(replica)
+                    .then(|| &*next.get_or_insert_default())
+            });
+            loads.extend(load.map(|load| (need.id(), Arc::clone(load))));
+        });
+        if loads.is_empty() && order.groups.is_empty() {
+            return false;
+        }
+        if request.work.is_named() {
+            groups.push(placement.atomic_group(request.hash));
+        }
+        let is_cold = loads.iter().any(|(_, load)| !load.load(Ordering::Acquire));
+        let waits = order.holds(request.work, &groups, is_cold);
+        if waits {
+            self.cold.loads.extend(loads);
+        }
+        waits
+    }
+
+    /// Whether a request belongs on a disk thread.
+    pub fn needs_disk_thread(&mut self, request: &Request) -> bool {
+        if request.work.scans() {
+            return self.replica().is_some_and(Replica::has_cold_rows);
+        }
+        let until = &mut self.cold.typed_on_disk_until;
+        until.take_if(|until| *until <= Instant::now());
+        until.is_some() && request.work.runs() && self.runs_typed(request)
+    }
+
+    /// A typed command has needed a cold row, and must run again on an instance without its traces.
+    pub(crate) fn interrupt_for_disk(&mut self) {
+        self.cold.typed_on_disk_until = Some(Instant::now() + TYPED_ON_DISK_FOR);
+        self.rest();
+        if let Some(state) = self.state() {
+            state.roll_back();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_passes_only_waiting_requests_for_other_tags() {
+        let mut order = Order::default();
+        let requests: [(Work, &[u64], bool, bool); 9] = [
+            (Work::Leaves, &[], false, false),
+            (Work::Command, &[1], true, true),
+            (Work::Command, &[2], false, false),
+            (Work::Merge, &[3, 1], false, true),
+            (Work::Fetch, &[3], false, true),
+            (Work::Look, &[4], false, false),
+            (Work::Forget, &[], false, true),
+            (Work::Command, &[5], false, true),
+            (Work::Replicate, &[], false, false),
+        ];
+        for (work, groups, is_cold, waits) in requests {
+            assert_eq!(
+                order.holds(work, groups, is_cold),
+                waits,
+                "{work:?} {groups:?}"
+            );
+        }
+    }
+}

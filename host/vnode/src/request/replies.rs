@@ -1,0 +1,367 @@
+//! What a vnode's commands produce: replies, and requests for other replicas.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+use tokio::time::Instant;
+use vnode_ring::PartitionId;
+use vnode_store::{Batch, Changes, Commit};
+
+use super::{Consistency, Entrusted, Held, LinkEnd, ReplyTo, Request};
+use crate::failure::Failure;
+use crate::strong::Exchange;
+use crate::tag::TagDigest;
+use crate::trace::Trace;
+
+/// What a run of commands produced: replies, RESP3 values in one buffer, and what other replicas have to hear.
+#[derive(Debug, Default)]
+pub struct Replies {
+    bytes: Vec<u8>,
+    entries: Vec<Reply>,
+    /// What was written here and is to be written to other replicas before the replies in it are sent.
+    pub written: Vec<Written>,
+    /// Commands that may run when other replicas have been heard.
+    pub looked: Vec<Looked>,
+    /// For each of those, the digest of its tag if it may read rows that it does not declare.
+    tags: Vec<Option<TagDigest>>,
+    /// Commands whose writes the store here refused, and why. Another replica may take them.
+    pub unstored: Vec<(Box<Request>, Failure)>,
+    /// Encoded requests of a strong range's primary.
+    pub to_followers: Vec<(Exchange, Vec<u8>)>,
+    /// Commands of a strong range that has another primary.
+    pub redirected: Vec<Box<Request>>,
+}
+
+/// What one run of commands wrote.
+#[derive(Debug)]
+pub struct Written {
+    /// The service.
+    pub service: u16,
+    /// The partition whose vnode ran them.
+    pub partition: PartitionId,
+    /// The part of the ring to which they belong.
+    pub range: PartitionId,
+    /// The same for all of them.
+    pub consistency: Consistency,
+    /// The rows of the batch.
+    pub rows: Vec<u8>,
+    /// When it is on disk here.
+    pub commit: Commit,
+    /// When the last of the commands arrived.
+    pub arrived: Instant,
+    /// The replies of those that wrote.
+    pub replies: HeldReplies,
+    /// Of the only command, if it is traced.
+    pub trace: Option<Box<Trace>>,
+}
+
+impl Written {
+    /// Whether the replicas can get a later commit in the same request.
+    fn can_absorb(&self, later: &Written) -> bool {
+        let target = |one: &Written| (one.service, one.partition, one.range, one.consistency);
+        target(self) == target(later)
+            && self.trace.is_none()
+            && later.trace.is_none()
+            && self.rows.len() + later.rows.len() <= COMBINED_BYTES_MAX
+    }
+
+    /// Adds a later commit. A row that both have is sent once: its later object covers the earlier.
+    fn absorb(&mut self, later: Written) {
+        let objects = |rows| Changes::new(rows).filter_map(|one| Some((one.row, one.object?)));
+        let mut rows = Batch::new();
+        let kept =
+            objects(&self.rows).filter(|(row, _)| objects(&later.rows).all(|(new, _)| new != *row));
+        for (row, object) in kept.chain(objects(&later.rows)) {
+            rows.pass_on(row, object);
+        }
+        self.rows = rows.as_bytes().to_vec();
+        self.commit = later.commit;
+        self.arrived = self.arrived.max(later.arrived);
+        later
+            .replies
+            .each(|to, reply, _| self.replies.add(to, reply));
+    }
+}
+
+/// Commits are combined up to this size.
+const COMBINED_BYTES_MAX: usize = 4096;
+/// Longer replies are left to nobody: they may have to be sent twice.
+const LEFT_BYTES_MAX: usize = 1024;
+
+/// Replies that are not sent yet: RESP3 values in one buffer.
+#[derive(Debug, Default)]
+pub struct HeldReplies {
+    bytes: Vec<u8>,
+    waiting: Vec<HeldReply>,
+}
+
+#[derive(Debug)]
+struct HeldReply {
+    to: ReplyTo,
+    /// Where it ends.
+    end: usize,
+    /// Which of the replicas gives it out itself when it has the write, by position.
+    left_to: Option<usize>,
+}
+
+impl HeldReplies {
+    /// Adds the reply of a command.
+    pub fn add(&mut self, to: ReplyTo, reply: &[u8]) {
+        self.bytes.extend_from_slice(reply);
+        let end = self.bytes.len();
+        self.waiting.push(HeldReply {
+            to,
+            end,
+            left_to: None,
+        });
+    }
+
+    /// Takes them all out, each with the replica that it was left to, if any.
+    pub fn each(self, mut take: impl FnMut(ReplyTo, &[u8], Option<usize>)) {
+        let mut start = 0;
+        for HeldReply { to, end, left_to } in self.waiting {
+            let reply = self.bytes.get(start..end).unwrap_or_default();
+            take(to, reply, left_to);
+            start = end;
+        }
+    }
+
+    /// Leaves to a replica the replies for which `end_of` knows where its node waits for them.
+    pub fn leave(
+        &mut self,
+        replica: usize,
+        end_of: impl Fn(&ReplyTo) -> Option<(LinkEnd, u64)>,
+    ) -> Vec<Entrusted> {
+        let (mut left, mut start) = (Vec::new(), 0);
+        for held in &mut self.waiting {
+            let range = start..held.end;
+            start = held.end;
+            if range.len() <= LEFT_BYTES_MAX
+                && let Some((end, id)) = end_of(&held.to)
+            {
+                held.left_to = Some(replica);
+                let reply = self.bytes.get(range).unwrap_or_default();
+                let reply = Bytes::copy_from_slice(reply);
+                left.push(Entrusted { end, id, reply });
+            }
+        }
+        left
+    }
+
+    /// Whether each is left to a replica.
+    pub fn are_left(&self) -> bool {
+        self.waiting.iter().all(|held| held.left_to.is_some())
+    }
+
+    /// Leaves nothing to that replica any more.
+    pub fn take_back(&mut self, replica: usize) {
+        for held in &mut self.waiting {
+            held.left_to = held.left_to.filter(|left_to| *left_to != replica);
+        }
+    }
+}
+
+/// A command that waits until other replicas have been heard.
+#[derive(Debug)]
+pub struct Looked {
+    /// The command.
+    pub request: Box<Request>,
+    /// What is held here under each of its keys.
+    pub held: SmallVec<[Held; 1]>,
+}
+
+/// One reply in `Replies`.
+#[derive(Debug)]
+pub struct Reply {
+    /// Who waits for it.
+    pub to: ReplyTo,
+    /// It may only be sent once this is durable.
+    pub after: Option<Commit>,
+    /// On disk, whatever `sync` says.
+    pub on_disk: bool,
+    /// The commit is another command's, which this one may have seen. If it can never be durable there is no use in waiting.
+    pub is_seen: bool,
+    range: Range<usize>,
+}
+
+impl Replies {
+    /// Adds a reply; `write` appends one RESP3 value to the buffer.
+    pub fn push(&mut self, to: ReplyTo, after: Option<Commit>, write: impl FnOnce(&mut Vec<u8>)) {
+        let start = self.bytes.len();
+        write(&mut self.bytes);
+        self.entries.push(Reply {
+            to,
+            after,
+            on_disk: false,
+            is_seen: false,
+            range: start..self.bytes.len(),
+        });
+    }
+
+    /// Has the reply that was added last wait for what its command has seen, if it waits for nothing of its own.
+    pub fn rest_on(&mut self, seen: Option<Commit>) {
+        if let Some(reply) = self
+            .entries
+            .last_mut()
+            .filter(|reply| reply.after.is_none())
+        {
+            (reply.after, reply.is_seen) = (seen, true);
+        }
+    }
+
+    /// Adds the answer of a replica. `on_disk` has it wait for the disk, whatever `sync` says.
+    pub fn answer(&mut self, to: ReplyTo, after: Option<Commit>, on_disk: bool, answer: &[u8]) {
+        self.push(to, after, |out| out.extend_from_slice(answer));
+        if let Some(reply) = self.entries.last_mut() {
+            reply.on_disk = on_disk;
+        }
+    }
+
+    /// Adds an error.
+    pub fn fail(&mut self, to: ReplyTo, failure: &Failure) {
+        self.push(to, None, |out| failure.write(out));
+    }
+
+    /// Adds a commit for the other replicas, in one request with the vnode's last one if possible.
+    pub(crate) fn push_written(&mut self, written: Written) {
+        match self.written.last_mut() {
+            Some(last) if last.can_absorb(&written) => last.absorb(written),
+            _ => self.written.push(written),
+        }
+    }
+
+    /// Adds a command that waits for its read quorum.
+    pub(crate) fn push_looked(&mut self, looked: Looked, tag: Option<TagDigest>) {
+        self.tags.resize(self.looked.len(), None);
+        self.tags.push(tag);
+        self.looked.push(looked);
+    }
+
+    /// Removes the commands that wait for their read quorum, each with the digest of its tag.
+    pub fn take_looked(&mut self) -> impl Iterator<Item = (Looked, Option<TagDigest>)> {
+        self.tags.resize(self.looked.len(), None);
+        self.looked.drain(..).zip(self.tags.drain(..))
+    }
+
+    /// Whether there is nothing.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+            && self.written.is_empty()
+            && self.looked.is_empty()
+            && self.unstored.is_empty()
+            && self.to_followers.is_empty()
+            && self.redirected.is_empty()
+    }
+
+    /// The size of the replies that wait for no other replica.
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The number of replies.
+    pub(crate) fn count(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Takes out the replies that were added after the first `count`.
+    pub(crate) fn take_since(&mut self, count: usize) -> HeldReplies {
+        let (mut held, mut end) = (HeldReplies::default(), self.bytes.len());
+        for reply in self.entries.drain(count..) {
+            end = end.min(reply.range.start);
+            held.add(reply.to, self.bytes.get(reply.range).unwrap_or_default());
+        }
+        self.bytes.truncate(end);
+        held
+    }
+
+    /// Takes all replies out, each with its bytes, and keeps the memory.
+    pub fn drain(&mut self, mut each: impl FnMut(Reply, &[u8])) {
+        for reply in self.entries.drain(..) {
+            let bytes = self.bytes.get(reply.range.clone()).unwrap_or_default();
+            each(reply, bytes);
+        }
+        self.bytes.clear();
+        // One huge reply must not pin its memory for ever.
+        self.bytes.shrink_to(256 * 1024);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_is_left_to_the_replica_whose_node_waits_for_it() {
+        let to = |link| ReplyTo::Peer {
+            executor: 0,
+            link,
+            id: link + 10,
+        };
+        let mut replies = HeldReplies::default();
+        let long = [b'x'; LEFT_BYTES_MAX + 1];
+        for (link, reply) in [(1, &b"+1"[..]), (2, b"+two"), (1, &long)] {
+            replies.add(to(link), reply);
+        }
+        let asked_over = |wanted| {
+            move |to: &ReplyTo| match to {
+                ReplyTo::Peer { link, id, .. } if *link == wanted => {
+                    Some((LinkEnd::default(), *id))
+                }
+                _ => None,
+            }
+        };
+        let left = replies.leave(4, asked_over(1));
+        let left: Vec<_> = left.iter().map(|one| (one.id, &one.reply[..])).collect();
+        assert_eq!(left, [(11, &b"+1"[..])], "the long one is kept");
+        assert_eq!(replies.leave(5, asked_over(2)).len(), 1);
+        assert!(!replies.are_left());
+        replies.take_back(5);
+        let mut all = Vec::new();
+        replies.each(|_, reply, left_to| all.push((reply.len(), left_to)));
+        assert_eq!(all, [(2, Some(4)), (4, None), (long.len(), None)]);
+    }
+
+    /// A commit of one partition that has these rows, and one reply.
+    fn written(partition: u16, commit: u64, rows: &[(&str, &[u8])]) -> Written {
+        let (mut batch, mut replies) = (Batch::new(), HeldReplies::default());
+        for (key, object) in rows {
+            let key = key.as_bytes();
+            batch.pass_on(vnode_store::RowKey { hash: 1, key }, object);
+        }
+        replies.add(ReplyTo::Nobody, commit.to_string().as_bytes());
+        Written {
+            service: 0,
+            partition: PartitionId::from_id(partition),
+            range: PartitionId::from_id(partition),
+            consistency: Consistency::single(std::time::Duration::ZERO),
+            rows: batch.as_bytes().to_vec(),
+            commit: Commit(commit),
+            arrived: Instant::now(),
+            replies,
+            trace: None,
+        }
+    }
+
+    #[test]
+    fn consecutive_commits_of_a_vnode_are_sent_together_with_each_row_once() {
+        let mut replies = Replies::default();
+        replies.push_written(written(0, 1, &[("a", b"old"), ("b", b"kept")]));
+        replies.push_written(written(0, 2, &[("a", b"new")]));
+        replies.push_written(written(1, 3, &[("a", b"another vnode's")]));
+        replies.push_written(written(1, 4, &[("a", &[0; COMBINED_BYTES_MAX])]));
+        assert_eq!(replies.written.len(), 3);
+
+        let combined = replies.written.remove(0);
+        assert_eq!(
+            combined.rows,
+            written(0, 0, &[("b", b"kept"), ("a", b"new")]).rows
+        );
+        assert_eq!(combined.commit, Commit(2));
+        let mut held = Vec::new();
+        combined
+            .replies
+            .each(|_, reply, _| held.push(reply.to_vec()));
+        assert_eq!(held, [b"1", b"2"]);
+    }
+}

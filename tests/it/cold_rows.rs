@@ -1,0 +1,103 @@
+//! Reads that wait for the disk hold up no other client.
+
+use tests::distortion::Distortion;
+use tests::resp::{Client, Reply, line};
+use tests::{Cluster, eventually};
+
+use crate::strong::deploy;
+
+/// One thread for all clients, and few vnodes, so that each has several of the test's keys.
+const FLAGS: &[&str] = &["--n", "1", "--executors", "1", "--ring-size", "8"];
+const KEYS: usize = 64;
+
+/// Sends commands, and returns once the node waits for the disk.
+fn send_and_block(cluster: &Cluster, disk: &Distortion, commands: &[String]) -> Client {
+    let (mut client, before) = (cluster.node(1).client(), disk.blocked_reads(1));
+    disk.block_reads(1, true);
+    client.send(
+        &commands
+            .iter()
+            .flat_map(|one| line(one))
+            .collect::<Vec<_>>(),
+    );
+    eventually("a read of the disk", || {
+        (disk.blocked_reads(1) > before).then_some(())
+    });
+    client
+}
+
+#[test]
+fn a_miss_delays_only_the_commands_on_its_key() {
+    let mut cluster = Cluster::of(1, FLAGS);
+    assert_eq!(cluster.node(1).client().run("SET cold old"), Reply::ok());
+    // The restart moves the row to a table.
+    let disk = cluster.distort();
+    let mut other = cluster.node(1).client();
+    for key in 0..KEYS {
+        assert_eq!(other.run(&format!("SET hot{key} {key}")), Reply::ok());
+    }
+
+    let commands = ["GET cold", "SET cold new", "GET cold"].map(String::from);
+    let mut waiting = send_and_block(&cluster, &disk, &commands);
+    for key in 0..KEYS {
+        assert_eq!(other.run(&format!("GET hot{key}")).text(), key.to_string());
+        assert_eq!(other.run(&format!("SET hot{key} changed")), Reply::ok());
+    }
+
+    disk.block_reads(1, false);
+    assert_eq!(waiting.reply().text(), "old");
+    assert_eq!(waiting.reply(), Reply::ok());
+    assert_eq!(waiting.reply().text(), "new");
+}
+
+#[test]
+fn a_command_that_misses_an_undeclared_row_runs_once_and_holds_no_other_vnode() {
+    let mut cluster = Cluster::of(1, FLAGS);
+    deploy(cluster.node(1), "wallet", &[]);
+    assert_eq!(
+        cluster.node(1).client().run("DEPOSIT ann 100"),
+        Reply::Int(100)
+    );
+    let disk = cluster.distort();
+    let mut other = cluster.node(1).client();
+    // This reads the savings and the balance, but leaves the number of entries on disk.
+    eventually("the wallet serves", || {
+        matches!(other.run("BALANCE ann"), Reply::Array(_)).then_some(())
+    });
+    assert_eq!(other.run("SET hot value"), Reply::ok());
+
+    let mut waiting = send_and_block(&cluster, &disk, &["DEPOSIT ann 5".into()]);
+    assert_eq!(other.run("GET hot").text(), "value");
+
+    disk.block_reads(1, false);
+    assert_eq!(waiting.reply(), Reply::Int(105));
+    let entries: Vec<_> = other
+        .run("STATEMENT ann")
+        .items()
+        .iter()
+        .map(Reply::text)
+        .collect();
+    assert_eq!(entries, ["1 DEPOSIT 100", "2 DEPOSIT 5"]);
+}
+
+#[test]
+fn rows_are_served_even_if_no_read_ever_succeeds_without_waiting() {
+    let flags = [FLAGS, &["--cache-bytes", "1MiB"]].concat();
+    let mut cluster = Cluster::of(1, &flags);
+    // Too large for a vnode's share of the cache.
+    let value = "v".repeat(200_000);
+    for key in 0..16 {
+        let reply = cluster
+            .node(1)
+            .client()
+            .call(&["SET", &key.to_string(), &value]);
+        assert_eq!(reply, Reply::ok());
+    }
+    cluster.distort().evict_pages(1);
+    let commands: Vec<_> = (0..64)
+        .map(|key| line(&format!("GET {}", key % 16)))
+        .collect();
+    for reply in cluster.node(1).client().pipeline(&commands) {
+        assert_eq!(reply.text(), value);
+    }
+}
