@@ -64,7 +64,7 @@ lint: guests tools
 	@$(CARGO) clippy $(TESTED) --all-targets --features nodes -- -D warnings
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) -- -D warnings
 	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
-	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,defaults.sh deploy.sh languages.sh peers.sh production.sh ranges.sh strong.sh timers.sh valkey.sh wallet.sh))
+	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,costs.sh defaults.sh deploy.sh languages.sh large.sh peers.sh production.sh ranges.sh strong.sh timers.sh valkey.sh wallet.sh))
 
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets
