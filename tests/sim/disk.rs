@@ -18,7 +18,7 @@ use vnode_store::{
 use crate::book;
 
 /// One of so many reads that may not wait would have to.
-const MISS_EVERY: u32 = 17;
+const MISS_EVERY: u32 = 13;
 
 type Key = (u64, Vec<u8>);
 /// A service's name and a partition.
@@ -195,6 +195,10 @@ impl Store for DiskStore {
                 Ok(Some(&self.found))
             }
         }
+    }
+
+    fn is_cached(&self, row: RowKey<'_>) -> bool {
+        row.hash.is_multiple_of(2)
     }
 
     fn misses(&mut self) -> Option<&mut Misses> {

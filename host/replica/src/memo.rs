@@ -90,10 +90,11 @@ impl Replica {
         }
         let position = self.next_position().ok_or(StoreError::Closed)?;
         self.sweep.observe(position, now);
-        self.sweep.memos = (self.sweep.memos + 1) % SWEEP_EVERY;
-        if let (0, Some(expired)) = (self.sweep.memos, self.sweep.expired) {
+        let memos = (self.sweep.memos + 1) % SWEEP_EVERY;
+        if let (0, Some(expired)) = (memos, self.sweep.expired) {
             self.stage_expiry(expired)?;
         }
+        self.sweep.memos = memos;
         let dot = Dot {
             actor: Actor(position.term),
             seq: position.number,

@@ -26,8 +26,10 @@ impl Replica {
         self.store.misses().map(Misses::take).unwrap_or_default()
     }
 
-    /// Brings a row into memory.
+    /// Brings a row into the cache. An error is left to whoever reads it next.
     pub fn touch(&mut self, row: RowKey<'_>) {
-        self.store.touch(row);
+        if !self.store.is_cached(row) {
+            drop(self.store.get(row));
+        }
     }
 }

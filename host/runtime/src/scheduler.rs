@@ -7,13 +7,13 @@
 pub mod blocking_pool;
 pub mod cell;
 mod delivery;
-pub mod disk_threads;
 mod event_loop;
 pub mod executor;
 pub mod idle;
 pub mod inbox;
 pub mod load;
 pub mod restart;
+pub mod row_loads;
 mod running;
 pub(crate) mod signal;
 mod staged;

@@ -251,11 +251,9 @@ impl Store for DiskStore {
         Ok(object.map(|_| &*self.object))
     }
 
-    fn touch(&mut self, row: RowKey<'_>) {
-        let is_recent = self.slot.lock().get(row).is_some();
-        if !is_recent && self.cache.get(row).is_none() {
-            drop(self.read(row));
-        }
+    fn is_cached(&self, row: RowKey<'_>) -> bool {
+        let overlay = self.slot.lock();
+        !overlay.in_tables || overlay.get(row).is_some() || self.cache.get(row).is_some()
     }
 
     fn misses(&mut self) -> Option<&mut Misses> {

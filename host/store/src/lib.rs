@@ -196,9 +196,9 @@ pub trait Store: Send {
         None
     }
 
-    /// Brings a row into memory like [`get`](Store::get), but does not copy it or report errors.
-    fn touch(&mut self, row: RowKey<'_>) {
-        drop(self.get(row));
+    /// Whether [`get`](Store::get) can answer for a row without reading a file.
+    fn is_cached(&self, _row: RowKey<'_>) -> bool {
+        true
     }
 
     /// Checks that there is room for a command to store a live object of that size in a row.

@@ -111,13 +111,20 @@ impl Open {
         Arc::clone(&self.snapshot.read())
     }
 
-    /// Lets reads see the current tables, and deletes the replaced ones that no read uses.
+    /// Lets reads see the current tables.
     fn publish(&self) {
         // Held throughout, so that an older snapshot cannot replace a newer one.
         let mut retired = self.retired.lock();
         let current = Arc::new(Snapshot::of(&self.rows.tree));
         let replaced = std::mem::replace(&mut *self.snapshot.write(), current);
         retired.push(replaced);
+        drop(retired);
+        self.delete_retired();
+    }
+
+    /// Deletes the replaced tables that no read uses any more.
+    fn delete_retired(&self) {
+        let mut retired = self.retired.lock();
         retired.retain(|snapshot| Arc::strong_count(snapshot) > 1);
     }
 
@@ -294,6 +301,8 @@ impl Tables {
     /// thread alone: to open the tables again while another one merges would have reads wait for that.
     pub(super) fn merge(&self) -> Result<bool, StoreError> {
         self.clear_up()?;
+        // First, because it may make the room that is lacking.
+        self.read().iter().for_each(Open::delete_retired);
         self.check_room(self.tight.load(Ordering::Relaxed))?;
         // Not the keyspace's own, which is the one that it was created with.
         let strategy = Arc::new(strategy(&self.settings));
@@ -511,7 +520,9 @@ mod tests {
         tables.compact_fully().unwrap();
         assert_eq!(garbage_percent(&tables), 0);
         assert_eq!(count(scan), ROWS / 2);
-        tables.merge().unwrap();
+        // Even on a disk that is too full to merge.
+        tables.tight.store(u64::MAX, Ordering::Relaxed);
+        tables.merge().unwrap_err();
         let files = std::fs::read_dir(directory.path().join("keyspaces/1/tables"));
         assert_eq!(files.unwrap().count(), 1);
     }

@@ -104,7 +104,7 @@ fn visit_needs<'a>(
     let words = &request.words;
     match request.work {
         Work::Merge => Changes::new(words.get(0)).for_each(|change| visit(Need::Row(change.row))),
-        Work::Fetch => {
+        Work::Fetch | Work::Forget | Work::Reap => {
             let rows = pairs(words).flatten();
             rows.for_each(|(row, _)| visit(Need::Row(row)));
             tag::queried(words).for_each(|(hash, actor)| visit(Need::TagDigest { hash, actor }));
@@ -252,7 +252,7 @@ mod tests {
             (Work::Merge, &[3, 1], false, true),
             (Work::Fetch, &[3], false, true),
             (Work::Look, &[4], false, false),
-            (Work::Forget, &[], false, true),
+            (Work::Page, &[], false, true),
             (Work::Command, &[5], false, true),
             (Work::Replicate, &[], false, false),
         ];

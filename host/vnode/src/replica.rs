@@ -400,7 +400,7 @@ impl Vnode {
     }
 
     /// What a fetch would find under the key of a command of the batch interface. `None` if it has
-    /// several keys, this replica is incomplete, or the row is only on disk.
+    /// several keys, this replica is incomplete, or the row is not cached.
     pub fn peek_digest(&mut self, request: &Request) -> Option<u64> {
         let spec = self.guest_version.command(request.command)?;
         let mut positions = spec.key_positions(request.words.len());
@@ -411,11 +411,11 @@ impl Vnode {
             return None;
         }
         let (hash, key) = (request.hash, request.words.get(position));
-        let replica = self.guest.state()?.replica_mut();
-        replica.defer_misses();
-        let digest = replica.digest(RowKey { hash, key });
-        replica.take_misses();
-        digest.ok()
+        let (row, replica) = (RowKey { hash, key }, self.replica()?);
+        replica
+            .store()
+            .is_cached(row)
+            .then(|| replica.digest(row).ok())?
     }
 
     /// Has the rows come nearer that these commands want.

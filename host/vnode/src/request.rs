@@ -181,11 +181,12 @@ impl Work {
         }
     }
 
-    /// Whether it is background work that may read many rows.
+    /// Whether it is background work that reads many rows without naming them.
     pub fn scans(self) -> bool {
         match self {
             Work::Page | Work::Leaves | Work::Leaf | Work::Tombstones => true,
-            Work::Forget | Work::Reap | Work::Tasks | Work::Backup | Work::Rows => true,
+            Work::Tasks | Work::Backup | Work::Rows => true,
+            Work::Forget | Work::Reap => false,
             Work::Command | Work::Each | Work::Once | Work::Claim | Work::Watch => false,
             Work::Look | Work::Merge | Work::Fetch | Work::Replicate | Work::Notify => false,
         }

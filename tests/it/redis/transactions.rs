@@ -177,3 +177,15 @@ fn publications_and_pops_reach_clients_of_other_nodes() {
         "1"
     );
 }
+
+#[test]
+fn the_last_value_of_a_repeated_key_wins_in_a_causal_service() {
+    let cluster = tests::Cluster::of(3, &["--storage", "memory"]);
+    crate::strong::deploy(cluster.node(1), "redis", &["--consistency", "causal"]);
+    cluster.seated();
+    let client = &mut cluster.node(1).client();
+    for nth in 0..200 {
+        let commands = format!("redis.MSET k{nth} first k{nth} last; redis.GET k{nth}");
+        assert_eq!(run(client, &commands), "last");
+    }
+}

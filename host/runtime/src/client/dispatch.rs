@@ -446,7 +446,13 @@ impl Task {
         let index = u16::try_from(executor.connections.index).unwrap_or(u16::MAX);
         let id = executor.next_id();
         hot_keys::offer(&self.runtime, command_table, (target, &words), id);
-        executor.submit(Box::new(Request {
+        let may_overtake = self
+            .connection
+            .state
+            .borrow()
+            .key_order
+            .is_only_one(place.hash);
+        let request = Box::new(Request {
             service: u16::try_from(target.service).unwrap_or(u16::MAX),
             command: u16::try_from(target.command).unwrap_or(u16::MAX),
             partition: place.partition,
@@ -467,6 +473,7 @@ impl Task {
                 connection: self.connection.id,
                 seq,
             },
-        }));
+        });
+        executor.submit_with(request, may_overtake);
     }
 }

@@ -11,6 +11,8 @@ const LOOKING_KEYS_MAX: usize = 64 * 1024;
 pub(crate) struct KeyOrder {
     /// By the hash of the key, and whether the command writes.
     keys: BTreeMap<u64, bool>,
+    /// The key of the last one, unless an earlier one has it too.
+    only_one: Option<u64>,
     /// One of them has several keys.
     several: bool,
     /// The epoch at which those of strong services were routed.
@@ -32,15 +34,23 @@ impl KeyOrder {
         *self.epoch.get_or_insert(epoch) != epoch
     }
 
+    /// Whether the command that was remembered last is the only one on that key.
+    pub(crate) fn is_only_one(&self, hash: u64) -> bool {
+        self.only_one == Some(hash)
+    }
+
     /// Remembers a command.
     pub(crate) fn add(&mut self, hash: u64, writes: bool, several: bool) {
+        let before = self.keys.len();
         *self.keys.entry(hash).or_default() |= writes;
+        self.only_one = (self.keys.len() > before).then_some(hash);
         self.several |= several;
     }
 
     /// Every command has been answered.
     pub(crate) fn clear(&mut self) {
         self.keys.clear();
+        self.only_one = None;
         self.several = false;
         self.epoch = None;
     }

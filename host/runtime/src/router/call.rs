@@ -1,5 +1,6 @@
 //! Runs a client's command as a task: HTTP, `VNODE.WITH`, several keys, coverage.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -289,7 +290,7 @@ impl Running<'_> {
     async fn on_next_keys(&self, words: &CommandArgs, done: &mut usize) -> Option<Vec<Vec<u8>>> {
         let room = self.runtime.limits.output_buffer_bytes_max / 2;
         let window = (room / self.traffic.reply_reservation()).clamp(1, KEYS_AT_ONCE);
-        let mut pending = Vec::new();
+        let (mut pending, mut keys) = (Vec::new(), BTreeSet::new());
         for (nth, positions) in self
             .spec
             .calls(words.len())
@@ -298,6 +299,11 @@ impl Running<'_> {
             .take(window)
         {
             let part = CommandArgs::copy(positions.map(|at| words.get(at)));
+            let key = self.spec.key_positions(part.len()).next();
+            // Two writes to one key that are in flight together may run in either order.
+            if self.spec.writes() && key.is_some_and(|at| !keys.insert(part.get(at).to_vec())) {
+                break;
+            }
             pending.push(self.on_key(nth, part.sent_by(words.caller())));
         }
         if pending.is_empty() {

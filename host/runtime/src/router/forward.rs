@@ -35,7 +35,14 @@ pub(crate) struct Held {
 
 impl Executor {
     /// Takes a request of a client of this node, or of this node itself, and sends it where it belongs.
-    pub fn submit(&mut self, mut request: Box<Request>) {
+    pub fn submit(&mut self, request: Box<Request>) {
+        // A task waits for each command before it sends another on the same key.
+        let may_overtake = matches!(request.reply_to, ReplyTo::Task(_));
+        self.submit_with(request, may_overtake);
+    }
+
+    /// The same. Only a command that `may_overtake` earlier reads of its key gets a witness.
+    pub(crate) fn submit_with(&mut self, mut request: Box<Request>, may_overtake: bool) {
         request.end_detours();
         self.replicator.on_resubmitted(&request.reply_to);
         if !self.is_numbered(&request) {
@@ -53,7 +60,9 @@ impl Executor {
                     self.begin_detours(&mut request);
                 }
                 let options = SendOptions {
-                    witness: self.witness_for(&request, &holder),
+                    witness: may_overtake
+                        .then(|| self.witness_for(&request, &holder))
+                        .flatten(),
                     ..SendOptions::default()
                 };
                 self.send_with(&holder, request, &options);

@@ -2,6 +2,9 @@
 //!
 //! A vnode comes here as a loan, does one piece of work, and goes back to its cell. Meanwhile its mailbox fills there, so
 //! its commands stay serial and nobody else waits.
+//!
+//! Loans that [wait for the disk](vnode::cold) have threads of their own, and more than there are
+//! cores.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -19,12 +22,16 @@ use vnode_store::vital::Vital;
 use vnode_wasm::TypedCommand;
 
 use crate::Runtime;
+use crate::scheduler::executor::Executor;
 use crate::scheduler::inbox::Message;
 
 /// A loan that has lasted so long ends, so that its replies are sent and others have their turn.
 const LOAN_FOR: Duration = Duration::from_millis(20);
 /// How long a loan takes in the simulator, where guests take no time.
 const SIMULATED_LOAN: Duration = Duration::from_millis(2);
+
+/// Threads for loans that wait for the disk, unless there are more for the others.
+const DISK_THREADS: usize = 8;
 
 /// A page of a coverage command, and who waits for it.
 pub struct PageRequest {
@@ -63,7 +70,8 @@ pub struct Loan {
 /// The threads. They end when the last handle is gone.
 #[derive(Clone)]
 pub struct BlockingPool {
-    open: Arc<Open>,
+    slow: Arc<Open>,
+    disk: Arc<Open>,
 }
 
 /// While it is there, so are the threads.
@@ -133,30 +141,44 @@ impl BlockingPool {
     }
 
     /// The same with that much stack for each thread.
-    #[allow(clippy::disallowed_methods, reason = "the simulator asks for none")]
     pub fn with_stack(threads: usize, stack_bytes: usize) -> std::io::Result<BlockingPool> {
-        let threads = threads.max(2);
-        let shared = Arc::new(Shared {
-            queues: Mutex::default(),
-            more: Condvar::new(),
-            most: threads - 1,
-        });
-        let started = if cfg!(feature = "sim") { 0 } else { threads };
-        for number in 0..started {
-            let shared = Arc::clone(&shared);
-            std::thread::Builder::new()
-                .name(format!("slow-{number}"))
-                .stack_size(stack_bytes)
-                .spawn(move || work(&shared))?;
-        }
         Ok(BlockingPool {
-            open: Arc::new(Open(shared)),
+            slow: Arc::new(Open::start("slow", threads.max(2), stack_bytes)?),
+            disk: Arc::new(Open::start("disk", threads.max(DISK_THREADS), stack_bytes)?),
         })
     }
 
     /// Lends a vnode. It goes back to its cell when it is done.
     pub fn lend(&self, loan: impl Into<Loan>) {
-        let loan = loan.into();
+        self.slow.lend(loan.into());
+    }
+
+    /// The same for work that mostly waits for the disk.
+    pub(crate) fn lend_for_disk(&self, loan: Loan) {
+        self.disk.lend(loan);
+    }
+}
+
+impl Open {
+    #[allow(clippy::disallowed_methods, reason = "the simulator asks for none")]
+    fn start(name: &str, threads: usize, stack_bytes: usize) -> std::io::Result<Open> {
+        let open = Open(Arc::new(Shared {
+            queues: Mutex::default(),
+            more: Condvar::new(),
+            most: threads - 1,
+        }));
+        let started = if cfg!(feature = "sim") { 0 } else { threads };
+        for number in 0..started {
+            let shared = Arc::clone(&open.0);
+            std::thread::Builder::new()
+                .name(format!("{name}-{number}"))
+                .stack_size(stack_bytes)
+                .spawn(move || work(&shared))?;
+        }
+        Ok(open)
+    }
+
+    fn lend(&self, loan: Loan) {
         if cfg!(feature = "sim") {
             // Its one thread has the loan a moment later.
             drop(tokio::task::spawn_local(async {
@@ -165,13 +187,12 @@ impl BlockingPool {
             }));
             return;
         }
-        let Open(shared) = &*self.open;
         let service = loan.vnode.service().index;
-        let mut queues = shared.lock();
+        let mut queues = self.0.lock();
         let queue = queues.services.entry(service).or_default();
         queue.waiting.push_back(loan);
         drop(queues);
-        shared.more.notify_one();
+        self.0.more.notify_one();
     }
 }
 
@@ -197,7 +218,7 @@ fn work(shared: &Shared) {
     }
 }
 
-pub(super) fn run(loan: Loan) {
+fn run(loan: Loan) {
     let mut vnode = loan.vnode;
     let mut replies = Replies::default();
     let mut rest = VecDeque::new();
@@ -227,15 +248,21 @@ pub(super) fn run(loan: Loan) {
             page = Some((asked, answer));
         }
     }
-    if let Some(mut cell) = loan.runtime.scheduler.cells().lock(loan.cell) {
-        cell.unread(&mut rest);
-        cell.put_back(vnode);
-    }
-    if let Some((page, answer)) = page {
-        // Nobody waits any more when the client went away.
-        drop(page.reply.send(answer));
-    }
+    let number = loan.cell;
+    // The vnode returns after its replies are sent, so that later ones cannot overtake them.
+    let give_back = move |lender: &mut Executor| {
+        lender.settle(&mut replies);
+        if let Some(mut cell) = lender.runtime.scheduler.cells().lock(number) {
+            cell.unread(&mut rest);
+            cell.put_back(vnode);
+        }
+        if let Some((page, answer)) = page {
+            // Nobody waits any more when the client went away.
+            drop(page.reply.send(answer));
+        }
+        lender.schedule(number);
+    };
     if let Some(lender) = loan.runtime.scheduler.inboxes().get(loan.lender) {
-        lender.send(Message::Returned(loan.cell, replies));
+        lender.send(Message::Inspect(Box::new(give_back)));
     }
 }

@@ -411,7 +411,7 @@ impl Executor {
     }
 
     /// Sends replies on, or keeps those whose commit is not durable yet.
-    fn settle(&mut self, replies: &mut Replies) {
+    pub(super) fn settle(&mut self, replies: &mut Replies) {
         let mut delivery = Delivery {
             index: self.index,
             pubsub: &self.runtime.pubsub,

@@ -35,7 +35,7 @@ pub enum Message {
     Look(usize),
     /// Replies for connections and links here.
     Replies(ReplyBatch),
-    /// The vnode of a cell is back from a slow thread, with these replies.
+    /// The vnode of a cell has run on another thread, with these replies.
     Returned(usize, Replies),
     /// A page of a coverage command for the vnode of a cell.
     Page(usize, Box<PageRequest>),

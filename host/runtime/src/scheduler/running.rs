@@ -16,8 +16,8 @@ use vnode_store::Ahead;
 use crate::Runtime;
 use crate::scheduler::blocking_pool::{Loan, Work};
 use crate::scheduler::cell::{Errand, VnodeTable};
-use crate::scheduler::disk_threads;
 use crate::scheduler::executor::{Executor, INLINE_BUDGET};
+use crate::scheduler::row_loads;
 
 /// Vnodes of one call.
 const MEMBERS_MAX: usize = 16;
@@ -100,7 +100,7 @@ impl Executor {
             cell.unread_cold(&mut waiting.requests);
         }
         if let Some(load) = waiting.load {
-            disk_threads::load(runtime, (self.index, member.seat), load);
+            row_loads::start(runtime, (self.index, member.seat), load);
         }
     }
 
@@ -229,7 +229,7 @@ impl Executor {
         self.lend(runtime, number, vnode, Work::Commands(requests));
     }
 
-    /// Gives a vnode to a disk thread, or else to the blocking pool.
+    /// Gives a vnode to a thread of the blocking pool.
     fn lend(&mut self, runtime: &Arc<Runtime>, number: usize, mut vnode: Box<Vnode>, work: Work) {
         let stats = vnode.guest_version().stats(self.index);
         let needs_disk = matches!(&work, Work::Commands(requests)
@@ -243,7 +243,7 @@ impl Executor {
             work,
         };
         match needs_disk {
-            true => disk_threads::lend(loan),
+            true => self.slow.lend_for_disk(loan),
             false => self.slow.lend(loan),
         }
     }

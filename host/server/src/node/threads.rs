@@ -10,8 +10,8 @@ use vnode_cluster::Greeter;
 use vnode_config::Config;
 use vnode_ring::PartitionId;
 use vnode_runtime::scheduler::blocking_pool::BlockingPool;
-use vnode_runtime::scheduler::disk_threads::DISK_THREADS_MAX;
 use vnode_runtime::scheduler::executor::Executor;
+use vnode_runtime::scheduler::row_loads::LOADS_MAX;
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::vital::Vital;
 use vnode_store::{Engine, StoreError};
@@ -71,9 +71,8 @@ pub(super) fn start(
                 let _vital = Vital("data");
                 take_short_turns();
                 let runtime = Builder::new_current_thread()
-                    .thread_name("disk")
-                    .thread_stack_size(stack_bytes)
-                    .max_blocking_threads(DISK_THREADS_MAX)
+                    .thread_name("load")
+                    .max_blocking_threads(LOADS_MAX)
                     .enable_all()
                     .build();
                 let vnodes: Result<(), StoreError> =

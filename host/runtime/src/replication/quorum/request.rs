@@ -135,13 +135,15 @@ pub(super) struct QuorumRequest {
     /// The view at the start, which gives the holders' node numbers their meaning.
     view: Arc<View>,
     replicas: SmallVec<[Replica; REPLICAS]>,
-    started: Instant,
+    pub(super) started: Instant,
     deadline: Instant,
     pub(super) collector: Collector,
     /// It has succeeded or failed, and only collects the remaining answers.
     pub(super) decided: bool,
     pub(super) first_error: Option<AnswerBytes>,
     pub(super) purpose: Purpose,
+    /// For a read with a reserve: the one before it in its range.
+    pub(super) previous: Option<RequestId>,
 }
 
 impl QuorumRequest {
@@ -169,6 +171,7 @@ impl QuorumRequest {
             decided: false,
             first_error: None,
             purpose,
+            previous: None,
         }
     }
 
@@ -300,8 +303,19 @@ impl QuorumRequest {
         }
     }
 
+    /// The positions of the replicas that are not asked yet.
+    pub(super) fn reserve(&self) -> impl Iterator<Item = usize> {
+        let replicas = self.replicas.iter().enumerate();
+        replicas.filter_map(|(position, one)| one.is_reserve.then_some(position))
+    }
+
     pub(super) fn has_reserve(&self) -> bool {
-        self.replicas.iter().any(|one| one.is_reserve)
+        self.reserve().next().is_some()
+    }
+
+    /// The time from its start to its deadline.
+    pub(super) fn time_allowed(&self) -> Duration {
+        self.deadline.saturating_duration_since(self.started)
     }
 
     /// The replicas in reserve and their positions. They count as asked from now on.

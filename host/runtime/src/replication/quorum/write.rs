@@ -199,10 +199,9 @@ impl Replicator {
             Some(_) if fits_ring => fanout::reserve(port, (request, &pending), &holders, &skipped),
             _ => SmallVec::new(),
         };
-        pending.hold_in_reserve(&reserve);
         let id = in_flight(port).insert(pending);
-        if !reserve.is_empty() {
-            port.replicator_mut().fanout.start_timer(id);
+        if request.work == Work::Fetch {
+            fanout::begin(port, id, request, &reserve);
             skipped.extend(reserve);
         }
 

@@ -82,8 +82,22 @@ fn some_reads_ask_all_replicas() {
     let mut port = after_sample(1);
     for _ in 0..2 * SAMPLE_EVERY {
         get(&mut port, Some(1));
+        port.answer(1, &same());
     }
-    assert_eq!(port.sent.len(), 2 * SAMPLE_EVERY as usize + 2);
+    assert_eq!((asked(&port), port.sent.len()), (vec![2], 2));
+}
+
+#[test]
+fn a_replica_gets_the_reads_of_a_range_in_their_order() {
+    let mut port = after_sample(1);
+    for read_quorum in [2, 2, 3] {
+        port.read_quorum = read_quorum;
+        get(&mut port, Some(1));
+    }
+    for replica in [1, 2] {
+        let quorums = [(); 3].map(|()| port.take_sent(replica).request.consistency.r);
+        assert_eq!(quorums, [2, 2, 3]);
+    }
 }
 
 #[test]

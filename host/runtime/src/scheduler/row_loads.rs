@@ -1,0 +1,42 @@
+//! Loads [cold rows](vnode::cold) in an executor's place.
+//!
+//! They run on the blocking threads of the executor's tokio runtime, where no guest can delay them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vnode::cold::Load;
+use vnode_store::vital::Vital;
+
+use crate::Runtime;
+use crate::scheduler::inbox::Message;
+
+/// Loads that one executor runs at once.
+pub const LOADS_MAX: usize = 16;
+/// How long a load takes in the simulator.
+const SIMULATED_LOAD: Duration = Duration::from_millis(1);
+
+/// Runs a load, and then has an executor run the requests in `cell` that have waited for it.
+#[allow(clippy::disallowed_methods, reason = "not in the simulator")]
+pub(super) fn start(runtime: &Arc<Runtime>, (executor, cell): (usize, usize), load: Load) {
+    let runtime = Arc::clone(runtime);
+    let run = move || {
+        load.run();
+        if let Some(mut cell) = runtime.scheduler.cells().lock(cell) {
+            cell.note_load();
+        }
+        if let Some(inbox) = runtime.scheduler.inboxes().get(executor) {
+            inbox.send(Message::Look(cell));
+        }
+    };
+    if cfg!(feature = "sim") {
+        return drop(tokio::task::spawn_local(async {
+            tokio::time::sleep(SIMULATED_LOAD).await;
+            run();
+        }));
+    }
+    drop(tokio::task::spawn_blocking(move || {
+        let _vital = Vital("load");
+        run();
+    }));
+}
