@@ -266,6 +266,7 @@ impl CommandSpec {
     }
 
     /// Positions of the keys in a call of so many words, the name included.
+    #[inline]
     pub fn key_positions(&self, words: usize) -> impl Iterator<Item = usize> + use<> {
         let (first, last) = match &self.keys {
             None => (1, 0),
@@ -303,6 +304,7 @@ impl CommandSpec {
         last.map_or(words, |last| last + self.step())
     }
 
+    #[inline]
     fn step(&self) -> usize {
         self.keys
             .as_ref()

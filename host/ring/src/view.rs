@@ -182,6 +182,7 @@ impl View {
     /// These are the vnodes of [`preflist_from`](crate::preflist_from), which lists all primaries first. Partitions for which
     /// nobody is left are missing. `n` is brought between 1 and the ring size, and to at most [`REPLICAS_MAX`]. The first
     /// call with an `n` computes the lists of all ranges; all others are two look-ups.
+    #[inline]
     #[must_use]
     pub fn holders(&self, range: PartitionId, n: u16) -> &[Holder] {
         let widest = self.lists.len();

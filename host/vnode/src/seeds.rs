@@ -19,8 +19,10 @@ pub fn share_among_replicas(request: &mut Request) {
     request.work = Work::Each;
 }
 
-/// The finaliser of MurmurHash3, which replicas on host 0.1.0 apply to the id.
-fn mix(id: u64) -> u64 {
+/// The finaliser of MurmurHash3, which replicas on host 0.1.0 apply to the id. It is cheap, and
+/// predictable.
+#[inline]
+pub fn mix(id: u64) -> u64 {
     let mut z = id ^ (id >> 33);
     z = z.wrapping_mul(0xff51_afd7_ed55_8ccd);
     z ^= z >> 33;

@@ -93,7 +93,7 @@ pub enum Denied {
     #[error("is limited to the services {0:?}")]
     Service(BTreeSet<String>),
     /// Another key, or all keys.
-    #[error("is limited to keys that start with one of {0:?}; the command needs others")]
+    #[error("is limited to keys that start with one of {0:?}, and the command needs others")]
     Key(BTreeSet<String>),
     /// Another channel.
     #[error("is limited to channels that start with one of {0:?}; see `host user set --channel`")]

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use vnode::args::CommandArgs;
-use vnode::seed;
+use vnode::seeds::mix;
 use vnode_protocol::resp::catalog::GuestCommand;
 
 use crate::Runtime;
@@ -65,7 +65,7 @@ pub(crate) fn offer(
     (target, words): (GuestCommand, &CommandArgs),
     id: u64,
 ) {
-    if seed(id).is_multiple_of(SAMPLE_ONE_IN) {
+    if mix(id).is_multiple_of(SAMPLE_ONE_IN) {
         sample(runtime, table, target, words);
     }
 }
@@ -186,7 +186,7 @@ mod tests {
     fn commands_with_consecutive_ids_are_sampled_evenly() {
         for first in [0, 1] {
             let ids = (first..128_000).step_by(2);
-            let sampled = ids.filter(|id| seed(*id).is_multiple_of(SAMPLE_ONE_IN));
+            let sampled = ids.filter(|id| mix(*id).is_multiple_of(SAMPLE_ONE_IN));
             assert!((900..1100).contains(&sampled.count()));
         }
     }
