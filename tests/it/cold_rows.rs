@@ -4,7 +4,8 @@ use tests::distortion::Distortion;
 use tests::resp::{Client, Reply, line};
 use tests::{Cluster, eventually};
 
-use crate::strong::deploy;
+use crate::redis::shown;
+use crate::strong::{await_in_sync, deploy};
 
 /// One thread for all clients, and few vnodes, so that each has several of the test's keys.
 const FLAGS: &[&str] = &["--n", "1", "--executors", "1", "--ring-size", "8"];
@@ -100,4 +101,40 @@ fn rows_are_served_even_if_no_read_ever_succeeds_without_waiting() {
     for reply in cluster.node(1).client().pipeline(&commands) {
         assert_eq!(reply.text(), value);
     }
+}
+
+#[test]
+fn a_follower_that_needs_the_disk_for_a_write_serves_its_other_clients() {
+    let mut cluster = Cluster::of(3, &["--executors", "1", "--ring-size", "8"]);
+    cluster.seated();
+    deploy(cluster.node(1), "wallet", &[]);
+    await_in_sync(&cluster);
+    assert_eq!(
+        cluster.node(1).client().run("DEPOSIT ann 100"),
+        Reply::Int(100)
+    );
+    let disk = cluster.distort();
+    await_in_sync(&cluster);
+    let members = cluster
+        .node(1)
+        .client()
+        .run("VNODE.PREFLIST ann SERVICE wallet");
+    let primary = shown(members.items().remove(0));
+    let follower = cluster
+        .nodes()
+        .position(|node| !primary.contains(&node.name))
+        .unwrap()
+        + 1;
+    let mut other = cluster.node(follower).client();
+
+    disk.block_reads(follower, true);
+    let mut waiting = cluster.node(follower).client();
+    waiting.send(&line("DEPOSIT ann 5"));
+    eventually("a read of the disk", || {
+        (disk.blocked_reads(follower) > 0).then_some(())
+    });
+    assert_eq!(other.run("ECHO here").text(), "here");
+
+    disk.block_reads(follower, false);
+    assert_eq!(waiting.reply(), Reply::Int(105));
 }

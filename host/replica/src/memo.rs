@@ -33,7 +33,8 @@ impl Memo {
         Memo { hash, key }
     }
 
-    fn row(&self) -> RowKey<'_> {
+    /// Where it is stored.
+    pub fn row(&self) -> RowKey<'_> {
         RowKey {
             hash: self.hash,
             key: &self.key,

@@ -16,6 +16,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 use vnode_replica::Replica;
+use vnode_ring::strong::{self, Body};
 use vnode_store::{Changes, RowKey};
 use vnode_wasm::Placement;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -23,6 +24,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::guest_version::GuestVersion;
 use crate::replica::pairs;
 use crate::request::{Request, Work};
+use crate::strong::memo_of;
 use crate::{Vnode, tag};
 
 /// An interruption costs a new instance, so a vnode has at most one in this time.
@@ -95,15 +97,25 @@ impl Need<'_> {
 }
 
 /// Visits what a request is known to read. `actor` is set if that includes its tag's digest.
-fn visit_needs<'a>(
-    request: &'a Request,
+fn visit_needs(
+    request: &Request,
     (version, placement): (&GuestVersion, &Placement),
     actor: Option<u64>,
-    mut visit: impl FnMut(Need<'a>),
+    mut visit: impl FnMut(Need<'_>),
 ) {
     let words = &request.words;
+    if let Some(memo) = memo_of(request) {
+        visit(Need::Row(memo.row()));
+    }
+    let mut visit_rows = |rows: &[u8]| Changes::new(rows).for_each(|one| visit(Need::Row(one.row)));
     match request.work {
-        Work::Merge => Changes::new(words.get(0)).for_each(|change| visit(Need::Row(change.row))),
+        Work::Merge => visit_rows(words.get(0)),
+        Work::Replicate => {
+            let body = strong::decode::<strong::Request>(words.get(0)).map(|one| one.body);
+            if let Some(Body::Append { batches, .. }) = body {
+                batches.iter().for_each(|batch| visit_rows(&batch.rows));
+            }
+        }
         Work::Fetch | Work::Forget | Work::Reap => {
             let rows = pairs(words).flatten();
             rows.for_each(|(row, _)| visit(Need::Row(row)));
@@ -132,13 +144,20 @@ struct Order {
     groups: BTreeSet<u64>,
     /// A waiting request names no row, so it may concern any.
     is_closed: bool,
+    /// A request of a strong range's primary waits. Those keep their order only among themselves.
+    has_replication: bool,
 }
 
 impl Order {
+    fn is_empty(&self) -> bool {
+        self.groups.is_empty() && !self.has_replication
+    }
+
     /// Whether a request must wait: because it `is_cold` itself, or for an earlier one.
     fn holds(&mut self, work: Work, groups: &[u64], is_cold: bool) -> bool {
         if work.is_protocol() {
-            return false;
+            self.has_replication |= is_cold;
+            return work == Work::Replicate && self.has_replication;
         }
         self.is_closed |= groups.is_empty() && !self.groups.is_empty();
         let waits = is_cold || self.is_closed || groups.iter().any(|one| self.groups.contains(one));
@@ -204,7 +223,7 @@ impl Vnode {
             });
             loads.extend(load.map(|load| (need.id(), Arc::clone(load))));
         });
-        if loads.is_empty() && order.groups.is_empty() {
+        if loads.is_empty() && order.is_empty() {
             return false;
         }
         if request.work.is_named() {
@@ -245,7 +264,7 @@ mod tests {
     #[test]
     fn a_request_passes_only_waiting_requests_for_other_tags() {
         let mut order = Order::default();
-        let requests: [(Work, &[u64], bool, bool); 9] = [
+        let requests: [(Work, &[u64], bool, bool); 12] = [
             (Work::Leaves, &[], false, false),
             (Work::Command, &[1], true, true),
             (Work::Command, &[2], false, false),
@@ -254,7 +273,10 @@ mod tests {
             (Work::Look, &[4], false, false),
             (Work::Page, &[], false, true),
             (Work::Command, &[5], false, true),
-            (Work::Replicate, &[], false, false),
+            (Work::Replicate, &[1], false, false),
+            (Work::Replicate, &[6], true, true),
+            (Work::Notify, &[], false, false),
+            (Work::Replicate, &[], false, true),
         ];
         for (work, groups, is_cold, waits) in requests {
             assert_eq!(
