@@ -70,7 +70,8 @@ count() {
     "$@"
     rm -f "$work"/calls.*
     callgrind_control --dump "${pids[@]}" >/dev/null 2>&1
-    grep -l 'Executor::pass' "$work"/calls.* | xargs awk '$1 == "totals:" { sum += $2 } END { printf "%.0f", sum }'
+    grep -l 'Executor::pass' "$work"/calls.* | xargs cat |
+        awk '$1 == "totals:" { sum += $2 } END { printf "%.0f", sum }'
 }
 
 # instructions_of NAME OPTIONS...: instructions per command, less those of as long a time at rest.
