@@ -10,27 +10,31 @@ OUT    := target/guests
 GUEST_CARGO := CARGO_ENCODED_RUSTFLAGS= RUSTC_WRAPPER= RUSTC_WORKSPACE_WRAPPER= \
   CARGO_TARGET_DIR=target/built-in-guests $(CARGO)
 GUEST_FLAGS := --locked --profile guest --target $(WASM) $(addprefix -p ,$(GUESTS))
-# Tests always build the whole workspace, so dependencies keep their features and compile once.
-TESTED := --locked --release --workspace --config .cargo/tested.toml
+# Tests and `make run` select the whole workspace, so they share features and compile once.
+TESTED := --locked --workspace
+SUITES := --test it --test conformance --test sim
 # Process tests mostly wait, so they run on 1.5 threads per core.
 WAITING := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) * 3 / 2)))
-# The nodes of process tests and simulations get some optimisation: several share each core.
-CRATES := host host-faults vnode $(addprefix vnode-,access api backup bench cluster config handoff protocol replica rollout runtime server store wasm)
-NODES  := $(TESTED) $(foreach crate,$(CRATES),--config profile.release.package.$(crate).opt-level=1)
-PROCESS_TESTS := RUST_TEST_THREADS=$(WAITING) $(CARGO) test $(TESTED) --features nodes --test it --test conformance
+PROCESS_TESTS := RUST_TEST_THREADS=$(WAITING) $(CARGO) test $(TESTED) --test it --test conformance
+SIMULATIONS := $(CARGO) test $(TESTED) --test sim
+# `make test` leaves the tests in tests/slow.txt to `make test-all`.
+SKIP :=
+STEP := $(MAKE) --no-print-directory
 RUN    ?= --vnode kv --vnode ping --vnode counter
 # What the optimised binary is made from.
 SOURCES = Cargo.toml Cargo.lock $(shell find host guest-sdk guests wit -type f \
   -not -path 'host/docs/*' -not -path 'host/benches/*' -not -path 'host/dist/*' -not -name '*.md' \
   -not -path '*/node_modules/*' -not -path '*/target/*' -not -path '*/.*' -not -name '*.pyc')
 
-.PHONY: run build guests host faults test lint check-pure unit simulate conformance-guests
+.PHONY: run build guests host faults test test-all compile lint check-pure unit simulate conformance-guests
 .PHONY: sdks integration docs nodes tools quick release-check upgrade-test soak libraries fuzz
 .PHONY: scale bench pgo dist dist-check install-check clean
 
-run: build
+run: guests
+	@echo "== target/debug/host, a quick build; for production and benchmarks use \`make build\`"
+	@$(CARGO) build $(TESTED) --bin host
 	@echo "== starting a node with kv, ping and counter (Ctrl-C stops it)"
-	@target/release/host $(RUN)
+	@target/debug/host $(RUN)
 
 build: guests host
 	@echo "== built target/release/host and $(OUT)/*.wasm"
@@ -46,22 +50,34 @@ guests: target/.wasm-targets
 	done
 
 host: guests
-	@echo "== host (the first build takes some minutes: it compiles a WebAssembly compiler)"
-	@$(CARGO) build --locked --release --workspace --bin host
+	@echo "== host, fully optimised"
+	@$(CARGO) build --locked --release
 
-# Everything that must pass before a change lands. With -j2, one target compiles while another runs
-# its tests. Process tests then get the machine to themselves.
-test: lint check-pure
-	@$(MAKE) --no-print-directory -j2 simulate unit nodes sdks
-	@$(MAKE) --no-print-directory integration docs
-	@echo "== all good"
+# Everything that must pass before a change lands. Process tests get the machine to themselves.
+test: SKIP = $(addprefix --skip ,$(shell sed 's/\#.*//' tests/slow.txt))
+test test-all:
+	@mkdir -p target && rm -f target/times.txt
+	@$(STEP) timed-guests
+	@$(STEP) -j2 timed-compile timed-tools timed-conformance-guests timed-sdks
+	@$(STEP) -j2 timed-lint timed-unit timed-simulate timed-check-pure timed-docs SKIP='$(SKIP)'
+	@$(STEP) timed-integration SKIP='$(SKIP)'
+	@echo "== all good" && cat target/times.txt
+
+# Runs a target and reports how long it took.
+timed-%:
+	@start=$$(date +%s) && $(STEP) $* && \
+	  printf '%5d s  %s\n' $$(($$(date +%s) - start)) $* | tee -a target/times.txt
+
+compile: guests
+	@echo "== host and all tests"
+	@$(CARGO) build $(TESTED) --bins --tests $(SUITES)
 
 lint: guests tools
 	@echo "== format and lints"
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path tests/guests/Cargo.toml --all --check
 	@rustfmt --edition 2024 --check tests/fuzz/*.rs tests/fuzz/targets/*.rs
-	@$(CARGO) clippy $(TESTED) --all-targets --features nodes -- -D warnings
+	@$(CARGO) clippy $(TESTED) --all-targets $(SUITES) -- -D warnings
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) -- -D warnings
 	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
 	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,costs.sh defaults.sh deploy.sh languages.sh large.sh peers.sh production.sh ranges.sh strong.sh timers.sh valkey.sh wallet.sh))
@@ -69,20 +85,21 @@ lint: guests tools
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets
 	@echo "== the pure core, without an operating system"
-	@$(CARGO) check --locked --release -p vnode-ring --target $(PURE)
+	@$(CARGO) check --locked -p vnode-ring --target $(PURE)
 
+# CRATE=store selects the crate in host/store, and FILTER the tests whose names contain it.
 unit: guests
-	@echo "== tests of each crate"
-	@$(CARGO) test $(TESTED)
+	@echo "== tests of $(or $(CRATE),each crate)"
+	@$(CARGO) test $(if $(CRATE),--locked --manifest-path host/$(CRATE)/Cargo.toml,$(TESTED)) -- $(FILTER) $(SKIP)
 
 # Deterministic simulation of whole clusters in one process. SIM_SEEDS=1000 runs more seeds.
 simulate: conformance-guests
 	@echo "== simulation of control planes, and of whole nodes and their clients, with faults"
-	@$(CARGO) test $(NODES) --features sim --test sim
+	@$(SIMULATIONS) -- $(FILTER) $(SKIP)
 
 # Simulates a cluster of SCALE_NODES, and prints its traffic, connections and times.
 scale: guests
-	@SCALE_NODES=$${SCALE_NODES:-100} $(CARGO) test $(NODES) --features sim --test sim -- --nocapture scale::
+	@SCALE_NODES=$${SCALE_NODES:-100} $(SIMULATIONS) -- --nocapture scale::
 
 conformance-guests: guests
 	@echo "== guests in Python, JavaScript and TypeScript"
@@ -96,12 +113,12 @@ sdks: conformance-guests
 # The host with failpoints.
 faults: host
 	@echo "== host-faults"
-	@$(CARGO) build --locked --release --workspace --bin host-faults
+	@$(CARGO) build --locked --release -p host -p host-faults
 
-# The binaries that process tests start, in target/tested/release.
+# The binaries that process tests start, in target/debug.
 nodes: guests
 	@echo "== host and host-faults for tests"
-	@$(CARGO) build $(NODES) --bins
+	@$(CARGO) build $(TESTED) --bins
 
 tools:
 	@tests/install-tools.sh
@@ -138,7 +155,7 @@ s3-test: nodes
 # The long runs: more seeds, longer fault schedules, and the tests marked `#[ignore = "soak"]`.
 soak: nodes conformance-guests tools
 	@SIM_SEEDS=$${SIM_SEEDS:-6} $(MAKE) --no-print-directory simulate
-	@SIM_SEEDS=$${STRONG_SEEDS:-1000} $(CARGO) test $(NODES) --features sim --test sim -- strong::whatever
+	@SIM_SEEDS=$${STRONG_SEEDS:-1000} $(SIMULATIONS) -- strong::whatever
 	@NEMESIS_SECONDS=$${NEMESIS_SECONDS:-60} $(PROCESS_TESTS) -- nemesis::
 	@NEMESIS_SECONDS=$${NEMESIS_SECONDS:-600} $(PROCESS_TESTS) -- --ignored
 
@@ -150,16 +167,16 @@ fuzz:
 integration: nodes conformance-guests tools
 	@echo "== tests of whole nodes"
 	@sync
-	@$(PROCESS_TESTS)
+	@$(PROCESS_TESTS) -- $(SKIP)
 
 docs:
 	@echo "== documentation"
-	@RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" $(CARGO) doc --locked --release --no-deps --workspace --document-private-items
+	@RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" $(CARGO) doc $(TESTED) --no-deps --document-private-items
 
 bench: guests target/dist/host
-	@$(CARGO) bench --locked --workspace --bench micro
-	@$(CARGO) bench --locked --workspace --bench micro -- tax
-	@$(CARGO) bench --locked --workspace --bench micro -- moves
+	@$(CARGO) bench --locked --bench micro
+	@$(CARGO) bench --locked --bench micro -- tax
+	@$(CARGO) bench --locked --bench micro -- moves
 	@host/benches/start.sh
 	@host/benches/redis.sh
 	@host/benches/wallet.sh

@@ -33,8 +33,9 @@ mod world;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-/// Shows the log of the nodes, if the environment asks for it.
-fn log() {
+/// Prepares the process for simulations, and shows the nodes' log if `SIM_LOG` is set.
+fn init() {
+    vnode_cluster::simulation::enter();
     if let Ok(filter) = std::env::var("SIM_LOG") {
         let log = tracing_subscriber::fmt().with_env_filter(filter);
         // Another test of the process may have begun it.

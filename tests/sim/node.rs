@@ -91,6 +91,7 @@ impl Served {
 
     /// The same with other guests.
     pub(crate) fn of(sources: &[GuestSource], settings: ServiceSettings) -> Served {
+        crate::init();
         let load = |source| inspect(&Config::default(), source).unwrap();
         let guests = sources.iter().map(load).collect();
         Served {

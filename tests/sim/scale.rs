@@ -33,7 +33,7 @@ struct Fleet {
 
 impl Fleet {
     fn new(ring: u16) -> Fleet {
-        crate::log();
+        crate::init();
         runtime::seed_this_thread(Some(1));
         let sim = Builder::new()
             .rng_seed(1)

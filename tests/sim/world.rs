@@ -96,7 +96,7 @@ impl Drop for World {
 impl World {
     /// Nodes that are about to start, and which of them are to be a cluster.
     pub(crate) fn new(seed: u64, served: &Served, members: &[&'static str]) -> World {
-        crate::log();
+        crate::init();
         runtime::seed_this_thread(Some(seed));
         let mut sim = Builder::new()
             .rng_seed(seed)

@@ -6,7 +6,7 @@
 //! What needs no process is for simulations as well: `workload` says what clients ask for, `nemesis` what goes wrong meanwhile,
 //! both decided by a seed, and `checkers` judge what came of it.
 //!
-//! The program is `target/tested/release/host`; the environment variable `HOST_BINARY` names another.
+//! The program is `target/debug/host`; the environment variable `HOST_BINARY` names another.
 
 #![allow(
     clippy::unwrap_used,
@@ -57,7 +57,7 @@ pub fn root() -> PathBuf {
 
 /// The program under test; `make nodes` makes it. One that is just being linked again is waited for.
 pub fn host() -> PathBuf {
-    let built = root().join("target/tested/release/host");
+    let built = root().join("target/debug/host");
     let path = std::env::var_os("HOST_BINARY").map_or(built, PathBuf::from);
     eventually(
         &format!("{}, which `make nodes` makes", path.display()),
@@ -68,7 +68,7 @@ pub fn host() -> PathBuf {
 
 /// The program with failpoints; `make nodes` makes it.
 pub fn faulty_host() -> PathBuf {
-    let built = root().join("target/tested/release/host-faults");
+    let built = root().join("target/debug/host-faults");
     let path = std::env::var_os("HOST_FAULTS_BINARY").map_or(built, PathBuf::from);
     assert!(
         path.is_file(),

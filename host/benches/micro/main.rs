@@ -1,11 +1,11 @@
-//! Micro benchmarks: what single steps of a command cost. `cargo bench --workspace --bench micro [-- FILTER]`.
+//! Micro benchmarks: what single steps of a command cost. `cargo bench --bench micro [-- FILTER]`.
 //!
 //! - [`codec`]: requests from bytes, replies to bytes.
 //! - [`placement`]: hashing a key, its preference list, a coverage plan.
 //! - [`store`]: rows of one partition in memory and on disk.
 //! - [`guest`]: kv through its vnode and WebAssembly, beside the same commands in Rust on the same rows.
 //! - [`claim`]: who should own what, up to 1000 nodes; `-- moves` prints what moves as one of them joins.
-//! - [`tax`]: the ratio of those two, measured in turn. `cargo bench --workspace --bench micro -- tax`.
+//! - [`tax`]: the ratio of those two, measured in turn. `cargo bench --bench micro -- tax`.
 //!
 //! All of it runs on one thread. Whole nodes are measured by the scripts beside this folder.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]

@@ -40,6 +40,8 @@ pub mod peers;
 pub mod raft;
 pub mod recovery;
 mod returning;
+#[doc(hidden)]
+pub mod simulation;
 mod standing;
 pub mod stream;
 pub mod task;

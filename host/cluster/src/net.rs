@@ -1,12 +1,17 @@
-//! The network: the machine's, or the simulator's with the feature `sim`. Nothing else in the cluster's code names either.
+//! TCP sockets: tokio's, or with the feature `sim` wrappers that also work in the simulator.
+
+#[cfg(feature = "sim")]
+mod switched;
+
+#[cfg(not(feature = "sim"))]
+#[doc(hidden)]
+pub use std::net::TcpStream as Detached;
 
 #[cfg(not(feature = "sim"))]
 pub use tokio::net::{
     TcpListener, TcpStream,
     tcp::{OwnedReadHalf, OwnedWriteHalf},
 };
+
 #[cfg(feature = "sim")]
-pub use turmoil::net::{
-    TcpListener, TcpStream,
-    tcp::{OwnedReadHalf, OwnedWriteHalf},
-};
+pub use self::switched::{Detached, OwnedReadHalf, OwnedWriteHalf, TcpListener, TcpStream};

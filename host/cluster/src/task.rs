@@ -22,7 +22,7 @@ pub fn catch_panic(task: impl Future<Output = ()>) -> impl Future<Output = Resul
     let caught = AssertUnwindSafe(Box::pin(task)).catch_unwind();
     caught.map(|outcome| match outcome {
         Ok(()) => Ok(()),
-        Err(panic) if cfg!(feature = "sim") => std::panic::resume_unwind(panic),
+        Err(panic) if crate::simulation::is_active() => std::panic::resume_unwind(panic),
         Err(panic) => Err(message(&*panic).to_owned()),
     })
 }

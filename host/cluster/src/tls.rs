@@ -345,5 +345,4 @@ impl ServerCertVerifier for Trust {
 
 // They have the machine's sockets.
 #[cfg(test)]
-#[cfg(not(feature = "sim"))]
 mod tests;

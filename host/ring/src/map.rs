@@ -7,6 +7,8 @@
 pub mod change;
 mod encoding;
 mod error;
+#[doc(hidden)]
+pub mod extension;
 mod id;
 pub mod limits;
 pub mod plan;
@@ -23,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use self::change::{Change, Staged};
 use self::encoding::Parts;
 pub use self::error::MapError;
+use self::extension::{Extended, Extension};
 pub use self::id::{ClusterId, NotClusterId};
 use self::limits::TransferLimits;
 use self::plan::{Plan, PlanId};
@@ -72,6 +75,7 @@ pub struct ClusterMap {
     /// By the names of the strong services. Shared, since every event clones the map.
     groups: BTreeMap<String, Arc<Groups>>,
     users: Users,
+    extended: Extended,
 }
 
 /// Something that happens to a map.
@@ -183,6 +187,7 @@ impl ClusterMap {
             services: Services::default(),
             groups: BTreeMap::new(),
             users: Users::default(),
+            extended: Extended::default(),
         }
     }
 
@@ -420,7 +425,10 @@ impl ClusterMap {
                 Ok(())
             }
             MapEvent::Rollout { service, event } => self.apply_rollout_event(service, event),
-            MapEvent::Service(event) => self.apply_service_event(event),
+            MapEvent::Service(event) => match Extension::carried_by(event) {
+                Some(extension) => self.apply_extension(extension),
+                None => self.apply_service_event(event),
+            },
             MapEvent::Reconfigured(proposals) => {
                 self.reconfigure(proposals);
                 Ok(())

@@ -10,7 +10,7 @@ use tokio::task::{JoinError, spawn_blocking};
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
-    match cfg!(feature = "sim") {
+    match vnode_cluster::simulation::is_active() {
         true => Ok(work()),
         false => spawn_blocking(work).await,
     }

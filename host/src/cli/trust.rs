@@ -43,7 +43,9 @@ pub(super) fn tls_config(file: Option<&Path>) -> Result<TlsConfig, ClientError> 
         None => RootCerts::WebPki,
         Some(file) => read_ca(file)?.into(),
     };
-    Ok(TlsConfig::builder().root_certs(roots).build())
+    let ring = rustls::crypto::ring::default_provider().into();
+    let config = TlsConfig::builder().unversioned_rustls_crypto_provider(ring);
+    Ok(config.root_certs(roots).build())
 }
 
 fn read_ca(file: &Path) -> Result<Vec<Certificate<'static>>, ClientError> {

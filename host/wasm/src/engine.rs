@@ -113,7 +113,7 @@ impl Ticker {
     #[allow(clippy::disallowed_methods, reason = "the clock of real guests")]
     fn start(engine: &wasmtime::Engine) -> std::io::Result<Ticker> {
         let stop = Arc::new(AtomicBool::new(false));
-        if cfg!(feature = "sim") {
+        if vnode_cluster::simulation::is_active() {
             // A run of the simulator is a function of its seed, and how long a guest takes is not.
             return Ok(Ticker { stop });
         }

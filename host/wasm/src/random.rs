@@ -26,7 +26,7 @@ static KEYS: LazyLock<Keys> = LazyLock::new(|| {
         clippy::disallowed_methods,
         reason = "the simulator takes the other branch"
     )]
-    let mut source: ChaCha12Rng = match cfg!(feature = "sim") {
+    let mut source: ChaCha12Rng = match vnode_cluster::simulation::is_active() {
         true => ChaCha12Rng::seed_from_u64(0),
         false => rand::make_rng(),
     };

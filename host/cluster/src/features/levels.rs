@@ -19,8 +19,10 @@ impl FeatureLevel {
     pub const V1: FeatureLevel = FeatureLevel(1);
     /// The formats of host 0.1.1.
     pub const V2: FeatureLevel = FeatureLevel(2);
+    /// The formats of host 0.1.2.
+    pub const V3: FeatureLevel = FeatureLevel(3);
     /// The highest level that this host supports.
-    pub const LATEST: FeatureLevel = FeatureLevel::V2;
+    pub const LATEST: FeatureLevel = FeatureLevel::V3;
 
     /// The level's number, as operators see it.
     #[must_use]

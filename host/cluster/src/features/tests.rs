@@ -1,9 +1,8 @@
 //! The stored level and its effect on the handshake. The simulator covers how it rises.
-#![cfg(not(feature = "sim"))]
 
+use crate::net::{TcpListener, TcpStream};
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::hello::{self, Me};
@@ -18,7 +17,7 @@ fn node(name: &str, prepared: FeatureLevel, active: FeatureLevel) -> Me {
     let directory = TempDir::new().unwrap();
     let open = || FeatureStore::open(directory.path()).unwrap();
     let levels = Levels {
-        supported: V2,
+        supported: FeatureLevel::LATEST,
         prepared,
         active,
     };

@@ -3,13 +3,13 @@
 
 use std::time::{Duration, SystemTime};
 
+use crate::net::{TcpListener, TcpStream};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     SanType,
 };
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::stream::PeerStream;

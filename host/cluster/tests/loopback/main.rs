@@ -1,5 +1,4 @@
 //! Links over real sockets. Nothing here sleeps: each test waits for what it wants to see, and fails after a while.
-#![cfg(not(feature = "sim"))]
 #![allow(
     clippy::unwrap_used,
     clippy::panic,

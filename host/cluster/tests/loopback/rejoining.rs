@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use tokio::net::TcpListener;
 use tokio::task::AbortHandle;
 use vnode_cluster::liveness::Liveness;
+use vnode_cluster::net::TcpListener;
 use vnode_cluster::peers::{Doors, Peers};
 use vnode_cluster::{Cluster, Founding};
 use vnode_ring::{Addresses, HashId, RingSize};

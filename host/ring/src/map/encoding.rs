@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::change::Staged;
+use super::extension::Extended;
 use super::limits::TransferLimits;
 use super::resize::Resize;
 use super::{ClusterId, ClusterMap, Transfer};
@@ -45,12 +46,24 @@ enum Tail {
         BTreeMap<String, Arc<Groups>>,
         Users,
     ),
+    Extended(Box<Level3>),
+}
+
+/// The tail of a map that uses feature level 3.
+#[derive(Serialize, Deserialize)]
+struct Level3 {
+    resize: Option<Resize>,
+    services: Services,
+    groups: BTreeMap<String, Arc<Groups>>,
+    users: Users,
+    extended: Extended,
 }
 
 impl TryFrom<Parts> for ClusterMap {
     type Error = String;
 
     fn try_from(parts: Parts) -> Result<ClusterMap, String> {
+        let mut extended = Extended::default();
         let (resize, (services, groups), users) = match parts.tail {
             Tail::Empty => Default::default(),
             Tail::Resize(resize) => (Some(resize), Default::default(), Users::default()),
@@ -58,6 +71,10 @@ impl TryFrom<Parts> for ClusterMap {
                 (resize, (services, groups), Users::default())
             }
             Tail::Users(resize, services, groups, users) => (resize, (services, groups), users),
+            Tail::Extended(tail) => {
+                extended = tail.extended;
+                (tail.resize, (tail.services, tail.groups), tail.users)
+            }
         };
         let map = ClusterMap {
             cluster: parts.cluster,
@@ -73,6 +90,7 @@ impl TryFrom<Parts> for ClusterMap {
             services,
             groups,
             users,
+            extended,
         };
         map.check()?;
         Ok(map)
@@ -92,6 +110,13 @@ impl From<ClusterMap> for Parts {
             limits: map.limits,
             versions: map.versions,
             tail: match (map.services.is_empty(), map.users.is_empty()) {
+                _ if map.extended != Extended::default() => Tail::Extended(Box::new(Level3 {
+                    resize: map.resize,
+                    services: map.services,
+                    groups: map.groups,
+                    users: map.users,
+                    extended: map.extended,
+                })),
                 (true, true) => map.resize.map_or(Tail::Empty, Tail::Resize),
                 (false, true) => Tail::Services(map.resize, map.services, map.groups),
                 (_, false) => Tail::Users(map.resize, map.services, map.groups, map.users),

@@ -549,10 +549,9 @@ async fn has_ended(reader: &mut PeerStream<OwnedReadHalf>, buffer: &mut BytesMut
     }
 }
 
-#[cfg(not(feature = "sim"))]
 #[cfg(test)]
 mod tests {
-    use tokio::net::{TcpListener, TcpStream};
+    use vnode_cluster::net::{TcpListener, TcpStream};
 
     use super::*;
 

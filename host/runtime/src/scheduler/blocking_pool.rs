@@ -167,7 +167,11 @@ impl Open {
             more: Condvar::new(),
             most: threads - 1,
         }));
-        let started = if cfg!(feature = "sim") { 0 } else { threads };
+        let started = if vnode_cluster::simulation::is_active() {
+            0
+        } else {
+            threads
+        };
         for number in 0..started {
             let shared = Arc::clone(&open.0);
             std::thread::Builder::new()
@@ -179,7 +183,7 @@ impl Open {
     }
 
     fn lend(&self, loan: Loan) {
-        if cfg!(feature = "sim") {
+        if vnode_cluster::simulation::is_active() {
             // Its one thread has the loan a moment later.
             drop(tokio::task::spawn_local(async {
                 tokio::time::sleep(SIMULATED_LOAN).await;

@@ -20,7 +20,7 @@ use crate::scheduler::inbox::Inbox;
 const YIELDS: u32 = 3;
 /// The same, about 50 us, while few clients have something to say: then the time of a command is mostly that of waking up whoever it
 /// is for. With many it would make batches smaller. Simulated threads wake up at once.
-const YIELDS_FOR_FEW: u32 = if cfg!(feature = "sim") { YIELDS } else { 50 };
+const YIELDS_FOR_FEW: u32 = 50;
 /// How often an executor looks for commands that have waited for another node for too long, while any waits.
 const OVERDUE_EVERY: Duration = Duration::from_millis(100);
 /// How often it wakes up with nothing to do: to see whom it waits for in vain, and whether it has stood still.
@@ -96,8 +96,8 @@ pub(crate) async fn drive(
         let waits_for_disk = executor.borrow().waits_for_disk();
         if inbox.was_called() {
             yields = match executor.borrow().has_little_to_do() {
-                true => YIELDS_FOR_FEW,
-                false => YIELDS,
+                true if !vnode_cluster::simulation::is_active() => YIELDS_FOR_FEW,
+                _ => YIELDS,
             };
         } else if yields > 0 && !waits_for_disk {
             // To ask for all that follows would take longer than this look.

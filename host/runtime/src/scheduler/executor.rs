@@ -4,11 +4,9 @@
 //! runs the vnodes that have commands and writes to each connection once. Any executor may run any
 //! vnode, one at a time: a command goes to another thread only while its vnode is busy there.
 
-#[cfg(not(feature = "sim"))]
 #[cfg(test)]
 pub(crate) mod fixture;
 mod quorum_port;
-#[cfg(not(feature = "sim"))]
 #[cfg(test)]
 mod tests;
 

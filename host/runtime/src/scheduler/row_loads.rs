@@ -29,7 +29,7 @@ pub(super) fn start(runtime: &Arc<Runtime>, (executor, cell): (usize, usize), lo
             inbox.send(Message::Look(cell));
         }
     };
-    if cfg!(feature = "sim") {
+    if vnode_cluster::simulation::is_active() {
         return drop(tokio::task::spawn_local(async {
             tokio::time::sleep(SIMULATED_LOAD).await;
             run();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ureq::Agent;
 use ureq::http::Request;
+use ureq::tls::TlsConfig;
 use vnode_replica::tasks::HttpRequest;
 
 use crate::blocking::run_blocking;
@@ -34,7 +35,10 @@ pub(super) async fn send(
 /// Blocks.
 fn exchange(request: HttpRequest, idempotency_key: &str) -> Result<Response, ureq::Error> {
     // A redirect or a proxy would take the request to an endpoint that nobody has allowed.
+    let ring = rustls::crypto::ring::default_provider().into();
+    let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(ring);
     let config = Agent::config_builder()
+        .tls_config(tls.build())
         .max_redirects(0)
         .proxy(None)
         .http_status_as_error(false)

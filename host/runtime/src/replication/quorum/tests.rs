@@ -4,7 +4,6 @@ mod aliases;
 mod duty;
 mod fanout;
 mod read;
-#[cfg(not(feature = "sim"))]
 mod with_executor;
 mod write;
 

@@ -108,7 +108,7 @@ impl TestNode {
     /// Connects a client to the first executor.
     pub(crate) fn connect(&self) -> TcpStream {
         let (client, accepted) = socket_pair();
-        self.runtime.scheduler.inboxes()[0].connect(accepted);
+        self.runtime.scheduler.inboxes()[0].connect(accepted.into());
         client
     }
 

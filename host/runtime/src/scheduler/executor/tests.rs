@@ -100,7 +100,7 @@ fn a_link_that_moves_between_executors_loses_nothing() {
     let node = TestNode::in_memory();
     let (mut link, here) = socket_pair();
     let runtime = &node.runtime;
-    let arriving = Arriving::new("node2@test".into(), PeerStream::plain(here));
+    let arriving = Arriving::new("node2@test".into(), PeerStream::plain(here.into()));
     runtime.scheduler.inboxes()[0].send(Message::Peer(Box::new(arriving)));
     let mut services = Vec::new();
     let end = LinkEnd::default();

@@ -1,0 +1,23 @@
+//! Tells whether the code runs in the simulator, which has one thread and its own network.
+//!
+//! Test builds have the feature `sim` and decide at run time, so that simulations and real nodes
+//! share one build. Without the feature the answer is a constant.
+
+#[cfg(feature = "sim")]
+static ENTERED: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
+
+/// Marks the whole process as simulated, including set-up that precedes a simulation.
+#[cfg(feature = "sim")]
+pub fn enter() {
+    ENTERED.store(true, std::sync::atomic::Ordering::Relaxed);
+}
+
+/// Whether the caller is simulated.
+#[inline]
+#[must_use]
+pub fn is_active() -> bool {
+    #[cfg(feature = "sim")]
+    return ENTERED.load(std::sync::atomic::Ordering::Relaxed) || turmoil::in_simulation();
+    #[cfg(not(feature = "sim"))]
+    false
+}

@@ -1,0 +1,62 @@
+//! Events and state that feature level 3 adds to the cluster map.
+//!
+//! [`MapEvent`] is released and cannot gain variants, so an [`Extension`] is carried in a released
+//! one, under a name that no service can have. Propose one only at feature level 3: an older host
+//! would not apply it.
+
+use std::fmt::Write;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ClusterMap, MapError, MapEvent};
+use crate::service::{ServiceError, ServiceEvent};
+
+/// Starts the carrier's name. The event's bytes follow in hexadecimal.
+const MARKER: char = '\0';
+const ENCODING: bincode::config::Configuration = bincode::config::standard();
+
+/// A change to the map. New variants go at the end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Extension {}
+
+/// The state that only [`Extension`]s change. While it is the default, the map has a released form.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Extended {}
+
+impl ClusterMap {
+    pub(super) fn apply_extension(&mut self, event: Extension) -> Result<(), MapError> {
+        match event {}
+    }
+}
+
+/// The error for an [`Extension`] that the map does not allow. Operators read the reason.
+pub fn refused(reason: impl Into<String>) -> MapError {
+    ServiceError::Setting(reason.into()).into()
+}
+
+impl From<Extension> for MapEvent {
+    fn from(event: Extension) -> MapEvent {
+        let bytes = bincode::serde::encode_to_vec(&event, ENCODING).unwrap_or_default();
+        let name = bytes.iter().fold(String::from(MARKER), |mut name, byte| {
+            _ = write!(name, "{byte:02x}");
+            name
+        });
+        MapEvent::Service(Box::new(ServiceEvent::UsesTasks(name)))
+    }
+}
+
+impl Extension {
+    /// The extension that a service event carries, if any.
+    pub(super) fn carried_by(event: &ServiceEvent) -> Option<Extension> {
+        let ServiceEvent::UsesTasks(name) = event else {
+            return None;
+        };
+        let digits = name.strip_prefix(MARKER)?;
+        let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+        let bytes: Option<Vec<u8>> = (0..digits.len()).step_by(2).map(byte).collect();
+        let limited = ENCODING.with_limit::<{ 64 << 20 }>();
+        let (event, _) = bincode::serde::decode_from_slice(&bytes?, limited).ok()?;
+        Some(event)
+    }
+}

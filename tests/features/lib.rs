@@ -1,0 +1,1 @@
+//! Empty: the manifest explains why this crate exists.
