@@ -8,7 +8,9 @@ x-node: &node
     - --peer=0.0.0.0:7381
     - --join=node1:7381,node2:7381,node3:7381
     - --auto-commit
-  restart: on-failure
+  # A node that leaves the cluster exits, and would be restarted and join again. Before
+  # `cluster leave`, run `docker update --restart=no` on its container.
+  restart: unless-stopped
   stop_grace_period: 60s
   ulimits:
     nofile: 65536

@@ -89,6 +89,10 @@ spec:
             - {name: resp, containerPort: 7379}
             - {name: http, containerPort: 7380}
             - {name: peer, containerPort: 7381}
+          # The node keeps serving until the Service has stopped sending it clients.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "5"]}
           # HTTP does not answer while the store opens, which may take long after a crash.
           startupProbe:
             httpGet: {path: /healthz, port: http, scheme: HTTPS}

@@ -1,14 +1,23 @@
-# Prometheus alert rules. They assume one scrape job for each cluster.
+# Prometheus alert rules. They assume one scrape job for each cluster, named "vnode" or "vnode-…".
 groups:
   - name: vnode
     rules:
       - alert: VnodeDown
-        expr: up == 0 and on (job, instance) last_over_time(vnode_ready[1d])
+        # A job with another name is recognized for a day after any of its nodes has answered.
+        expr: up == 0 and on (job) (up{job=~"vnode(-.+)?"} or last_over_time(vnode_ready[1d]))
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} does not answer scrapes.'
           description: Check the process and its machine.
+
+      - alert: VnodeTargetsMissing
+        expr: absent(up{job=~"vnode(-.+)?"}) and absent(vnode_ready)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus scrapes no node.
+          description: Check the scrape job and its service discovery.
 
       - alert: VnodeNotReady
         expr: vnode_ready == 0
@@ -135,6 +144,14 @@ groups:
         annotations:
           summary: Timers or messages of {{ $labels.service }} have failed for good.
           description: '`host service dead-letters {{ $labels.service }}` lists, retries and deletes them.'
+
+      - alert: VnodeLoginFailures
+        expr: sum by (job) (rate(vnode_access_logins_total{outcome!="ok"}[5m])) * 60 > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: More than one login a minute keeps failing.
+          description: A client has outdated credentials, or someone is guessing; see the nodes' logs.
 
       - alert: VnodeTaskPanicked
         expr: increase(vnode_task_panics_total[15m]) > 0

@@ -21,6 +21,62 @@ tests:
               summary: a does not answer scrapes.
               description: Check the process and its machine.
 
+  # A node that was never scraped, for more than a day, and one in a job with another name.
+  - interval: 2m
+    input_series:
+      - series: up{job="vnode-eu",instance="a"}
+        values: 0x800
+      - series: up{job="orders",instance="b"}
+        values: 0x800
+      - series: vnode_ready{job="orders",instance="c"}
+        values: 1x800
+    alert_rule_test:
+      - alertname: VnodeDown
+        eval_time: 26h
+        exp_alerts:
+          - exp_labels: {job: vnode-eu, instance: a, severity: critical}
+            exp_annotations:
+              summary: a does not answer scrapes.
+              description: Check the process and its machine.
+          - exp_labels: {job: orders, instance: b, severity: critical}
+            exp_annotations:
+              summary: b does not answer scrapes.
+              description: Check the process and its machine.
+
+  - interval: 1m
+    input_series:
+      - series: up{job="vnode",instance="a"}
+        values: 1x9 stale
+      - series: vnode_ready{job="vnode",instance="a"}
+        values: 1x9 stale
+      - series: up{job="other",instance="a"}
+        values: 1x40
+    alert_rule_test:
+      - {alertname: VnodeTargetsMissing, eval_time: 14m}
+      - alertname: VnodeTargetsMissing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: Prometheus scrapes no node.
+              description: Check the scrape job and its service discovery.
+
+  - interval: 1m
+    input_series:
+      - series: vnode_access_logins_total{job="vnode",instance="a",outcome="ok"}
+        values: 0+100x40
+      - series: vnode_access_logins_total{job="vnode",instance="a",outcome="failed"}
+        values: 0x9 10+10x30
+    alert_rule_test:
+      - {alertname: VnodeLoginFailures, eval_time: 19m}
+      - alertname: VnodeLoginFailures
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {job: vnode, severity: warning}
+            exp_annotations:
+              summary: More than one login a minute keeps failing.
+              description: A client has outdated credentials, or someone is guessing; see the nodes' logs.
+
   - interval: 1m
     input_series:
       - series: vnode_ready{job="vnode",instance="a"}

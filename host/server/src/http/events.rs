@@ -1,10 +1,12 @@
 //! The event feed, as server-sent events.
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, HeaderName, header};
 use axum::response::{IntoResponse, Response};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
@@ -15,6 +17,21 @@ use super::Node;
 
 /// Events that are buffered for a slow client.
 const EVENTS_WAITING: usize = 64;
+/// A comment after so much silence keeps proxies from closing a stream.
+pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// That comment.
+pub(super) const COMMENT: &str = ":\n\n";
+
+/// A response that streams server-sent events, which proxies must neither cache nor buffer.
+pub(super) fn event_stream(frames: mpsc::Receiver<String>) -> Response {
+    let headers = [
+        (header::CONTENT_TYPE, "text/event-stream"),
+        (header::CACHE_CONTROL, "no-cache"),
+        (HeaderName::from_static("x-accel-buffering"), "no"),
+    ];
+    let body = Body::from_stream(ReceiverStream::new(frames).map(Ok::<_, Infallible>));
+    (headers, body).into_response()
+}
 
 /// Follow events
 ///
@@ -55,13 +72,12 @@ pub(super) async fn events(State(node): Node, headers: HeaderMap) -> Response {
             }
             tokio::select! {
                 changed = last.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(KEEP_ALIVE) => drop(lines.send(COMMENT.into()).await),
                 () = lines.closed() => return,
             }
         }
     });
-    let body = ReceiverStream::new(received).map(Ok::<_, std::convert::Infallible>);
-    let kind = [(header::CONTENT_TYPE, "text/event-stream")];
-    (kind, Body::from_stream(body)).into_response()
+    event_stream(received)
 }
 
 fn frame(event: &vnode_cluster::events::Event) -> String {

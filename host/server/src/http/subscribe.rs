@@ -1,17 +1,12 @@
 //! What guests publish, as server-sent events.
 
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Extension;
-use axum::body::Body;
 use axum::extract::{RawQuery, State};
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::StatusCode;
+use axum::response::Response;
 use tokio::sync::mpsc;
-use tokio_stream::StreamExt;
-use tokio_stream::wrappers::ReceiverStream;
 use vnode_access::{Resource, Role};
 use vnode_api::tasks::SubscribeQuery;
 use vnode_protocol::resp::value::Value;
@@ -20,10 +15,8 @@ use vnode_runtime::pubsub::{Received, Subscription, Topic};
 
 use super::Node;
 use super::access::Identity;
+use super::events::{COMMENT, KEEP_ALIVE, event_stream};
 use super::problem::Problem;
-
-/// A comment after so much silence keeps proxies from closing the stream.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Subscribe to channels
 ///
@@ -74,12 +67,7 @@ pub(super) async fn subscribe(
     }
     let (events, stream) = mpsc::channel(1);
     tokio::spawn(forward(Arc::clone(node.runtime()), subscription, events));
-    let body = Body::from_stream(ReceiverStream::new(stream).map(Ok::<_, Infallible>));
-    let headers = [
-        (header::CONTENT_TYPE, "text/event-stream"),
-        (header::CACHE_CONTROL, "no-cache"),
-    ];
-    Ok((headers, body).into_response())
+    Ok(event_stream(stream))
 }
 
 /// Sends events until the client leaves or falls behind, or the node drains.
@@ -95,7 +83,7 @@ async fn forward(runtime: Arc<Runtime>, subscription: Subscription, events: mpsc
                 Ok(room) => room.send(std::mem::take(&mut next)),
                 Err(_) => return,
             },
-            () = tokio::time::sleep(KEEP_ALIVE), if next.is_empty() => next = ":\n\n".into(),
+            () = tokio::time::sleep(KEEP_ALIVE), if next.is_empty() => next = COMMENT.into(),
             () = events.closed() => return,
             _ = views.changed() => {}
         }
