@@ -46,6 +46,15 @@ fn kv() -> Vec<u8> {
 }
 
 #[test]
+fn garbage_collection_needs_a_setting() {
+    let text = "(component (core module (type (struct (field i32)))))";
+    let made = Made::new(&wat::parse_str(text).expect("a component"));
+    refused(&[made.path()], &["--guest-gc=false"], &["--guest-gc"]);
+    // It compiles, and is no guest for other reasons.
+    refused(&[made.path()], &["--guest-gc"], &["this host serves"]);
+}
+
+#[test]
 fn what_is_not_webassembly_is_called_so() {
     let not = ["not a WebAssembly component"];
     bytes_refused(b"", &not);

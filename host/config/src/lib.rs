@@ -107,6 +107,11 @@ pub struct Config {
     pub command_budget: Duration,
     /// Time without a command after which a guest instance is stopped; 0 keeps all. Default 60 s.
     pub instance_idle_timeout: Duration,
+    /// Whether guests may use WebAssembly's garbage collection proposal. Default false.
+    pub guest_gc: bool,
+    /// How long a member is down before others take over its replicas and its vote; 0 is never.
+    /// Default 10 min.
+    pub dead_node_timeout: Duration,
     /// Place of the node (rack, zone) for the claim. Default none.
     pub location: Option<String>,
     /// Filter of log lines, as in `info,host::node=debug`. Default `info`.
@@ -652,6 +657,8 @@ impl Default for Config {
             memory_per_vnode: 64 << 20,
             command_budget: Duration::from_millis(200),
             instance_idle_timeout: Duration::from_secs(60),
+            guest_gc: false,
+            dead_node_timeout: Duration::from_mins(10),
             location: None,
             log: "info".into(),
             log_format: LogFormat::Auto,

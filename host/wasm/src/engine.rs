@@ -49,12 +49,19 @@ pub struct Limits {
 pub struct Engine {
     wasmtime: wasmtime::Engine,
     limits: Arc<Limits>,
+    gc: bool,
     _ticker: Arc<Ticker>,
 }
 
 impl Engine {
     /// An engine for so many instances at most, each of which stays inside `limits`. Fails when the machine cannot run compiled guests.
     pub fn new(limits: Limits, instances_max: usize) -> wasmtime::Result<Engine> {
+        Engine::with_gc(limits, instances_max, true)
+    }
+
+    /// The same with or without the garbage collection proposal, which is a large attack surface.
+    #[doc(hidden)]
+    pub fn with_gc(limits: Limits, instances_max: usize, gc: bool) -> wasmtime::Result<Engine> {
         let address_space = match instances_max <= INSTANCES_WITH_WHOLE {
             true => WHOLE_MEMORY,
             false => limits.memory_bytes_max as u64,
@@ -72,6 +79,7 @@ impl Engine {
             .wasm_backtrace_details(wasmtime::WasmBacktraceDetails::Enable)
             .wasm_relaxed_simd(false)
             .wasm_memory64(false)
+            .wasm_gc(gc)
             .cranelift_nan_canonicalization(true)
             .concurrency_support(false);
         let wasmtime = wasmtime::Engine::new(&config)?;
@@ -79,6 +87,7 @@ impl Engine {
         Ok(Engine {
             wasmtime,
             limits: Arc::new(limits),
+            gc,
             _ticker: Arc::new(ticker),
         })
     }
@@ -91,6 +100,18 @@ impl Engine {
     /// The time for a call that is made while a guest loads, such as `describe`.
     pub(crate) fn load_budget(&self) -> Duration {
         self.limits.command_budget.max(LOAD_BUDGET_MIN)
+    }
+
+    /// Why a component does not compile, with the setting that would help if there is one.
+    pub(super) fn explain(&self, error: &wasmtime::Error) -> String {
+        let why = super::one_line(&error.root_cause().to_string());
+        let mut words = why.split(|letter: char| !letter.is_alphanumeric());
+        match !self.gc && words.any(|word| word.eq_ignore_ascii_case("gc")) {
+            true => format!(
+                "it uses WebAssembly garbage collection, which is off; start every node with --guest-gc ({why})"
+            ),
+            false => why,
+        }
     }
 
     pub(super) fn wasmtime(&self) -> &wasmtime::Engine {

@@ -152,8 +152,7 @@ impl Guest {
             Some(cache) => cache.component(engine, &digest, bytes),
             None => Component::from_binary(engine.wasmtime(), bytes),
         };
-        let component = component
-            .map_err(|error| LoadError::Invalid(one_line(&error.root_cause().to_string())))?;
+        let component = component.map_err(|error| LoadError::Invalid(engine.explain(&error)))?;
         let wasmtime = engine.wasmtime();
         let component_type = component.component_type();
         let imports: Vec<String> = component_type

@@ -115,7 +115,7 @@ pub(super) fn load(
         return Err(GuestError::None.into());
     }
     let sources = read(&config.vnodes)?;
-    let engine = engine(config)?;
+    let engine = engine(config, config.guest_gc)?;
     if path.join("node.toml").exists() {
         let data_dir = DataDir::open(path, name)?;
         let components = components_in(engine, &data_dir)?;
@@ -134,10 +134,10 @@ pub(super) fn load(
     Ok((data_dir, components, guests))
 }
 
-/// Loads one guest for a look at it. Nothing is written.
+/// Loads one guest for a look at it, even one that needs `guest_gc`. Nothing is written.
 pub fn inspect(config: &Config, source: &GuestSource) -> Result<Arc<Guest>, GuestError> {
     let sources = read(std::slice::from_ref(source))?;
-    let components = components(engine(config)?, PathBuf::new(), None)?;
+    let components = components(engine(config, true)?, PathBuf::new(), None)?;
     load_all(config, &components, &sources)?
         .pop()
         .ok_or(GuestError::None)
@@ -168,7 +168,7 @@ pub fn component(source: &GuestSource) -> Result<Vec<u8>, GuestError> {
     }
 }
 
-fn engine(config: &Config) -> Result<Engine, GuestError> {
+fn engine(config: &Config, gc: bool) -> Result<Engine, GuestError> {
     let limits = &config.limits;
     let limits = Limits {
         memory_bytes_max: config.memory_per_vnode,
@@ -187,7 +187,8 @@ fn engine(config: &Config) -> Result<Engine, GuestError> {
         // The ring may be resized while the node runs.
         false => config.vnodes.len().max(1) * RingSize::MAX as usize,
     };
-    Engine::new(limits, instances_max).map_err(|error| GuestError::Engine(format!("{error:#}")))
+    Engine::with_gc(limits, instances_max, gc)
+        .map_err(|error| GuestError::Engine(format!("{error:#}")))
 }
 
 fn load_all(
