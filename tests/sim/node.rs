@@ -81,6 +81,7 @@ pub(crate) struct Served {
     fetched: Vec<Arc<Guest>>,
     /// Partitions of a new ring.
     pub(crate) ring: u16,
+    dead_node_timeout: Duration,
 }
 
 impl Served {
@@ -101,7 +102,18 @@ impl Served {
             components: Vec::new(),
             fetched: Vec::new(),
             ring: RING,
+            dead_node_timeout: Config::default().dead_node_timeout,
         }
+    }
+
+    /// The same, but for even seeds a node counts as dead within most faults. It then returns while
+    /// its copies are being restored elsewhere, or afterwards.
+    pub(crate) fn for_storm(&self, seed: u64) -> Served {
+        let mut served = self.clone();
+        if seed.is_multiple_of(2) {
+            served.dead_node_timeout = Duration::from_millis(500);
+        }
+        served
     }
 
     /// The same for a node that starts without guests.
@@ -142,6 +154,7 @@ fn config(name: &str, served: &Served) -> Config {
     config.advertise = Some(format!("{name}:{PEER}"));
     config.ring_size = served.ring.into();
     config.limits.transfers_retention = RETENTION;
+    config.dead_node_timeout = served.dead_node_timeout;
     config
 }
 

@@ -51,7 +51,7 @@ fn until(world: &World, begun: Duration, at_ms: u64) -> Duration {
 
 /// One run.
 pub(crate) fn run(seed: u64, served: &Served) -> Told {
-    let (mut world, faults) = weathered(seed, served, &kept(), rings(seed));
+    let (mut world, faults) = weathered(seed, &served.for_storm(seed), &kept(), rings(seed));
     world.until(
         "the ring that is wished for",
         RESIZE_WITHIN,

@@ -97,7 +97,7 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     let converts = is_strong && seed % 8 == 3;
     // A resize waits until the operator has finalized a rollout.
     let rolls_out = is_strong && !converts && seed % 4 != 2 && seed % 3 == 1;
-    let mut served = served.clone();
+    let mut served = served.for_storm(seed);
     served.consistency = (is_strong && !converts).then_some(Consistency::Strong);
     let mut world = World::formed(seed, &served, &NODES[..NODES.len() - usize::from(joins)]);
     // One node has a disk that stalls. In most runs it is also wiped or restored once. A wiped node

@@ -130,6 +130,14 @@ fn tell(
             feed.add("member", Some(node.as_str()), epoch, text);
         }
     }
+    for node in new.members().keys() {
+        let text = match (old.is_dead(node), new.is_dead(node)) {
+            (false, true) => format!("{node} counts as dead; other nodes take its place"),
+            (true, false) => format!("{node} has returned and takes its place back"),
+            _ => continue,
+        };
+        feed.add("member", Some(node.as_str()), epoch, text);
+    }
     for node in old.members().keys() {
         if !new.members().contains_key(node) {
             let text = format!("{node} is no member any more");
@@ -433,7 +441,7 @@ impl Cluster {
             };
             (number, voter)
         });
-        match voters::next_change(&seats, &members.collect())? {
+        match voters::next_change_without(&seats, &members.collect(), map.dead())? {
             voters::Change::Learn(number) => {
                 let peer = by_number.get(&number)?.clone();
                 Some(ChangeMembers::AddNodes([(number, peer)].into()))

@@ -8,6 +8,7 @@
 //! - [`stream`] is a connection between nodes, plain or with TLS; [`tls`] is whom a node trusts for that.
 //! - [`wire`], [`hello`], [`link`], `keeper`, [`peers`] carry requests between nodes; `ask` is what they say.
 //! - [`liveness`] tells who is up as seen here; [`damping`] keeps its answer calm.
+//! - `dead` marks the members that have been down for so long that others take their places.
 //! - [`driver`] does what follows from the map: views, voters, handing partitions over, going.
 //! - [`join`] makes this node a member of another cluster; `returning` is what a member asks that was away; `handover` moves partitions.
 //! - [`recovery`] goes on with one node when the majority of the voters is lost for good.
@@ -24,6 +25,8 @@
 mod ask;
 pub mod cluster;
 pub mod damping;
+#[doc(hidden)]
+pub mod dead;
 pub mod directory;
 pub mod driver;
 pub mod events;

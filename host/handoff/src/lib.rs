@@ -3,7 +3,8 @@
 //! [`ownership`] hands a partition to its next owner, [`hinted`] returns rows that were held for
 //! another node, [`repair`] and [`refill`] copy rows from other replicas, and [`resize`] moves them
 //! to a ring of another size. [`transfers`] admits and tracks all of them. [`convert`] makes a
-//! causal service strong, and [`aliases`] copies rows within one node.
+//! causal service strong, [`aliases`] copies rows within one node, and `substitute` restores the
+//! replicas of dead members.
 
 pub mod aliases;
 pub mod convert;
@@ -18,6 +19,8 @@ pub mod restore;
 pub mod rows;
 pub mod sending;
 pub mod status;
+#[doc(hidden)]
+pub mod substitute;
 pub mod survey;
 pub mod transfers;
 pub mod transitions;
@@ -25,7 +28,7 @@ pub mod trim;
 pub mod unserved;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -44,6 +47,8 @@ pub struct HandoffManager {
     carried_one: Notify,
     /// The store has no room for the rows of the aliases that should be filled.
     lacks_room: AtomicBool,
+    /// See [`unfilled_substitutes`](Self::unfilled_substitutes).
+    unfilled: AtomicUsize,
     /// As found at the start; see [`unserved`](Self::unserved).
     unserved_at_start: Unserved,
 }
@@ -56,6 +61,7 @@ impl HandoffManager {
             carried: Mutex::default(),
             carried_one: Notify::new(),
             lacks_room: AtomicBool::new(false),
+            unfilled: AtomicUsize::new(0),
             unserved_at_start: Unserved::find(&runtime),
             runtime,
         }
@@ -69,6 +75,12 @@ impl HandoffManager {
     /// Waits until another partition has been copied to its next owner.
     pub async fn next_carried(&self) {
         self.carried_one.notified().await;
+    }
+
+    /// The number of partitions of dead members whose rows this node has yet to copy.
+    #[doc(hidden)]
+    pub fn unfilled_substitutes(&self) -> usize {
+        self.unfilled.load(Ordering::Relaxed)
     }
 
     fn unserved(&self) -> Unserved {

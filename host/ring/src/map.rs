@@ -5,6 +5,7 @@
 //! on the order. Next: `change.rs` for what operators stage, `plan.rs` for what a commit would do.
 
 pub mod change;
+mod dead;
 mod encoding;
 mod error;
 #[doc(hidden)]

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use self::lists::Lists;
 use crate::index::PartitionId;
 use crate::map::ClusterMap;
+use crate::preflist::{Replica, ReplicaKind};
 use crate::ring::{NodeName, Ring};
 
 /// The most replicas of a key that a view keeps preference lists for.
@@ -179,7 +180,8 @@ impl View {
     /// The vnodes that hold the keys whose first replica is on partition `range`, one for each of the `n` partitions from
     /// `range` on, in ring order: the owner if it is up, else the fallback that stands in for it.
     ///
-    /// These are the vnodes of [`preflist_from`](crate::preflist_from), which lists all primaries first. Partitions for which
+    /// These are the vnodes of [`preflist_from`](crate::preflist_from), which lists all primaries first, except that the
+    /// partitions of dead members get the first fallbacks. Partitions for which
     /// nobody is left are missing. `n` is brought between 1 and the ring size, and to at most [`REPLICAS_MAX`]. The first
     /// call with an `n` computes the lists of all ranges; all others are two look-ups.
     #[inline]
@@ -191,7 +193,7 @@ impl View {
             lists.get_or_init(|| {
                 let position = |node: &NodeName| position(&self.nodes, node);
                 let up = |node: &NodeName| position(node).filter(|_| self.up.contains(node));
-                Lists::new(self.ring(), &up, n)
+                Lists::new(&self.map, &up, n)
             })
         });
         lists.map_or(&[], |lists| lists.of(range))
@@ -203,6 +205,27 @@ impl View {
         let mut holders = self.holders(range, n).to_vec();
         holders.sort_by_key(|holder| !holder.is_primary());
         holders
+    }
+
+    /// The same with the names of the nodes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn preflist(&self, range: PartitionId, n: u16) -> Vec<Replica> {
+        let replica = |holder: Holder| {
+            let kind = match holder.role {
+                Role::Primary => ReplicaKind::Primary,
+                Role::Fallback => ReplicaKind::Fallback {
+                    instead_of: self.ring().owner(holder.partition).clone(),
+                },
+            };
+            Some(Replica {
+                partition: holder.partition,
+                node: self.nodes.get(usize::from(holder.node))?.clone(),
+                kind,
+            })
+        };
+        let holders = self.preferred(range, n).into_iter();
+        holders.filter_map(replica).collect()
     }
 
     /// The vnode that runs the commands of `range`: the first primary that is up, else the first fallback. See

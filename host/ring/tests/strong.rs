@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vnode_ring::map::extension::Extension;
 use vnode_ring::service::{Adoption, Change, Deployment, Mode, ServiceEvent, Settings};
 use vnode_ring::strong::{Group, MemberId, Proposal, Reconfiguration};
 use vnode_ring::{
@@ -120,6 +121,22 @@ fn the_copies_of_every_range_are_on_distinct_nodes() {
             assert_eq!(distinct, wanted.len());
             assert_eq!(u64::try_from(distinct), Ok(count.min(3)));
         }
+    }
+}
+
+#[test]
+fn a_dead_node_is_replaced_only_in_its_own_ranges_and_only_by_a_spare_one() {
+    for count in 3..=6 {
+        let mut map = cluster(count);
+        let before = map.placement(3);
+        map.apply(&Extension::MemberDead(2).into()).unwrap();
+        for (old, new) in before.iter().zip(map.placement(3)) {
+            assert_eq!(BTreeSet::from_iter(&new).len(), 3);
+            assert!(old.iter().all(|id| *id == 2 || new.contains(id)));
+            assert_eq!(new.contains(&2), count == 3);
+        }
+        map.apply(&Extension::MemberAlive(2).into()).unwrap();
+        assert_eq!(map.placement(3), before);
     }
 }
 

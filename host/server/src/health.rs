@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use vnode_handoff::HandoffManager;
-use vnode_ring::{ClusterMap, MemberStatus, View};
+use vnode_ring::{ClusterMap, MemberStatus, NodeName, View};
 use vnode_rollout::RolloutManager;
 use vnode_runtime::Runtime;
 use vnode_runtime::peer::health::PeerReport;
@@ -206,11 +206,18 @@ impl HealthReport {
             problems.push(Problem::new(
                 "storage_read_only",
                 format!("writes are refused: {why} ({})", path.display()),
-                "free space on the disk or replace it; reads go on",
+                "delete keys, purge a service, or free space on the disk; replace a disk that has failed; reads go on",
             ));
         }
         problems.extend(readiness::replica_problem(&self.runtime.replica_state));
         problems.extend(readiness::handover_problem(&self.runtime));
+        if let count @ 1.. = self.handoff.unfilled_substitutes() {
+            problems.push(Problem::new(
+                "substitutes_incomplete",
+                format!("{count} partitions of dead nodes have not been copied here yet"),
+                "stop no other node; this needs a fifth of the store free, and `host transfers` shows the progress",
+            ));
+        }
         for (service, why) in self.rollouts.missing_services() {
             let text = format!("this node cannot run {service}: {why}");
             let hint =
@@ -283,12 +290,21 @@ fn membership_lost() -> Problem {
     .stopping(true)
 }
 
+/// What has become of the partitions of a member that is not up.
+fn whereabouts(view: &View, member: &NodeName) -> String {
+    let partitions = view.ring().partitions_of(member).count();
+    let dead = match view.map().is_dead(member) {
+        true => "; it counts as dead, so spare nodes restore its copies",
+        false => "",
+    };
+    format!("{partitions} partitions are on fallbacks{dead}")
+}
+
 fn unreachable(view: &View) -> impl Iterator<Item = Problem> {
     let members = view.map().members().iter();
     let gone =
         members.filter(|(name, member)| !view.is_seen(name) && member.status != MemberStatus::Down);
     gone.map(|(name, _)| {
-        let partitions = view.ring().partitions_of(name).count();
         let hint = match view.claimant() {
             None => "start it again".into(),
             Some(_) => format!(
@@ -297,7 +313,7 @@ fn unreachable(view: &View) -> impl Iterator<Item = Problem> {
         };
         Problem::new(
             "member_unreachable",
-            format!("{name} is unreachable: {partitions} partitions are on fallbacks"),
+            format!("{name} is unreachable: {}", whereabouts(view, name)),
             hint,
         )
         .about(name.as_str())
@@ -313,7 +329,7 @@ fn given_up(view: &View) -> impl Iterator<Item = Problem> {
         (partitions > 0).then(|| {
             Problem::new(
                 "member_down",
-                format!("{name} is down: {partitions} partitions are on fallbacks"),
+                format!("{name} is down: {}", whereabouts(view, name)),
                 format!("host cluster force-replace {name} NODE, or force-remove {name}, then plan and commit; or start it again"),
             )
             .about(name.as_str())

@@ -11,6 +11,9 @@ use vnode_ring::MemberStatus;
 
 /// How many members vote at most. Five go on when two are lost; more would only make each change slower.
 pub const VOTERS_MAX: usize = 5;
+/// A dead voter that nobody can replace is dropped only down to this number. Two voters survive no
+/// failure either, and its return could not restore their majority.
+const VOTERS_MIN: usize = 3;
 /// After this time without contact a voter's vote goes to another member, if there is one. Its status stays as it is: only an
 /// operator calls a member down.
 pub const VOTER_UNREACHABLE_MAX: Duration = Duration::from_mins(10);
@@ -64,7 +67,20 @@ pub enum Change {
 /// The next change to make; `None` when all is well, or nothing can be done now.
 #[must_use]
 pub fn next_change(seats: &Seats, members: &BTreeMap<u64, Member>) -> Option<Change> {
-    let view = View { seats, members };
+    next_change_without(seats, members, &[])
+}
+
+/// The same where the map has `dead` members, which lose their votes at once.
+pub(crate) fn next_change_without(
+    seats: &Seats,
+    members: &BTreeMap<u64, Member>,
+    dead: &[u64],
+) -> Option<Change> {
+    let view = View {
+        seats,
+        members,
+        dead,
+    };
     if !view.majority_is_there(&seats.voters) {
         return None;
     }
@@ -76,11 +92,13 @@ pub fn next_change(seats: &Seats, members: &BTreeMap<u64, Member>) -> Option<Cha
 struct View<'a> {
     seats: &'a Seats,
     members: &'a BTreeMap<u64, Member>,
+    dead: &'a [u64],
 }
 
 impl View<'_> {
     fn vote(&self) -> Option<Change> {
         self.retire()
+            .or_else(|| self.replace_dead())
             .or_else(|| self.relieve())
             .or_else(|| self.resize())
             .or_else(|| self.spread())
@@ -100,6 +118,17 @@ impl View<'_> {
             return None;
         }
         self.sound(Some(leaving), None)
+    }
+
+    /// Gives a dead voter's vote to another member. Without one it is dropped, since it would only
+    /// count against the majority at the next failure.
+    fn replace_dead(&self) -> Option<BTreeSet<u64>> {
+        let is_gone = |id: &&u64| self.seats.voters.contains(id) && !self.is_there(**id);
+        let dead = Some(*self.dead.iter().find(is_gone)?);
+        match self.candidate(dead) {
+            None if self.someone_gets_ready() || self.seats.voters.len() <= VOTERS_MIN => None,
+            coming => self.sound(dead, coming),
+        }
     }
 
     /// Gives the vote of one that has been lost for long to another. The number of votes stays.

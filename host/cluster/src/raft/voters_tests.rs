@@ -57,6 +57,22 @@ fn a_new_member_learns_and_then_votes() {
 }
 
 #[test]
+fn a_dead_voter_is_replaced_or_dropped_down_to_three() {
+    let lost = member(MemberStatus::Valid, "", SHORT);
+    for (count, voters, learners, expected) in [
+        (6, &[1, 2, 3, 4, 5][..], &[6][..], votes(&[1, 3, 4, 5, 6])),
+        (4, &[1, 2, 3, 4], &[], votes(&[1, 3, 4])),
+        (4, &[1, 3, 4], &[2], None),
+        (3, &[1, 2, 3], &[], None),
+    ] {
+        let (seats, mut members) = (seats(voters, learners), cluster(vec![valid(""); count]));
+        members.insert(2, lost.clone());
+        assert_eq!(next_change(&seats, &members), None);
+        assert_eq!(next_change_without(&seats, &members, &[2]), expected);
+    }
+}
+
+#[test]
 fn a_sixth_member_only_learns() {
     let members = cluster((0..6).map(|_| valid("")));
     assert_eq!(next_change(&seats(&[1, 2, 3, 4, 5], &[6]), &members), None);

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterMap, MapError, MapEvent};
 use crate::service::{ServiceError, ServiceEvent};
+use crate::strong::MemberId;
 
 /// Starts the carrier's name. The event's bytes follow in hexadecimal.
 const MARKER: char = '\0';
@@ -18,15 +19,27 @@ const ENCODING: bincode::config::Configuration = bincode::config::standard();
 /// A change to the map. New variants go at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub enum Extension {}
+pub enum Extension {
+    /// A member has been down for so long that others take its place.
+    MemberDead(MemberId),
+    /// A dead member has returned, or was removed.
+    MemberAlive(MemberId),
+}
 
 /// The state that only [`Extension`]s change. While it is the default, the map has a released form.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Extended {}
+pub(super) struct Extended {
+    /// See [`ClusterMap::dead`].
+    pub(super) dead: Vec<MemberId>,
+}
 
 impl ClusterMap {
     pub(super) fn apply_extension(&mut self, event: Extension) -> Result<(), MapError> {
-        match event {}
+        match event {
+            Extension::MemberDead(member) => self.mark_dead(member),
+            Extension::MemberAlive(member) => self.mark_alive(member),
+        }
+        Ok(())
     }
 }
 

@@ -36,7 +36,8 @@ impl ClusterMap {
     }
 
     /// For each range in ring order, the nodes that should hold a strong service with `n` replicas:
-    /// the first `n` distinct owners from that partition on, once all transfers are done.
+    /// the first `n` distinct owners from that partition on, once all transfers are done. Dead ones
+    /// are skipped as long as there are others.
     #[must_use]
     pub fn placement(&self, n: u16) -> Vec<Vec<MemberId>> {
         let owners = self.future_owners();
@@ -54,7 +55,9 @@ impl ClusterMap {
                 range
             };
             let mut wanted = Vec::with_capacity(copies);
-            for owner in owners.iter().cycle().skip(first).take(owners.len()) {
+            let walk = owners.iter().cycle().skip(first).take(owners.len());
+            let alive = walk.clone().filter(|owner| !self.dead().contains(owner));
+            for owner in alive.chain(walk) {
                 if !wanted.contains(owner) {
                     wanted.push(*owner);
                 }

@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 
 use super::{Holder, Role};
 use crate::index::{PartitionId, RingSize};
+use crate::map::ClusterMap;
 use crate::preflist::stand_ins;
-use crate::ring::{NodeName, Ring};
+use crate::ring::NodeName;
 
 /// The holders of every range, for one number of replicas.
 #[derive(Clone, Debug)]
@@ -22,7 +23,8 @@ pub(super) struct Lists {
 
 impl Lists {
     /// Lists `n` holders for each range. `up` gives the position of a node that is up, and `None` for the others.
-    pub(super) fn new(ring: &Ring, up: &impl Fn(&NodeName) -> Option<u16>, n: usize) -> Lists {
+    pub(super) fn new(map: &ClusterMap, up: &impl Fn(&NodeName) -> Option<u16>, n: usize) -> Lists {
+        let ring = map.ring();
         let owners: Vec<Option<u16>> = ring.owners().iter().map(up).collect();
         let owners_up = owners.iter().flatten().collect::<BTreeSet<_>>().len();
         let mut lists = Lists {
@@ -31,7 +33,7 @@ impl Lists {
             ends: Vec::with_capacity(owners.len()),
         };
         for range in ring.size().partitions() {
-            lists.add(ring.size(), &owners, owners_up, range, n);
+            lists.add(map, &owners, owners_up, range, n);
         }
         lists
     }
@@ -39,7 +41,7 @@ impl Lists {
     /// Adds the list of the next range. `owners` are those that are up.
     fn add(
         &mut self,
-        size: RingSize,
+        map: &ClusterMap,
         owners: &[Option<u16>],
         owners_up: usize,
         range: PartitionId,
@@ -48,16 +50,25 @@ impl Lists {
         let (before, from) = owners.split_at(usize::from(range.number()));
         let walk = from.iter().chain(before).copied();
         let primaries = walk.clone().take(n);
-        let absent = primaries.clone().filter(Option::is_none).count();
+        let size = self.size;
+        let places = (0..).zip(primaries.clone());
+        let absent = places.filter(|(_, owner)| owner.is_none());
+        let mut absent: Vec<u16> = absent.map(|(steps, _)| steps).collect();
         let mut fallbacks = Vec::new();
-        if absent > 0 {
+        if !absent.is_empty() {
+            // The substitute of a dead member keeps its place when another owner goes down.
+            absent.sort_by_key(|steps| {
+                let owner = map.ring().owner(size.after(range, *steps));
+                map.death_rank(owner).unwrap_or(usize::MAX)
+            });
             let listed = primaries.clone().flatten().collect();
-            fallbacks.extend(stand_ins(walk.skip(n).flatten(), listed, absent, owners_up));
+            let nodes = stand_ins(walk.skip(n).flatten(), listed, absent.len(), owners_up);
+            fallbacks.extend(absent.into_iter().zip(nodes));
         }
-        let mut fallbacks = fallbacks.into_iter();
         for (steps, owner) in (0..).zip(primaries) {
             let primary = owner.map(|node| (node, Role::Primary));
-            let found = primary.or_else(|| Some((fallbacks.next()?, Role::Fallback)));
+            let fallback = fallbacks.iter().find(|(place, _)| *place == steps);
+            let found = primary.or(fallback.map(|(_, node)| (*node, Role::Fallback)));
             self.holders.extend(found.map(|(node, role)| Holder {
                 partition: size.after(range, steps),
                 node,

@@ -90,10 +90,10 @@ pub fn preflist(
     hash: &KeyHash,
     n: u16,
 ) -> Vec<vnode_ring::Replica> {
-    if !service.is_strong() {
-        return vnode_ring::preflist(view.ring(), &|node| view.is_up(node), hash, n);
-    }
     let partition = view.ring().size().first_replica(hash);
+    if !service.is_strong() {
+        return view.preflist(partition, n);
+    }
     let members = view.map().in_sync(service.name(), partition).cloned();
     members
         .map(|node| vnode_ring::Replica {

@@ -58,7 +58,7 @@ fn fallbacks(view: &View) -> Vec<Fallback> {
         .collect();
     if !found.is_empty() && ring.size().get() <= FALLBACK_RING_SIZE_MAX {
         for first in ring.size().partitions() {
-            for replica in vnode_ring::preflist_from(ring, &is_up, first, view.map().n()) {
+            for replica in view.preflist(first, view.map().n()) {
                 if let Some(nodes) = found.get_mut(&replica.partition) {
                     nodes.insert(replica.node);
                 }

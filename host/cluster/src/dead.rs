@@ -1,0 +1,53 @@
+//! The claimant marks members as dead when they have been down for long, and as alive on return.
+//!
+//! Voters, strong ranges and causal substitutes all follow that mark in the map.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use vnode_ring::map::extension::Extension;
+use vnode_ring::{ClusterMap, MemberStatus};
+
+use crate::cluster::Cluster;
+use crate::damping::Sight;
+use crate::features::FeatureLevel;
+
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+
+/// Runs until the cluster is dropped. With an `after` of zero, no member is marked as dead.
+pub async fn run(cluster: Arc<Cluster>, sight: watch::Receiver<Sight>, after: Duration) {
+    let (maps, begun) = (cluster.maps(), Instant::now());
+    loop {
+        sleep(CHECK_EVERY).await;
+        if !cluster.consensus().leads() || cluster.feature_level() < FeatureLevel::V3 {
+            continue;
+        }
+        let Some(map) = maps.borrow().clone() else {
+            continue;
+        };
+        let seen = sight.borrow().clone();
+        let seen = seen.with_missing(map.members().keys(), begun);
+        if let Some(event) = next_event(&map, &seen, after)
+            && let Err(error) = cluster.propose(event.into()).await
+        {
+            tracing::debug!(%error, "cannot record a dead or returned member; retrying");
+        }
+    }
+}
+
+fn next_event(map: &ClusterMap, sight: &Sight, after: Duration) -> Option<Extension> {
+    let is_over = |id: &&u64| map.name_of(**id).is_none_or(|node| sight.up.contains(node));
+    if let Some(member) = map.dead().iter().find(is_over) {
+        return Some(Extension::MemberAlive(*member));
+    }
+    let (_, member) = map.members().iter().find(|(node, member)| {
+        let has_waited = |since: &Instant| !after.is_zero() && since.elapsed() >= after;
+        member.status != MemberStatus::Joining
+            && !sight.up.contains(node)
+            && !map.is_dead(node)
+            && sight.since.get(node).is_some_and(has_waited)
+    })?;
+    Some(Extension::MemberDead(member.card.number))
+}

@@ -1,0 +1,148 @@
+//! Restores the causal replicas of dead members on spare nodes.
+//!
+//! A fallback holds only the writes that came while it stood in. Once the map calls the owner dead,
+//! the fallback becomes its *substitute* and also copies the range's older rows. They are hints like
+//! the rest, so [`hinted`](crate::hinted) returns and removes them when the partition has an owner
+//! that is up. Nothing is recorded: after a restart, hash trees show that nothing is missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use vnode::service::Service;
+use vnode_ring::{PartitionId, View};
+use vnode_runtime::replication::state::Survey;
+
+use crate::HandoffManager;
+use crate::repair::{self, Source, repair};
+use crate::sending::Stop;
+use crate::survey::survey;
+
+/// The pause between two rounds while a member is dead.
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
+
+/// The ranges that one partition substitutes for, by the index of their service.
+type Ranges = BTreeSet<(u16, PartitionId)>;
+
+/// Fills this node's substitutes for as long as it runs.
+pub async fn fill(handoff: Arc<HandoffManager>) {
+    let mut views = handoff.runtime.router.views();
+    let mut filled = BTreeMap::<PartitionId, Ranges>::new();
+    let mut last = handoff.runtime.view();
+    loop {
+        let view = Arc::clone(&views.borrow_and_update());
+        // A node that has returned may have rows that no source had, and one that was cut off has
+        // missed writes.
+        if (view.nodes().iter()).any(|node| view.is_up(node) && !last.is_up(node)) {
+            filled.clear();
+        }
+        let mut due = wanted(&handoff, &view);
+        filled.retain(|partition, ranges| due.get(partition) == Some(ranges));
+        due.retain(|partition, _| !filled.contains_key(partition));
+        handoff.unfilled.store(due.len(), Ordering::Relaxed);
+        for (partition, ranges) in due {
+            match copy(&handoff, partition, &ranges).await {
+                Ok(()) => {
+                    filled.insert(partition, ranges);
+                    handoff.unfilled.fetch_sub(1, Ordering::Relaxed);
+                }
+                Err(why) => tracing::debug!(%partition, why, "a substitute is not filled yet"),
+            }
+            if handoff.runtime.view().map().dead() != view.map().dead() {
+                break;
+            }
+        }
+        match view.map().dead().is_empty() {
+            true => drop(views.changed().await),
+            false => drop(timeout(ROUND_PAUSE, views.changed()).await),
+        }
+        last = view;
+    }
+}
+
+/// What this node substitutes for. That depends on the map alone, so that nothing is copied because
+/// another node restarts.
+fn wanted(handoff: &HandoffManager, view: &View) -> BTreeMap<PartitionId, Ranges> {
+    let (map, mut wanted) = (view.map(), BTreeMap::<_, Ranges>::new());
+    if map.dead().is_empty() || map.is_dead(view.me()) {
+        return wanted;
+    }
+    let alive = view.nodes().iter().filter(|node| !map.is_dead(node));
+    let alive = alive.cloned().collect();
+    let planned = View::new(view.me().clone(), Arc::clone(map), &alive, None);
+    for service in handoff.runtime.causal_services() {
+        for range in view.ring().size().partitions() {
+            // Primaries come first. A second copy on one node would protect nothing.
+            let holders = planned.preferred(range, service.n());
+            let first_here = holders.iter().find(|holder| planned.is_here(holder));
+            if let Some(holder) = first_here.filter(|holder| !holder.is_primary()) {
+                let ranges = wanted.entry(holder.partition).or_default();
+                ranges.insert((service.index, range));
+            }
+        }
+    }
+    wanted
+}
+
+/// Merges the rows of these ranges into a partition, as a repair transfer.
+async fn copy(
+    handoff: &HandoffManager,
+    partition: PartitionId,
+    ranges: &Ranges,
+) -> Result<(), String> {
+    let (runtime, which) = (&handoff.runtime, repair(partition));
+    if !runtime.engine.has_room_for(0) {
+        return Err("the store is nearly full".into());
+    }
+    if handoff.transfers().all().contains_key(&which) {
+        return Err("the partition is being repaired".into());
+    }
+    let survey = survey(handoff).await?;
+    // From then on, every write reaches this node.
+    survey.check_agreement()?;
+    let mut all = Vec::new();
+    for service in runtime.causal_services() {
+        let own = ranges.iter().filter(|(index, _)| *index == service.index);
+        all.extend(own.flat_map(|(_, range)| sources(&survey, service, *range, partition)));
+    }
+    if all.is_empty() {
+        return Ok(());
+    }
+    let mut views = runtime.router.views();
+    let is_over = |view: &Arc<View>| {
+        let ring = view.ring();
+        !ring.size().contains(partition) || view.is_up(ring.owner(partition))
+    };
+    let pulled = tokio::select! {
+        biased;
+        _ = views.wait_for(is_over) => Err(Stop::Held("the partition has an owner again".into())),
+        pulled = repair::pull(handoff, which, &all) => pulled,
+    };
+    pulled.map_err(|(Stop::Held(why) | Stop::Failed(why))| {
+        handoff.transfers().forget(which);
+        why
+    })
+}
+
+/// The other vnodes that may have rows of a range: its primaries, and earlier substitutes.
+fn sources(
+    survey: &Survey,
+    service: &Arc<Service>,
+    range: PartitionId,
+    target: PartitionId,
+) -> Vec<Source> {
+    let (view, mut sources) = (&survey.view, Vec::new());
+    for (node, report) in &survey.reports {
+        let services = report.as_ref().map(|report| &report.services);
+        let Some(about) = services.and_then(|all| all.get(service.storage_name())) else {
+            continue;
+        };
+        let partitions = (0..service.n()).map(|nth| view.ring().size().after(range, nth));
+        let others = partitions.filter(|one| (node, *one) != (view.me(), target));
+        let occupied = others.filter(|one| about.occupied.contains(one));
+        sources.extend(occupied.map(|one| Source::new(view, service, range, (node, one))));
+    }
+    sources
+}

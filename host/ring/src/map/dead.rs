@@ -1,0 +1,42 @@
+//! The members that have been down for so long that other nodes take their places.
+//!
+//! A *dead* member keeps its partitions and its status, and may return at any time. The record only
+//! decides where substitute copies go, so a wrong one costs copying and never a write.
+
+use super::ClusterMap;
+use crate::ring::NodeName;
+use crate::strong::MemberId;
+
+impl ClusterMap {
+    /// The dead members, in the order of their deaths. One that was removed may linger briefly.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn dead(&self) -> &[MemberId] {
+        &self.extended.dead
+    }
+
+    /// The position of a node among the [dead](Self::dead), if it is one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn death_rank(&self, node: &NodeName) -> Option<usize> {
+        let number = self.members.get(node)?.card.number;
+        self.dead().iter().position(|id| *id == number)
+    }
+
+    /// Whether a node is among the [dead](Self::dead).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_dead(&self, node: &NodeName) -> bool {
+        self.death_rank(node).is_some()
+    }
+
+    pub(super) fn mark_dead(&mut self, member: MemberId) {
+        if self.name_of(member).is_some() && !self.dead().contains(&member) {
+            self.extended.dead.push(member);
+        }
+    }
+
+    pub(super) fn mark_alive(&mut self, member: MemberId) {
+        self.extended.dead.retain(|id| *id != member);
+    }
+}
