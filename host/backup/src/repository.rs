@@ -6,28 +6,28 @@
 //! chunks/XX/DIGEST
 //! ```
 
+mod s3;
+
 use std::collections::BTreeMap;
 use std::os::unix::fs::DirBuilderExt;
-use std::time::Duration;
 
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::AmazonS3;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ClientOptions, ObjectStore, ObjectStoreExt, RetryConfig};
+use object_store::{ObjectStore, ObjectStoreExt};
 
 use crate::Error;
 use crate::format::{self, CHUNK_BYTES_MAX, Chunk, FormatError, MANIFEST_BYTES_MAX, Manifest};
 
 const MANIFEST: &str = "manifest";
 const UNFINISHED: &str = "unfinished";
-/// Time for one request to S3, which may carry the largest chunk.
-const REQUEST_WITHIN: Duration = Duration::from_secs(300);
-const RETRIES_MAX: usize = 6;
 
 /// A directory or a prefix in a bucket.
 pub struct Repository {
     runtime: tokio::runtime::Runtime,
     store: Box<dyn ObjectStore>,
+    /// The same bucket with few retries, so that a wrong address is reported at once.
+    probe: Option<AmazonS3>,
     prefix: Path,
     name: String,
     /// S3 quotes parts of a request in some errors.
@@ -52,17 +52,22 @@ impl Repository {
         env: impl Fn(&str) -> Option<String>,
     ) -> Result<Repository, Error> {
         let env = |name: &str| env(name).filter(|value| !value.is_empty());
-        let (store, prefix) = match destination.split_once("://") {
-            Some(("s3", rest)) => open_bucket(rest, &env)?,
-            Some(_) => return Err(unusable("the destination has an unknown scheme")),
-            None => (open_directory(destination, create)?, Path::default()),
-        };
+        let (store, probe, prefix): (Box<dyn ObjectStore>, _, _) =
+            match destination.split_once("://") {
+                Some(("s3", rest)) => {
+                    let bucket = s3::open(rest, &env)?;
+                    (Box::new(bucket.store), Some(bucket.probe), bucket.prefix)
+                }
+                Some(_) => return Err(unusable("the destination has an unknown scheme")),
+                None => (open_directory(destination, create)?, None, Path::default()),
+            };
         let secrets = ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"].map(env);
         Ok(Repository {
             runtime: tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?,
             store,
+            probe,
             prefix,
             name: destination.trim_end_matches('/').to_owned(),
             secrets: secrets.into_iter().flatten().collect(),
@@ -72,9 +77,19 @@ impl Repository {
     /// All backups, oldest first.
     pub fn list(&self) -> Result<Vec<Listed>, Error> {
         let folder = self.path("backups");
-        let listed = self
-            .runtime
-            .block_on(self.store.list_with_delimiter(Some(&folder)));
+        let list = |store: &dyn ObjectStore| {
+            self.runtime
+                .block_on(store.list_with_delimiter(Some(&folder)))
+        };
+        // Every command begins with a listing.
+        let probed = self.probe.as_ref().map(|probe| list(probe));
+        let listed = probed.filter(|listed| {
+            listed
+                .as_ref()
+                .err()
+                .is_none_or(|error| s3::is_unreachable(error))
+        });
+        let listed = listed.unwrap_or_else(|| list(&*self.store));
         let mut found = BTreeMap::<String, bool>::new();
         for object in listed
             .map_err(|error| self.failed("backups", &error))?
@@ -243,69 +258,6 @@ fn open_directory(path: &str, create: bool) -> Result<Box<dyn ObjectStore>, Erro
     std::fs::read_dir(path).map_err(|error| failed(&error))?;
     let store = LocalFileSystem::new_with_prefix(path).map_err(|error| failed(&error))?;
     Ok(Box::new(store.with_fsync(true)))
-}
-
-fn open_bucket(
-    url: &str,
-    env: &impl Fn(&str) -> Option<String>,
-) -> Result<(Box<dyn ObjectStore>, Path), Error> {
-    let (bucket, prefix) = url.split_once('/').unwrap_or((url, ""));
-    let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
-    let prefix = Path::parse(prefix).ok();
-    let prefix = prefix.filter(|_| !bucket.is_empty() && bucket.bytes().all(is_name));
-    let prefix = prefix.ok_or_else(|| unusable("the bucket or the prefix is invalid"))?;
-    // Without keys, the library would ask the instance metadata service for some.
-    let (Some(key), Some(secret)) = (env("AWS_ACCESS_KEY_ID"), env("AWS_SECRET_ACCESS_KEY")) else {
-        return Err(Error::Destination {
-            why: "an s3:// destination needs keys".into(),
-            next: "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
-        });
-    };
-    let [token, region, endpoint] =
-        ["AWS_SESSION_TOKEN", "AWS_REGION", "AWS_ENDPOINT_URL"].map(env);
-    // The library panics on a header or a URL that is not valid.
-    let is_plain = |text: &String| text.bytes().all(|byte| byte.is_ascii_graphic());
-    let is_url = |url: &String| {
-        let parsed = reqwest::Url::parse(url);
-        parsed.is_ok_and(|url| matches!(url.scheme(), "http" | "https") && url.password().is_none())
-    };
-    if !(token.iter().chain(&endpoint).chain([&key]).all(is_plain)
-        && region.iter().all(|region| region.bytes().all(is_name))
-        && endpoint.iter().all(is_url))
-    {
-        return Err(Error::Destination {
-            why: "an AWS_ variable is invalid".into(),
-            next: "remove spaces and line breaks, and write AWS_ENDPOINT_URL as https://HOST:PORT",
-        });
-    }
-    // It is installed already if this fails.
-    drop(rustls::crypto::ring::default_provider().install_default());
-    let options = ClientOptions::new()
-        .with_timeout(REQUEST_WITHIN)
-        .with_allow_http(
-            endpoint
-                .as_ref()
-                .is_some_and(|url| url.starts_with("http://")),
-        );
-    let mut builder = AmazonS3Builder::new()
-        .with_bucket_name(bucket)
-        .with_access_key_id(key)
-        .with_secret_access_key(secret)
-        .with_client_options(options)
-        .with_retry(RetryConfig {
-            max_retries: RETRIES_MAX,
-            ..RetryConfig::default()
-        });
-    if let Some(token) = token {
-        builder = builder.with_token(token);
-    }
-    if let Some(region) = region {
-        builder = builder.with_region(region);
-    }
-    if let Some(endpoint) = endpoint {
-        builder = builder.with_endpoint(endpoint);
-    }
-    Ok((Box::new(builder.build().map_err(unusable)?), prefix))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Backups in S3, against SeaweedFS on loopback.
 
-use std::io::Write;
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::process::{Child, Command, Output, Stdio};
 
@@ -94,6 +94,62 @@ impl Drop for Seaweed {
         drop(self.server.kill());
         drop(self.server.wait());
     }
+}
+
+/// Answers requests as an empty bucket would, but leaves the first PUT unanswered and fails the
+/// second. Returns the headers of the PUTs once the backup removes its marker.
+fn serve_flaky_bucket(listener: &TcpListener) -> Vec<String> {
+    let (mut puts, mut stalled) = (Vec::new(), Vec::new());
+    loop {
+        let mut stream = BufReader::new(listener.accept().unwrap().0);
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).unwrap() > 0 {}
+        let mut lines = head.lines();
+        let length = lines.find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+        stream
+            .read_exact(&mut vec![0; length.unwrap_or(0)])
+            .unwrap();
+        let is_put = head.starts_with("PUT");
+        puts.extend(is_put.then(|| head.clone()));
+        let status = match puts.len() {
+            1 if is_put => {
+                stalled.push(stream);
+                continue;
+            }
+            2 if is_put => "503 Slow Down",
+            _ => "200 OK",
+        };
+        let body = "<ListBucketResult></ListBucketResult>";
+        let answer = format!(
+            "HTTP/1.1 {status}\r\netag: \"1\"\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        stream.get_mut().write_all(answer.as_bytes()).unwrap();
+        if head.starts_with("DELETE") || head.starts_with("POST") {
+            return puts;
+        }
+    }
+}
+
+#[test]
+fn a_put_has_a_checksum_and_is_retried_and_a_wrong_address_is_reported() {
+    let (node, listener) = (kv_node(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let settings = [
+        ("AWS_ENDPOINT_URL", endpoint.as_str()),
+        ("AWS_ACCESS_KEY_ID", KEY),
+        ("AWS_SECRET_ACCESS_KEY", SECRET),
+        ("AWS_TIMEOUT", "2s"),
+    ];
+    let bucket = std::thread::spawn(move || serve_flaky_bucket(&listener));
+    let created = backup(&node, &settings, &["create", AT]);
+    assert!(created.status.success(), "{}", text(&created));
+    let puts = bucket.join().unwrap();
+    assert!(puts.iter().all(|put| put.contains("x-amz-checksum-sha256")));
+
+    // The bucket's port is closed now.
+    let said = text(&backup(&node, &settings[..3], &["list", AT]));
+    assert!(said.contains("after 3 retries"), "{said}");
 }
 
 #[test]

@@ -1,0 +1,219 @@
+//! Turns the `AWS_` environment variables into a client of one bucket.
+
+use std::time::Duration;
+
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
+use object_store::client::{HttpError, HttpErrorKind};
+use object_store::path::Path;
+use object_store::{Certificate, ClientOptions, RetryConfig};
+
+use super::unusable;
+use crate::Error;
+
+/// The default time for one request. Most carry about 1 MiB.
+const REQUEST_WITHIN: Duration = Duration::from_secs(60);
+/// A request is retried for this many of its timeouts.
+const RETRY_FOR_TIMEOUTS: u32 = 5;
+/// More than fit into that time, since the pauses grow to 15 s.
+const RETRIES_MAX: usize = 1000;
+/// The retries that tell a wrong address from an outage take about a second.
+const PROBE_RETRIES: usize = 3;
+
+/// The clients of a bucket.
+pub(super) struct Bucket {
+    /// Retries for minutes.
+    pub(super) store: AmazonS3,
+    /// Gives up soon.
+    pub(super) probe: AmazonS3,
+    pub(super) prefix: Path,
+}
+
+/// Opens `BUCKET[/PREFIX]`. This sends nothing.
+pub(super) fn open(url: &str, env: &impl Fn(&str) -> Option<String>) -> Result<Bucket, Error> {
+    let (bucket, prefix) = url.split_once('/').unwrap_or((url, ""));
+    let prefix = Path::parse(prefix).ok().filter(|_| is_name(bucket));
+    let prefix = prefix.ok_or_else(|| unusable("the bucket or the prefix is invalid"))?;
+    // It is installed already if this fails.
+    drop(rustls::crypto::ring::default_provider().install_default());
+    let timeout = timeout(env)?;
+    let builder = configure(env, timeout)?.with_bucket_name(bucket);
+    let build = |max_retries, retry_timeout| {
+        let retry = RetryConfig {
+            max_retries,
+            retry_timeout,
+            ..RetryConfig::default()
+        };
+        builder.clone().with_retry(retry).build().map_err(unusable)
+    };
+    Ok(Bucket {
+        store: build(RETRIES_MAX, timeout.saturating_mul(RETRY_FOR_TIMEOUTS))?,
+        probe: build(PROBE_RETRIES, timeout / 2)?,
+        prefix,
+    })
+}
+
+/// Whether a request failed because no connection could be made.
+pub(super) fn is_unreachable(error: &(dyn std::error::Error + 'static)) -> bool {
+    let mut causes = std::iter::successors(Some(error), |error| error.source());
+    causes.any(|cause| {
+        let http = cause.downcast_ref::<HttpError>();
+        http.is_some_and(|http| http.kind() == HttpErrorKind::Connect)
+    })
+}
+
+fn configure(
+    env: &impl Fn(&str) -> Option<String>,
+    timeout: Duration,
+) -> Result<AmazonS3Builder, Error> {
+    // The first of these variables that is set. The library panics on an invalid header or URL.
+    let read = |names: &[&str], is_valid: fn(&str) -> bool, next| {
+        let found = names.iter().find_map(|name| Some((name, env(name)?)));
+        match found {
+            Some((name, value)) if !is_valid(&value) => Err(invalid(name, next)),
+            found => Ok(found.map(|(_, value)| value)),
+        }
+    };
+    let plain = "remove its spaces and line breaks";
+    let key = read(&["AWS_ACCESS_KEY_ID"], is_plain, plain)?;
+    // Without keys, the library would ask the instance metadata service for some.
+    let (Some(key), Some(secret)) = (key, env("AWS_SECRET_ACCESS_KEY")) else {
+        return Err(Error::Destination {
+            why: "an s3:// destination needs keys".into(),
+            next: "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+        });
+    };
+    let mut options = ClientOptions::new().with_timeout(timeout);
+    let mut builder = AmazonS3Builder::new()
+        .with_access_key_id(key)
+        .with_secret_access_key(secret);
+    if let Some(token) = read(&["AWS_SESSION_TOKEN"], is_plain, plain)? {
+        builder = builder.with_token(token);
+    }
+    let regions = ["AWS_REGION", "AWS_DEFAULT_REGION"];
+    if let Some(region) = read(&regions, is_name, "write it like eu-west-1")? {
+        builder = builder.with_region(region);
+    }
+    let endpoints = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"];
+    if let Some(endpoint) = read(&endpoints, is_url, "write it as https://HOST:PORT")? {
+        options = options.with_allow_http(endpoint.starts_with("http://"));
+        builder = builder.with_endpoint(endpoint);
+    }
+    if let Some(file) = env("AWS_CA_BUNDLE") {
+        let trusted = options.with_no_system_certificates(true);
+        options = (certificates(&file)?.into_iter()).fold(trusted, |options, certificate| {
+            options.with_root_certificate(certificate)
+        });
+    }
+    if sends_checksums(env)? {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
+    Ok(builder.with_client_options(options))
+}
+
+/// Buckets with Object Lock require checksums, and some other stores reject them.
+fn sends_checksums(env: &impl Fn(&str) -> Option<String>) -> Result<bool, Error> {
+    let name = "AWS_REQUEST_CHECKSUM_CALCULATION";
+    match env(name).map(|value| value.to_lowercase()).as_deref() {
+        None | Some("when_supported") => Ok(true),
+        Some("when_required") => Ok(false),
+        Some(_) => Err(invalid(name, "set it to when_supported or when_required")),
+    }
+}
+
+fn timeout(env: &impl Fn(&str) -> Option<String>) -> Result<Duration, Error> {
+    let name = "AWS_TIMEOUT";
+    env(name).map_or(Ok(REQUEST_WITHIN), |text| {
+        let timeout = humantime::parse_duration(&text).ok();
+        let timeout = timeout.filter(|timeout| !timeout.is_zero());
+        timeout.ok_or_else(|| invalid(name, "write it like 90s or 5m"))
+    })
+}
+
+fn certificates(file: &str) -> Result<Vec<Certificate>, Error> {
+    let unusable = |why: &dyn std::fmt::Display| Error::Destination {
+        why: format!("cannot use AWS_CA_BUNDLE {file:?}: {why}"),
+        next: "name a PEM file with the certificates to trust",
+    };
+    let pem = std::fs::read(file).map_err(|error| unusable(&error))?;
+    let found = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(&error))?;
+    match found.is_empty() {
+        true => Err(unusable(&"it has no certificate")),
+        false => Ok(found),
+    }
+}
+
+fn invalid(variable: &str, next: &'static str) -> Error {
+    let why = format!("{variable} is invalid");
+    Error::Destination { why, next }
+}
+
+fn is_name(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    !text.is_empty() && text.bytes().all(is_allowed)
+}
+
+fn is_plain(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+fn is_url(text: &str) -> bool {
+    is_plain(text)
+        && reqwest::Url::parse(text)
+            .is_ok_and(|url| matches!(url.scheme(), "http" | "https") && url.password().is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use object_store::aws::AmazonS3ConfigKey::{self, Endpoint, Region};
+
+    use super::*;
+
+    /// One setting of a client that is never built.
+    fn configured(variables: &[(&str, &str)], key: AmazonS3ConfigKey) -> Result<String, String> {
+        let keys = [("AWS_ACCESS_KEY_ID", "k"), ("AWS_SECRET_ACCESS_KEY", "s")];
+        let env = |name: &str| {
+            let found = variables.iter().chain(&keys).find(|one| one.0 == name);
+            found.map(|one| one.1.to_owned())
+        };
+        let builder = timeout(&env).and_then(|timeout| configure(&env, timeout));
+        let builder = builder.map_err(|error| error.to_string())?;
+        Ok(builder.get_config_value(&key).unwrap_or_default())
+    }
+
+    #[test]
+    fn the_more_specific_variable_wins() {
+        let endpoints = [
+            ("AWS_ENDPOINT_URL_S3", "http://127.0.0.1:1"),
+            ("AWS_ENDPOINT_URL", "http://127.0.0.1:2"),
+        ];
+        let regions = [("AWS_REGION", "one"), ("AWS_DEFAULT_REGION", "two")];
+        for (pair, key) in [(endpoints, Endpoint), (regions, Region)] {
+            assert_eq!(configured(&pair, key).unwrap(), pair[0].1);
+            assert_eq!(configured(&pair[..1], key).unwrap(), pair[0].1);
+            assert_eq!(configured(&pair[1..], key).unwrap(), pair[1].1);
+        }
+    }
+
+    #[test]
+    fn checksums_are_sent_unless_they_are_turned_off() {
+        let key = AmazonS3ConfigKey::Checksum;
+        assert_eq!(configured(&[], key).unwrap(), "sha256");
+        let off = [("AWS_REQUEST_CHECKSUM_CALCULATION", "WHEN_REQUIRED")];
+        assert_eq!(configured(&off, key).unwrap(), "");
+    }
+
+    #[test]
+    fn an_invalid_variable_is_named() {
+        let empty = tempfile::NamedTempFile::new().unwrap();
+        for variable in [
+            ("AWS_ENDPOINT_URL_S3", "127.0.0.1:1"),
+            ("AWS_DEFAULT_REGION", "a b"),
+            ("AWS_TIMEOUT", "0s"),
+            ("AWS_REQUEST_CHECKSUM_CALCULATION", "never"),
+            ("AWS_CA_BUNDLE", empty.path().to_str().unwrap()),
+        ] {
+            let why = configured(&[variable], Region).unwrap_err();
+            assert!(why.contains(variable.0), "{why}");
+        }
+    }
+}
