@@ -76,15 +76,25 @@ fn timed(pairs: &[(u64, u64)]) -> BTreeMap<String, Compared> {
 
 #[test]
 fn one_that_takes_longer_for_most_of_a_command_is_too_slow() {
-    let three_times = timed(&[(6_000, 2_000); 500]);
+    let three_times = timed(&[(60_000, 20_000); 500]);
     assert_eq!(
         slower(&three_times, 250).unwrap(),
-        "5 of 100 GET within 6.1 us in the guest, and of the same in the old version within 2.0 us"
+        "5 of 100 GET within 61.4 us in the guest, and of the same in the old version within 20.5 us"
     );
     assert_eq!(slower(&three_times, 310), None);
-    assert_eq!(slower(&timed(&[(6_000, 2_000); 499]), 250), None, "too few");
+    assert_eq!(
+        slower(&timed(&[(60_000, 20_000); 499]), 250),
+        None,
+        "too few"
+    );
     let fast = timed(&[(960, 100); 500]);
     assert_eq!(slower(&fast, 250), None, "fast all the same");
+    let busy = timed(&[(7_700, 3_100); 5_000]);
+    assert_eq!(
+        slower(&busy, 200),
+        None,
+        "too little for a client to notice"
+    );
     let half = [vec![(190_000, 3_000); 260], vec![(3_000, 3_000); 240]].concat();
     let why = slower(&timed(&half), 250).unwrap();
     assert!(why.starts_with("50 of 100 GET"), "{why}");

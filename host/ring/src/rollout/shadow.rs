@@ -12,11 +12,11 @@ use super::times::Times;
 
 /// Differences of one command that mean something, whatever their part: fewer may be a whim of the machine.
 const DIFFERENCES_MIN: u64 = 3;
-/// Where two versions are held against each other, percent of their commands, and what is fast enough there whatever the other
-/// version takes. The fastest calls tell the versions apart best: the longer ones say more about caches, which the version that
-/// serves the smaller part of the cluster finds cold.
+/// The percentiles at which two versions are compared, each with the extra time that always passes.
+/// Cold caches and a busy machine add a few microseconds even to the fastest calls, and more to the
+/// median. A client does not notice that beside its round trip.
 const COMPARED_AT: [(u64, Duration); 2] = [
-    (5, Duration::from_micros(1)),
+    (5, Duration::from_micros(20)),
     (50, Duration::from_micros(100)),
 ];
 /// Commands of one name before their times mean anything.
@@ -179,22 +179,23 @@ pub(super) fn describe(command: &str, found: &Compared) -> String {
     )
 }
 
-/// Why a new version has to go back that runs with the old one as its shadow, if it is too slow: of some command, the fastest calls
-/// or half of all take more than so many percent of the time that they take in the old one. That is time in the guest alone, on the
-/// same vnodes, so it does not depend on what else the nodes do.
+/// Why a new version is too slow, if it is: nearly all calls of some command, or half of them, take
+/// more than `percent` of the old version's time in the guest, and longer by a margin that matters
+/// to a client.
 #[must_use]
 pub fn slower(compared: &BTreeMap<String, Compared>, percent: u64) -> Option<String> {
     let timed = compared
         .iter()
         .filter(|(_, seen)| seen.running.count() >= TIMED_MIN);
     let mut pairs = timed.flat_map(|(command, seen)| {
-        COMPARED_AT.iter().filter_map(move |(of, fast)| {
+        COMPARED_AT.iter().filter_map(move |(of, margin)| {
             let (new, old) = (seen.running.within(*of)?, seen.shadow.within(*of)?);
-            Some((command, of, *fast, new, old))
+            Some((command, of, *margin, new, old))
         })
     });
-    let (command, of, _, new, old) = pairs.find(|(_, _, fast, new, old)| {
-        new > fast && new.as_nanos() * 100 > old.as_nanos() * u128::from(percent)
+    let (command, of, _, new, old) = pairs.find(|(_, _, margin, new, old)| {
+        new.saturating_sub(*old) > *margin
+            && new.as_nanos() * 100 > old.as_nanos() * u128::from(percent)
     })?;
     let [new, old] = [new, old].map(|time| time.as_nanos() as f64 / 1e3);
     Some(format!(
