@@ -242,11 +242,13 @@ fn what_is_skipped_is_named_and_only_replace_overwrites() {
         "copied 2 keys",
         "\"events\"  stream",
         "database 3",
-        "lost 1 key",
+        "\"late\"",
     ] {
         assert!(printed.contains(part), "{printed}");
     }
     assert_eq!(run(&mut to, "LRANGE taken 0 -1"), "[new]");
+    assert_eq!(run(&mut to, "GET late"), "old");
+    assert_eq!(run(&mut to, "DBSIZE"), "3");
 
     node.must(&["service", "deploy", "redis", "--as", "other"]);
     import(node, &format!("{url}/3"), &["--service", "other"], 0);

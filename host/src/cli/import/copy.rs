@@ -31,8 +31,8 @@ impl From<Failure> for Stop {
 /// One key on its way.
 struct Job {
     reader: Reader,
-    /// Whether the target has an older value.
-    exists: bool,
+    /// Where a collection is written while the target still has an older value.
+    staging: Option<Vec<u8>>,
     /// Whether the ledger lists it, which precedes any write to a collection.
     is_recorded: bool,
     /// Whether a client has put a value of another type there meanwhile, which must stay.
@@ -44,6 +44,11 @@ struct Job {
 impl Job {
     fn key(&self) -> &Vec<u8> {
         &self.reader.entry.key
+    }
+
+    /// The key in the target that gets the writes.
+    fn destination(&self) -> &Vec<u8> {
+        self.staging.as_ref().unwrap_or(self.key())
     }
 
     fn is_half_copied(&self) -> bool {
@@ -112,7 +117,9 @@ impl Copier {
             let (entries, existing) = self.choose(keys)?;
             for group in plan::groups(entries) {
                 let job = |entry: Entry| Job {
-                    exists: existing.binary_search(&entry.key).is_ok(),
+                    staging: (entry.kind != Kind::String
+                        && existing.binary_search(&entry.key).is_ok())
+                    .then(|| ledger::staging_name(&entry.key)),
                     reader: Reader::new(entry),
                     is_recorded: false,
                     is_taken: false,
@@ -198,7 +205,7 @@ impl Copier {
                     Ok((steps, is_last)) => {
                         if job.reader.entry.kind != Kind::String && !job.is_recorded {
                             job.is_recorded = true;
-                            new_keys.push(job.key().clone());
+                            new_keys.push(job.destination().clone());
                         }
                         writes.push((job, steps, is_last));
                     }
@@ -211,14 +218,14 @@ impl Copier {
     }
 
     fn steps(&mut self, job: &mut Job, page: &Page) -> Result<Steps, Skip> {
-        let Entry { key, kind, .. } = &job.reader.entry;
+        let kind = &job.reader.entry.kind;
         let longest = page.words.iter().map(Vec::len).max().unwrap_or(0);
         fits("an element", longest, self.limits.value_bytes)?;
         job.elements += page.words.len() / kind.width();
         if page.is_last && job.elements == 0 {
             return Err(Reason::Vanished.into());
         }
-        let mut steps = Vec::new();
+        let (key, mut steps) = (job.destination(), Vec::new());
         if *kind == Kind::String {
             let mut set = self.target.repeatable(kind.write_command(), key);
             set.arg(&page.words).arg((!self.replace).then_some("NX"));
@@ -227,9 +234,7 @@ impl Copier {
             }
             return Ok(vec![vec![set]].into_iter());
         }
-        if job.exists && !job.is_recorded {
-            steps.push(vec![self.target.once("DEL", key)]);
-        }
+        fits("a staging name", key.len(), self.limits.key_bytes)?;
         let chunks = self.limits.chunks(&page.words, kind.width()).into_iter();
         let name = kind.write_command();
         if *kind == Kind::List {
@@ -243,6 +248,9 @@ impl Copier {
         if let Some(time) = page.expires_at.filter(|_| page.is_last) {
             let expire = self.target.repeatable("PEXPIREAT", key).arg(time).take();
             steps.push(vec![expire]);
+        }
+        if job.staging.is_some() && page.is_last {
+            steps.push(vec![self.target.once("RENAME", key).arg(job.key()).take()]);
         }
         Ok(steps.into_iter())
     }
@@ -285,18 +293,14 @@ impl Copier {
         result: Result<(), Stop>,
     ) -> Result<(), Stop> {
         let half_copied = jobs.iter().filter(|job| job.is_half_copied());
-        let half_copied: Vec<Vec<u8>> = half_copied.map(|job| job.key().clone()).collect();
+        let half_copied: Vec<Vec<u8>> = half_copied.map(|job| job.destination().clone()).collect();
         let has_records = jobs.iter().any(|job| job.is_recorded);
         for job in jobs {
             let Entry { key, kind, .. } = &job.reader.entry;
-            let is_lost = job.exists && job.is_half_copied();
             match job.outcome {
                 Some(Ok(())) => self.summary.copied(*kind),
                 Some(Err(skip)) => self.summary.skip(key, skip),
                 None => {}
-            }
-            if is_lost {
-                self.summary.add_old_value_lost(key);
             }
         }
         self.summary.set_incomplete(&half_copied);
@@ -319,6 +323,11 @@ fn fits(what: &str, bytes: usize, limit: usize) -> Result<(), Skip> {
 fn refusal(error: &Value) -> Skip {
     let reason = match wire::error_code(error) {
         Some("TOOBIG") => Reason::TooLarge,
+        Some("CROSSSLOT") => {
+            return Reason::Refused.because("it cannot be replaced in one step; delete it first");
+        }
+        // The staged copy has expired before its RENAME.
+        Some("ERR") if wire::describe(error).contains("no such key") => Reason::Vanished,
         _ => Reason::Refused,
     };
     reason.because(wire::describe(error))

@@ -3,6 +3,8 @@
 //! A collection takes several commands to write. Its name is on a list before the first of them and
 //! until after the last, so the next import can remove what a killed one left. A lease keeps two
 //! imports from taking each other's keys for such leftovers.
+//!
+//! A collection that replaces a key is written under a staging name, and renamed when it is whole.
 
 use std::time::{Duration, Instant};
 
@@ -16,12 +18,21 @@ use crate::cli::report::Failure;
 
 const UNFINISHED: &[u8] = b"vnode-import:unfinished";
 const LEASE: &[u8] = b"vnode-import:lease";
+const STAGING_SUFFIX: &[u8] = b":vnode-import:new";
 const LEASE_MS: u64 = 10_000;
 const RENEW_AFTER: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(200);
 
 pub(super) fn is_reserved(key: &[u8]) -> bool {
-    key == UNFINISHED || key == LEASE
+    key == UNFINISHED || key == LEASE || key.ends_with(STAGING_SUFFIX)
+}
+
+/// The staging name of a key. It has the key's hash tag, unless no other name can.
+pub(super) fn staging_name(key: &[u8]) -> Vec<u8> {
+    match key.contains(&b'}') {
+        true => [key, STAGING_SUFFIX].concat(),
+        false => [b"{", key, b"}", STAGING_SUFFIX].concat(),
+    }
 }
 
 /// This import's hold on the two keys.

@@ -42,7 +42,9 @@ impl SourceUrl {
         let scheme = self.0.split_once("://").map(|(scheme, _)| scheme);
         if scheme.is_none() && !self.0.contains([':', '@']) {
             let failure = Failure::usage(format!("{:?} is not a regular file", self.0));
-            return Err(failure.next("name a file, which is read twice, or a redis:// URL"));
+            return Err(
+                failure.next("name a file, which is read more than once, or a redis:// URL")
+            );
         }
         if matches!(scheme, Some("rediss" | "valkeys")) {
             return Err(Failure::usage("a source with TLS is not supported")
@@ -174,7 +176,8 @@ impl Source {
             Value::BulkString(text) => source.info = Info::parse(&text),
             other => return Err(source.refusal("INFO", &other)),
         }
-        if source.info.get("cluster_enabled") == Some("1") {
+        // Our own nodes report a cluster with `--hash slots`, but each serves all keys.
+        if source.info.get("cluster_enabled") == Some("1") && source.info.node().is_none() {
             return Err(Failure::refused(
                 "the source is a node of a Redis Cluster, and has only some of its keys",
             )

@@ -133,7 +133,7 @@ pub(super) struct Summary {
     incomplete: Keys,
     /// Keys that an earlier import had not finished.
     leftovers_removed: Keys,
-    /// Keys that `--replace` deleted and then could not copy.
+    /// Always empty. Scripts written for earlier releases read it.
     old_values_lost: Keys,
     /// The number of keys in each of the source's other databases.
     other_databases: BTreeMap<i64, usize>,
@@ -182,10 +182,6 @@ impl Summary {
 
     pub(super) fn set_leftovers_removed(&mut self, keys: &[Vec<u8>]) {
         self.leftovers_removed = Keys::of(keys);
-    }
-
-    pub(super) fn add_old_value_lost(&mut self, key: &[u8]) {
-        self.old_values_lost.add(key, None);
     }
 
     pub(super) fn finish(&mut self, finished: bool) {
@@ -238,8 +234,6 @@ impl fmt::Display for Summary {
                 "skipped the TTLs of hash fields in {hashes}: these fields do not expire"
             )?;
         }
-        let why = "--replace deleted the old value, and the new one could not be copied";
-        self.old_values_lost.write(f, "lost", why)?;
         let why = "do not use them; the next import removes and copies them again";
         self.incomplete.write(f, "half-copied", why)
     }
