@@ -2,10 +2,12 @@
 
 mod consistency;
 mod export;
+mod replacing;
 mod s3;
 mod storage;
 
 use std::path::Path;
+use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use serde_json::Value;
@@ -14,6 +16,26 @@ use tests::{Node, Starter, eventually};
 /// A node in memory with only the key-value guest.
 fn kv_node() -> Node {
     Starter::new(&["--vnode", "kv", "--storage", "memory", "--ring-size", "8"]).start()
+}
+
+/// A command that is killed when this is dropped.
+struct Running(Child);
+
+impl Running {
+    fn start(node: &Node, args: &[&str]) -> Running {
+        let mut command = tests::command();
+        command
+            .args(["--endpoint", &node.http.to_string()])
+            .args(args);
+        Running(command.stdout(Stdio::null()).spawn().unwrap())
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
 }
 
 /// What a command prints as JSON.

@@ -33,11 +33,12 @@ pub struct Catalog {
 pub struct CatalogEntry {
     /// What a backup keeps of it.
     pub definition: ServiceDefinition,
-    /// Rises when it is purged.
+    /// Rises when it is purged or restored.
     pub generation: u32,
     /// Whether its guest sees all siblings of a key, and not only the latest.
     pub keeps_siblings: bool,
-    /// Whether a restore of it has begun and not finished.
+    /// Whether a restore is loading it. It is then listed as `NAME#GENERATION`, beside the service
+    /// that it will replace.
     pub is_restoring: bool,
     /// Why it cannot be backed up now.
     pub obstacle: Option<String>,
@@ -127,9 +128,48 @@ pub struct RestoreRequest {
     pub hash: HashId,
     /// The services of the backup.
     pub services: Vec<ServiceDefinition>,
-    /// Whether to delete the services that have the same names.
+    /// Whether to replace the services that have the same names.
     #[serde(default)]
     pub replace: bool,
+}
+
+/// A step of the lease that keeps other admin operations away from a restore or an import.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LeaseRequest {
+    /// The id of the restore, or a random number that is the same for all steps of the import.
+    pub id: u64,
+    /// The step.
+    pub step: LeaseStep,
+}
+
+/// What to do with a lease. It expires 30 seconds after its last renewal, or 6 seconds after
+/// another operation has begun to wait for it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum LeaseStep {
+    /// Takes it for an import.
+    Import {
+        /// The service that receives the rows.
+        service: String,
+    },
+    /// Prolongs it, if it has not ended.
+    Renew,
+    /// Ends it. A restore that has not finished is abandoned.
+    End,
+}
+
+/// The query of an import.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(default)]
+pub struct ImportQuery {
+    /// The id of the import's lease, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(nullable = false)]
+    pub lease: Option<u64>,
+    /// Check the rows, and write none.
+    pub dry_run: bool,
 }
 
 /// The answer to a step that has no result.

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use vnode_api::backup::{Catalog, HoldRequest, LoadQuery, ReadQuery, RestoreRequest};
+use vnode_api::backup::{Catalog, HoldRequest, LeaseRequest, LoadQuery, ReadQuery, RestoreRequest};
 
 /// Why a request to the cluster has failed for good.
 pub type ClusterError = Box<dyn std::error::Error + Send + Sync>;
@@ -27,10 +27,15 @@ pub trait Cluster: Sync {
     fn hold(&self, request: &HoldRequest) -> Result<(), ClusterError>;
     /// Uploads a component for a restore.
     fn offer(&self, component: &[u8]) -> Result<(), ClusterError>;
-    /// Adds the services of a restore.
+    /// Takes a step of a lease. Without it, a restore's lease is renewed only by its loads, and
+    /// ends by expiring.
+    fn lease(&self, _request: &LeaseRequest) -> Result<(), ClusterError> {
+        Ok(())
+    }
+    /// Adds the services of a restore, beside those that they will replace.
     fn begin_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError>;
     /// Stores rows in one of them.
     fn load(&self, service: &str, query: &LoadQuery, rows: &[u8]) -> Result<(), ClusterError>;
-    /// Has them serve.
+    /// Puts them in place.
     fn finish_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError>;
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use vnode_api::backup::{Catalog, CatalogEntry, ReadQuery, ServiceDefinition};
-use vnode_ring::service::Mode;
+use vnode_ring::service::{Mode, is_staged};
 
 use crate::error::random_id;
 use crate::format::{self, Chunk, Manifest, Page, ServiceBackup};
@@ -39,7 +39,7 @@ pub fn create(
         started_at.replace(['-', ':'], ""),
         random_id()? & 0xffff
     );
-    let catalog = cluster.catalog()?;
+    let catalog = serving_catalog(cluster)?;
     let mut shortfalls = check(&catalog, options)?;
     let earlier = match repository.find(None) {
         Err(Error::Absent { .. } | Error::Damaged { .. }) => Vec::new(),
@@ -69,7 +69,7 @@ pub fn create(
     })?;
     others.iter().try_for_each(|one| copier.copy(one))?;
 
-    let after = cluster.catalog()?;
+    let after = serving_catalog(cluster)?;
     check_unchanged(&catalog, &after)?;
     shortfalls.extend(check(&after, options)?);
     let services = definitions().filter_map(|one| copier.copied.remove(&one.name));
@@ -84,6 +84,15 @@ pub fn create(
     };
     repository.finish(&manifest)?;
     Ok(manifest)
+}
+
+/// The catalog without the services that a restore is loading beside them.
+fn serving_catalog(cluster: &dyn Cluster) -> Result<Catalog, Error> {
+    let mut catalog = cluster.catalog()?;
+    catalog
+        .services
+        .retain(|entry| !is_staged(&entry.definition.name));
+    Ok(catalog)
 }
 
 /// Refuses a cluster that cannot be backed up now. Returns the shortfalls that are allowed.
@@ -130,8 +139,9 @@ fn check_unchanged(before: &Catalog, after: &Catalog) -> Result<(), Error> {
     for entry in before.services.iter().chain(senders) {
         let name = &entry.definition.name;
         if before.cluster != after.cluster || essentials(before, name) != essentials(after, name) {
-            let why =
-                format!("{name} was deployed, purged, converted or upgraded during the backup");
+            let why = format!(
+                "{name} was deployed, purged, restored, converted or upgraded during the backup"
+            );
             return Err(Error::Refused { why, next: AGAIN });
         }
     }

@@ -52,7 +52,7 @@ pub enum Error {
     /// A node has sent something that does not decode.
     #[error("the node's answer is invalid: {0}\n  next: use a CLI of the nodes' version")]
     Answer(#[from] FormatError),
-    /// A restore has failed after it deleted the old services.
+    /// A restore has failed while it loaded rows. The old services are unchanged.
     #[error(transparent)]
     HalfRestored(Box<Error>),
     /// The operator has stopped it.

@@ -1,11 +1,11 @@
 //! Keeps the messages of services back while some work runs.
 
-use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use vnode_api::backup::{HoldAction, HoldRequest};
 
 use crate::error::random_id;
+use crate::lease::renewing;
 use crate::{Cluster, Error};
 
 /// A sixth of the time for which a hold lasts.
@@ -32,17 +32,8 @@ pub(crate) fn while_held(
             .map_err(Error::from)
     };
     let outcome = take(HoldAction::Begin).and_then(|()| {
-        let (running, ended) = channel::<()>();
-        std::thread::scope(|scope| {
-            std::thread::Builder::new().spawn_scoped(scope, move || {
-                while ended.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
-                    // The last renewal finds out whether a failure here has mattered.
-                    drop(take(HoldAction::Renew));
-                }
-            })?;
-            let _running = running;
-            work()
-        })?;
+        // The last renewal finds out whether a failure here has mattered.
+        renewing(RENEW_EVERY, || drop(take(HoldAction::Renew)), work)??;
         take(HoldAction::Renew)
     });
     // If this fails, the hold lapses.

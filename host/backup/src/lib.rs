@@ -5,7 +5,7 @@
 //! - [`Repository`] keeps them in a directory or in S3.
 //! - [`create()`] takes a backup, with `segments` storing only what has changed and `hold` keeping
 //!   messages back.
-//! - [`verify`] reads a backup, and [`restore()`] loads it.
+//! - [`verify`] reads a backup, and [`restore()`] loads it under a `lease`.
 //! - [`lines`] is the JSON Lines format of exports.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 
@@ -16,6 +16,7 @@ pub mod format;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 mod hold;
+mod lease;
 pub mod lines;
 mod pace;
 mod repository;
@@ -25,5 +26,6 @@ mod segments;
 pub use self::cluster::{Cluster, ClusterError, Progress};
 pub use self::create::{CreateOptions, create};
 pub use self::error::Error;
+pub use self::lease::with_lease;
 pub use self::repository::{Listed, Repository};
 pub use self::restore::{RestoreOptions, restore, verify};

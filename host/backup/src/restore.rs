@@ -2,18 +2,17 @@
 
 use vnode_api::backup::{Catalog, LoadQuery, RestoreRequest};
 
-use crate::error::random_id;
 use crate::format::Manifest;
 use crate::pace::Pacer;
 use crate::segments::fold;
-use crate::{Cluster, Error, Progress, Repository};
+use crate::{Cluster, Error, Progress, Repository, with_lease};
 
 /// How a backup is restored.
 #[derive(Clone, Copy, Debug)]
 pub struct RestoreOptions {
     /// The limit on the rows that are loaded; 0 is none.
     pub bytes_per_second: u64,
-    /// Delete the services that have the names of those in the backup.
+    /// Replace the services that have the names of those in the backup.
     pub replace: bool,
 }
 
@@ -33,8 +32,8 @@ pub fn verify(
     Ok(())
 }
 
-/// Replaces the services of a backup. The cluster is not changed before all of it is verified.
-/// `progress` hears of the verification and of the loading.
+/// Replaces the services of a backup. The old ones serve until all rows are loaded, and stay if that
+/// fails. `progress` hears of the verification and of the loading.
 pub fn restore(
     cluster: &dyn Cluster,
     (repository, manifest): (&Repository, &Manifest),
@@ -50,17 +49,19 @@ pub fn restore(
         cluster.offer(&repository.chunk(&service.component)?)?;
     }
     let definitions = manifest.services.iter().map(|one| one.definition.clone());
-    let request = RestoreRequest {
-        id: random_id()?,
-        hash: manifest.hash,
-        services: definitions.collect(),
-        replace: options.replace,
-    };
-    cluster.begin_restore(&request)?;
-    let pacer = Pacer::new(options.bytes_per_second, loading);
-    let loaded = load(cluster, (repository, manifest), request.id, pacer);
-    loaded.map_err(|error| Error::HalfRestored(Box::new(error)))?;
-    Ok(cluster.finish_restore(&request)?)
+    with_lease(cluster, |id| {
+        let request = RestoreRequest {
+            id,
+            hash: manifest.hash,
+            services: definitions.collect(),
+            replace: options.replace,
+        };
+        cluster.begin_restore(&request)?;
+        let pacer = Pacer::new(options.bytes_per_second, loading);
+        let loaded = load(cluster, (repository, manifest), id, pacer);
+        loaded.map_err(|error| Error::HalfRestored(Box::new(error)))?;
+        Ok(cluster.finish_restore(&request)?)
+    })?
 }
 
 fn load(

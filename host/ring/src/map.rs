@@ -11,6 +11,8 @@ mod error;
 #[doc(hidden)]
 pub mod extension;
 mod id;
+#[doc(hidden)]
+pub mod leases;
 pub mod limits;
 pub mod plan;
 mod recovery;

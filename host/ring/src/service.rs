@@ -7,6 +7,7 @@ mod endpoints;
 mod error;
 mod restore;
 mod settings;
+mod staging;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +17,7 @@ pub use self::endpoints::Endpoints;
 pub use self::error::ServiceError;
 pub use self::restore::Restoration;
 pub use self::settings::{CONFIG_BYTES_MAX, Change, Limits, Mode, N_MAX, Placement, Settings};
+pub use self::staging::{is_staged, serving_name};
 use crate::rollout::{Release, RolloutEvent, Versions};
 use crate::strong::MemberId;
 
@@ -33,7 +35,7 @@ pub struct Services(BTreeMap<String, Entry>);
 pub struct Entry {
     /// Identifies it until it is purged. Services deployed later have higher ids.
     pub id: u64,
-    /// How often a service of this name has been purged; see [`storage_name`].
+    /// Rises with every purge or restore of a service of this name; see [`storage_name`].
     pub generation: u32,
     /// Whether it serves, and whether it has rows.
     pub state: State,
@@ -158,6 +160,7 @@ pub enum ServiceEvent {
 /// node that missed one cannot bring deleted rows into a later service of the same name.
 #[must_use]
 pub fn storage_name(name: &str, generation: u32) -> String {
+    let name = serving_name(name);
     match generation {
         0 => name.to_owned(),
         _ => format!("{name}#{generation}"),
@@ -223,15 +226,16 @@ impl Services {
     /// The hosted service whose rows have this storage name.
     #[must_use]
     pub fn stored_as(&self, stored: &str) -> Option<&Entry> {
-        let (name, generation) = split_storage_name(stored);
-        self.get(name)
-            .filter(|entry| entry.is_hosted() && entry.generation == generation)
+        self.get(self.name_stored_as(stored)?)
     }
 
     /// The name of that service.
     #[must_use]
     pub fn name_stored_as<'a>(&self, stored: &'a str) -> Option<&'a str> {
-        self.stored_as(stored).map(|_| split_storage_name(stored).0)
+        let (name, generation) = split_storage_name(stored);
+        let has_rows = |entry: &Entry| entry.is_hosted() && entry.generation == generation;
+        let mut names = [name, stored].into_iter();
+        names.find(|name| self.get(name).is_some_and(has_rows))
     }
 
     /// For the storage name of a purged service: the numbers of the members that must delete its
@@ -239,8 +243,14 @@ impl Services {
     #[must_use]
     pub fn purged_on(&self, stored: &str) -> Option<&BTreeSet<u64>> {
         let (name, generation) = split_storage_name(stored);
-        let entry = self.get(name)?;
-        (generation < entry.generation).then_some(&entry.purged_on)
+        let current = self.get(name).map_or(0, |entry| entry.generation);
+        if generation <= current {
+            return (generation < current).then_some(&self.get(name)?.purged_on);
+        }
+        // The later generations are those of restores.
+        let (_, staged) = self.staged(name)?;
+        let is_purged = generation <= staged.generation && self.stored_as(stored).is_none();
+        is_purged.then_some(&staged.purged_on)
     }
 
     /// The owner of each short command name.
@@ -277,15 +287,7 @@ impl Services {
                 newest: last.schema_writes,
             });
         }
-        let prefix = format!("{}.", name.to_ascii_uppercase());
-        let hidden = self
-            .short_names()
-            .into_iter()
-            .find(|(short, _)| short.starts_with(&prefix));
-        if let Some((command, owner)) = hidden {
-            let (command, owner) = (command.to_owned(), owner.to_owned());
-            return Err(ServiceError::Hides { command, owner });
-        }
+        self.check_name(name)?;
         let mut entry = Entry {
             pinned: true,
             founding_replicas: deployment.settings.replicas(),
@@ -330,14 +332,38 @@ impl Services {
         Ok(())
     }
 
+    /// Refuses a name that clients could not tell from another service or command.
+    pub(crate) fn check_name(&self, name: &str) -> Result<(), ServiceError> {
+        let prefix = format!("{}.", name.to_ascii_uppercase());
+        let hidden = self
+            .short_names()
+            .into_iter()
+            .find(|(short, _)| short.starts_with(&prefix));
+        if let Some((command, owner)) = hidden {
+            let (command, owner) = (command.to_owned(), owner.to_owned());
+            return Err(ServiceError::Hides { command, owner });
+        }
+        self.check_case(name)
+    }
+
+    fn check_case(&self, name: &str) -> Result<(), ServiceError> {
+        let is_twin = |other: &&String| *other != name && other.eq_ignore_ascii_case(name);
+        let twin = self.0.keys().find(is_twin);
+        twin.map_or(Ok(()), |twin| Err(ServiceError::Exists(twin.clone())))
+    }
+
     fn new_entry(&self, deployment: &Deployment) -> Result<Entry, ServiceError> {
         let name = &deployment.name;
-        let others = || self.0.iter().filter(|(other, _)| *other != name);
-        if let Some((twin, _)) = others().find(|(other, _)| other.eq_ignore_ascii_case(name)) {
-            return Err(ServiceError::Exists(twin.clone()));
-        }
-        let hosted = others().filter(|(_, entry)| entry.is_hosted()).count();
-        if hosted >= SERVICES_MAX || others().count() >= NAMES_MAX {
+        self.check_case(name)?;
+        // A staged service counts as the one that it will replace.
+        let others = || {
+            self.0
+                .iter()
+                .filter(|(other, _)| serving_name(other) != serving_name(name))
+        };
+        let hosted = others().filter(|(_, entry)| entry.is_hosted());
+        let hosted = BTreeSet::from_iter(hosted.map(|(other, _)| serving_name(other)));
+        if hosted.len() >= SERVICES_MAX || others().count() >= NAMES_MAX {
             return Err(ServiceError::TooMany);
         }
         Ok(Entry {
@@ -382,13 +408,20 @@ impl Services {
 
     /// Deletes a service on the members with these numbers.
     pub(crate) fn purge(&mut self, name: &str, members: BTreeSet<u64>) -> Result<(), ServiceError> {
+        self.hosted_mut(name)?;
+        let generation = self.forget_staged(name) + 1;
+        self.delete(name, members)?.generation = generation;
+        Ok(())
+    }
+
+    /// The same, but leaves the generation as it is.
+    fn delete(&mut self, name: &str, members: BTreeSet<u64>) -> Result<&mut Entry, ServiceError> {
         let entry = self.remove(name)?;
         entry.state = State::Purged;
-        entry.generation += 1;
         entry.settings = Settings::default();
         entry.purged_on = members;
         (entry.restored, entry.restore) = (None, None);
-        Ok(())
+        Ok(entry)
     }
 
     /// Records the rollout with this id, which has just begun.

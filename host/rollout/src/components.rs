@@ -62,14 +62,12 @@ impl RolloutManager {
     /// Fetches and compiles the component of a deploy before it is proposed.
     ///
     /// # Errors
-    /// When this node cannot run it. One that it only cannot fetch now is fetched later.
+    /// When this node cannot fetch, store or run it.
     pub async fn prepare(&self, release: &Release) -> Result<(), String> {
         self.pin(&release.digest, None).await;
-        match self.component(&self.runtime.view(), release).await {
-            Ok(guest) => self.pin(&release.digest, Some(&guest)).await,
-            Err(Obstacle::Passing(_)) => {}
-            Err(Obstacle::Unfit(why)) => return Err(why),
-        }
+        let guest = self.component(&self.runtime.view(), release).await;
+        let guest = guest.map_err(|why| why.to_string())?;
+        self.pin(&release.digest, Some(&guest)).await;
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use vnode::service::Service;
 use vnode_cluster::{ProposeError, failpoint};
 use vnode_config::VALUE_COPIES;
+use vnode_ring::map::leases::LeaseEvent;
 use vnode_ring::service::{Change, Deployment, Mode, ServiceError, ServiceEvent, Settings, State};
 use vnode_ring::{MapError, MapEvent, NodeName, Release, RolloutEvent, Terms, View};
 use vnode_runtime::join_all;
@@ -19,7 +20,9 @@ use vnode_wasm::Guest;
 use crate::RolloutManager;
 
 /// Time for a node to fetch and compile a component.
-const PREPARE_WITHIN: Duration = Duration::from_secs(60);
+const PREPARE_WITHIN: Duration = Duration::from_secs(240);
+/// The pause before a node is asked again whose link has failed.
+const PREPARE_RETRY: Duration = Duration::from_millis(200);
 /// Time for all nodes to apply a change.
 const APPLY_WITHIN: Duration = Duration::from_secs(45);
 /// How often they are asked.
@@ -132,9 +135,8 @@ impl RolloutManager {
                     .await?;
             }
         }
-        let epoch = self
-            .commit(ServiceEvent::Changed(name.to_owned(), change))
-            .await?;
+        let event = ServiceEvent::Changed(name.to_owned(), change);
+        let epoch = self.propose(self.exclusive(event)).await?;
         self.await_applied(name, epoch).await?;
         self.await_strong(name).await
     }
@@ -187,12 +189,12 @@ impl RolloutManager {
             by,
         };
         let event = match view.map().services().get(&name) {
-            Some(_) => MapEvent::Service(Box::new(ServiceEvent::RolloutBegun {
+            Some(_) => self.exclusive(ServiceEvent::RolloutBegun {
                 service: name,
                 begun,
                 commands,
                 guarded,
-            })),
+            }),
             None => MapEvent::Rollout {
                 service: name,
                 event: begun,
@@ -205,6 +207,14 @@ impl RolloutManager {
         self.add_version(service, guest);
         self.propose(event).await?;
         Ok(())
+    }
+
+    /// Has the map keep a conversion and a rollout of one service apart, if every member can.
+    fn exclusive(&self, event: ServiceEvent) -> MapEvent {
+        match self.has_leases() {
+            true => LeaseEvent::Exclusive(Box::new(event)).into(),
+            false => MapEvent::Service(Box::new(event)),
+        }
     }
 
     /// Checks an event against this node's map before its component is stored. On a refusal, the
@@ -222,7 +232,7 @@ impl RolloutManager {
     }
 
     /// Has a change agreed on, and waits until this node routes by it.
-    async fn propose(&self, event: MapEvent) -> Result<u64, ProposeError> {
+    pub(crate) async fn propose(&self, event: MapEvent) -> Result<u64, ProposeError> {
         let epoch = self.runtime.cluster.propose(event).await?;
         let mut views = self.runtime.router.views();
         let seen = views.wait_for(|view| view.map().epoch() >= epoch);
@@ -296,29 +306,41 @@ impl RolloutManager {
         })
     }
 
-    /// Has the other members fetch and compile a component. One that does not answer does so later.
+    /// Waits until every other member that is up has fetched and compiled a component. One that is
+    /// down does so when it returns.
     pub(crate) async fn prepare_others(&self, release: &Release) -> Result<(), DeployError> {
-        let (view, request) = (self.runtime.view(), Rpc::Prepare(release.clone()));
-        let others = view
-            .nodes()
-            .iter()
-            .filter(|node| *node != view.me() && view.is_up(node));
-        let others: Vec<_> = others.collect();
-        let ask = |node| {
-            rpc::call_optional_within::<Result<(), String>>(
-                &self.runtime,
-                node,
-                &request,
-                PREPARE_WITHIN,
-            )
-        };
-        let answers = join_all(others.iter().copied().map(ask).collect()).await;
-        for (node, answer) in others.into_iter().zip(answers) {
-            if let Ok(Some(Err(why))) = answer {
-                return Err(DeployError::Unfit(format!("{node} cannot run it: {why}")));
+        let view = self.runtime.view();
+        let others = view.nodes().iter().filter(|node| *node != view.me());
+        let prepared = others.map(|node| async move {
+            let mut views = self.runtime.router.views();
+            tokio::select! {
+                biased;
+                _ = views.wait_for(|view| !view.is_up(node)) => Ok(()),
+                prepared = self.prepare_on(node, release) => prepared,
+            }
+        });
+        join_all(prepared.collect()).await.into_iter().collect()
+    }
+
+    async fn prepare_on(&self, node: &NodeName, release: &Release) -> Result<(), DeployError> {
+        let (request, deadline) = (
+            Rpc::Prepare(release.clone()),
+            Instant::now() + PREPARE_WITHIN,
+        );
+        while let Some(left) = deadline.checked_duration_since(Instant::now()) {
+            let answer = rpc::call_optional_within(&self.runtime, node, &request, left);
+            match answer.await {
+                Ok(None | Some(Ok::<(), String>(()))) => return Ok(()),
+                Ok(Some(Err(why))) => {
+                    return Err(DeployError::Unfit(format!("{node} cannot run it: {why}")));
+                }
+                Err(_) => tokio::time::sleep(PREPARE_RETRY).await,
             }
         }
-        Ok(())
+        Err(DeployError::Unfit(format!(
+            "{node} is up, but has not compiled it within {} s; try again when it is less busy",
+            PREPARE_WITHIN.as_secs()
+        )))
     }
 
     /// Waits until a service is converted, and until the ranges of a strong one serve.

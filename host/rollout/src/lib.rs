@@ -4,7 +4,8 @@
 //! ([`adopt`]). Each node follows the map: it installs and purges [`services`], and gives each
 //! vnode its version ([`versions`], [`swap`]). The claimant advances a rollout ([`driver`]) and
 //! judges it by the findings of its `guard`, or by [`shadows`] if it has none. [`schemas`] migrates
-//! stored values, and [`undo`] restores those that a rolled-back version wrote.
+//! stored values, and [`undo`] restores those that a rolled-back version wrote. Restores and imports
+//! hold `leases` on their services.
 
 pub mod adopt;
 mod components;
@@ -12,6 +13,8 @@ pub mod deploy;
 mod differences;
 pub mod driver;
 mod guard;
+#[doc(hidden)]
+pub mod leases;
 mod restore;
 pub mod schemas;
 pub mod services;
@@ -24,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use vnode_runtime::Runtime;
 use vnode_wasm::component_store::ComponentStore;
 
@@ -43,6 +47,8 @@ pub struct RolloutManager {
     kept_versions: tokio::sync::Mutex<BTreeSet<String>>,
     pinned: Mutex<Pinned>,
     progress: Mutex<AllProgress>,
+    /// When this node last renewed each lease.
+    renewed: Mutex<BTreeMap<u64, Instant>>,
     /// The epoch at which this node started.
     first_epoch: u64,
     shadows: Shadows,
@@ -58,6 +64,7 @@ impl RolloutManager {
             components,
             pinned: Mutex::default(),
             progress: Mutex::default(),
+            renewed: Mutex::default(),
             gates: Mutex::default(),
             kept_versions: tokio::sync::Mutex::default(),
             shadows: Shadows::default(),

@@ -1,15 +1,24 @@
-//! Replaces services by those of a backup. Their rows are loaded between the two steps.
+//! Replaces services by those of a backup. Their rows are loaded between the two steps, while the
+//! old services still serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use vnode_ring::service::{Change, Entry, Mode, Restoration, ServiceError, ServiceEvent};
+use vnode_cluster::ProposeError;
+use vnode_cluster::wire::BODY_BYTES_MAX;
+use vnode_ring::map::leases::{LeaseEvent, Switch};
+use vnode_ring::service::{Change, Mode, Restoration, ServiceError, ServiceEvent};
 use vnode_ring::{MapEvent, Release};
 use vnode_runtime::blocking::run_blocking;
+use vnode_runtime::peer::rpc::to_bytes;
 use vnode_wasm::Guest;
 
 use crate::RolloutManager;
 use crate::deploy::DeployError;
+use crate::leases::loaded_by;
+
+/// A Raft entry must fit into one message between nodes.
+const EVENT_BYTES_MAX: usize = BODY_BYTES_MAX / 2;
 
 impl RolloutManager {
     /// The bytes of a component, which is fetched from another node if necessary.
@@ -39,52 +48,73 @@ impl RolloutManager {
         self.prepare_others(&guest.release()).await
     }
 
-    /// Purges the services with these names, and adds them again, empty and not serving. Nothing
-    /// changes unless all can be added.
+    /// Stages these services to replace those with the same names. They are empty and do not serve.
+    /// Nothing changes unless all can be added.
     ///
     /// # Errors
     /// See [`DeployError`].
     pub async fn begin_restore(&self, services: Vec<Restoration>) -> Result<(), DeployError> {
+        match services.first() {
+            Some(first) => self.stage_restore(first.id, services, true).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The same for the restore with this id, which replaces services only with `replace`.
+    ///
+    /// # Errors
+    /// See [`DeployError`].
+    #[doc(hidden)]
+    pub async fn stage_restore(
+        &self,
+        id: u64,
+        services: Vec<Restoration>,
+        replace: bool,
+    ) -> Result<(), DeployError> {
         self.require_cluster_services().await?;
-        let (view, mut events, mut names) = (self.runtime.view(), Vec::new(), Vec::new());
-        for service in services {
-            self.check_restoration(&service).await?;
-            let name = service.deployment.name.clone();
-            if view
-                .map()
-                .services()
-                .get(&name)
-                .is_some_and(Entry::is_hosted)
-            {
-                events.insert(0, ServiceEvent::Purged(name.clone()));
+        for service in &services {
+            self.check_restoration(service).await?;
+        }
+        if self.has_leases() {
+            let event = MapEvent::from(LeaseEvent::Restore {
+                id,
+                replace,
+                services,
+            });
+            if to_bytes(&event).len() > EVENT_BYTES_MAX {
+                let why = "the settings of these services are too large to restore in one step";
+                return Err(DeployError::Unfit(why.into()));
             }
-            events.push(ServiceEvent::RestoreBegun(service));
-            names.push(name);
+            self.propose(event).await?;
+        } else {
+            self.add_unused(services).await?;
         }
-        let mut trial = view.map().as_ref().clone();
-        for event in &events {
-            let tried = trial.apply(&MapEvent::Service(Box::new(event.clone())));
-            tried.map_err(vnode_cluster::ProposeError::Refused)?;
-        }
-        for event in events {
-            let purged = match &event {
-                ServiceEvent::Purged(name) => Some(name.clone()),
-                _ => None,
-            };
-            let epoch = self.commit(event).await?;
-            if let Some(name) = purged {
-                // The new rows need the room of the old ones.
-                self.await_applied(&name, epoch).await?;
-            }
-        }
-        let epoch = self.runtime.view().map().epoch();
-        for name in &names {
-            self.await_applied(name, epoch).await?;
+        let view = self.runtime.view();
+        for name in loaded_by(&view, id) {
+            self.await_applied(name, view.map().epoch()).await?;
         }
         Ok(())
     }
 
-    /// Serves the services of a restore, all from the same moment on.
+    /// Below feature level 3 nothing can be staged, so rows are loaded under names that are unused.
+    async fn add_unused(&self, services: Vec<Restoration>) -> Result<(), DeployError> {
+        let (mut trial, mut events) = (self.runtime.view().map().as_ref().clone(), Vec::new());
+        for service in services {
+            let known = trial.services().get(&service.deployment.name);
+            // The request may be a repeated one.
+            if known.is_none_or(|known| known.restore != Some(service.id)) {
+                let event = MapEvent::Service(Box::new(ServiceEvent::RestoreBegun(service)));
+                trial.apply(&event).map_err(ProposeError::Refused)?;
+                events.push(event);
+            }
+        }
+        for event in events {
+            self.propose(event).await?;
+        }
+        Ok(())
+    }
+
+    /// Puts the services of a restore in place, all in one step.
     ///
     /// # Errors
     /// See [`DeployError`].
@@ -94,15 +124,28 @@ impl RolloutManager {
         services: BTreeMap<String, Option<BTreeSet<String>>>,
     ) -> Result<(), DeployError> {
         self.require_cluster_services().await?;
-        let names = Vec::from_iter(services.keys().cloned());
-        let epoch = self
-            .commit(ServiceEvent::RestoreFinished(id, services))
-            .await?;
-        for name in &names {
+        let (before, names) = (
+            self.runtime.view(),
+            Vec::from_iter(services.keys().cloned()),
+        );
+        let epoch = match self.has_leases() {
+            true => {
+                self.propose_lease(LeaseEvent::Switch(Switch::new(id, services)))
+                    .await
+            }
+            false => {
+                self.commit(ServiceEvent::RestoreFinished(id, services))
+                    .await
+            }
+        }?;
+        // A node has applied the end of a staged name once it has deleted the replaced rows.
+        let names = names.iter().map(String::as_str);
+        for name in names.chain(loaded_by(&before, id)) {
             // The restore has finished, and must not be repeated because a node is slow or down.
             let applied = self.await_applied(name, epoch).await;
             if let Err(error) = applied.and(self.await_strong(name).await) {
-                tracing::warn!(service = name, %error, "a restored service does not serve everywhere yet");
+                tracing::warn!(service = name, %error, "a node has not caught up with a restore yet");
+                break;
             }
         }
         Ok(())

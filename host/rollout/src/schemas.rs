@@ -84,7 +84,7 @@ pub async fn keep_up(runtime: Arc<Runtime>) {
 
 /// The version of a service that is final and migrates, if it is here. What is stored from now on may be in its schema.
 fn final_version(view: &View, service: &Service) -> Option<Arc<GuestVersion>> {
-    let versions = view.map().versions().get(service.name())?;
+    let versions = view.map().versions().get(service.name_in(view.map()))?;
     if versions.under_way().is_some() {
         return None;
     }

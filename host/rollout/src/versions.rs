@@ -45,12 +45,13 @@ pub async fn follow(rollouts: Arc<RolloutManager>, service: Arc<Service>) {
         if service.is_retired() {
             return;
         }
-        let versions = view.map().versions().get(service.name());
+        let name = service.name_in(view.map());
+        let versions = view.map().versions().get(name);
         let mut busy = versions.and_then(Versions::under_way).is_some();
         if let Some(versions) = versions {
             let outcome = rollouts.follow_one(&view, &service, versions).await;
             busy |= outcome.is_err();
-            rollouts.note_progress(service.name(), view.map().epoch(), outcome);
+            rollouts.note_progress(name, view.map().epoch(), outcome);
         }
         busy |= rollouts.follow_shadows(&view, &service).await;
         tokio::select! {
@@ -339,7 +340,7 @@ impl RolloutManager {
 /// Whether the map asks something else of the nodes by now than these versions do.
 fn is_outdated(view: &View, service: &Service, versions: &Versions) -> bool {
     let step = |versions: &Versions| versions.rollout().map(|rollout| (rollout.id, rollout.step));
-    let now = view.map().versions().get(service.name());
+    let now = view.map().versions().get(service.name_in(view.map()));
     service.is_retired() || now.and_then(step) != step(versions)
 }
 

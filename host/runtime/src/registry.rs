@@ -82,7 +82,7 @@ impl ServiceRegistry {
 
     /// The services of the cluster that this node does not run yet, in the order of their ids.
     pub fn pending<'a>(&self, map: &'a ClusterMap) -> Vec<&'a str> {
-        let here: BTreeSet<&str> = self.services().map(|service| service.name()).collect();
+        let here: BTreeSet<&str> = self.services().map(|one| one.name_in(map)).collect();
         let hosted = map.services().hosted().into_iter().map(|(name, _)| name);
         hosted.filter(|name| !here.contains(name)).collect()
     }
@@ -112,16 +112,17 @@ impl ServiceRegistry {
     }
 }
 
-/// Gives the services their settings in `map`, and retires those that it has purged or gives
+/// Gives the services their names and settings in `map`, and retires those that it has purged or gives
 /// another placement. To be called before anything is routed by that map.
 pub fn follow(runtime: &Runtime, map: &ClusterMap) {
     for service in runtime.services() {
+        service.follow_name(map);
         match map.services().get(service.name()) {
-            None => {}
+            None if !service.is_staged() => {}
             Some(entry) if service.is_of(entry) => {
                 service.follow(entry);
             }
-            Some(_) => {
+            _ => {
                 service.retire();
                 runtime
                     .scheduler

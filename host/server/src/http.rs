@@ -151,6 +151,7 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(backups::backup_component))
         .routes(routes!(backups::read_rows))
         .routes(routes!(backups::hold_messages))
+        .routes(routes!(backups::leases::step_lease))
         .routes(routes!(backups::restore::offer_component).layer(component_limit))
         .routes(routes!(backups::restore::begin_restore))
         .routes(routes!(backups::restore::load_rows).layer(rows_limit))

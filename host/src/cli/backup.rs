@@ -42,7 +42,7 @@ pub enum Backup {
         /// The backup.
         #[command(flatten)]
         chosen: Chosen,
-        /// Delete the services that have the same names, with their rows
+        /// Replace the services that have the same names, and delete their rows
         #[arg(long)]
         yes: bool,
         /// Bytes of rows to load per second; 0 means no limit
@@ -170,16 +170,8 @@ fn create(
     let (remote, repository) = (Remote::new(session).map_err(boxed)?, at.open(true)?);
     // An interrupted backup lets the messages go that it holds back.
     let (bar, interrupt) = (Bar::new(session, "backing up"), Interrupt::watch()?);
-    let mut show = shown(&bar, "backing up");
-    vnode_backup::create(
-        &remote,
-        &repository,
-        options,
-        &mut |service, bytes| match interrupt.is_set() {
-            true => ControlFlow::Break(()),
-            false => show(service, bytes),
-        },
-    )
+    let mut show = until(&interrupt, shown(&bar, "backing up"));
+    vnode_backup::create(&remote, &repository, options, &mut show)
 }
 
 fn verify(session: &Session<'_>, chosen: &Chosen) -> Result<Manifest, Error> {
@@ -205,7 +197,10 @@ fn restore(
         });
     }
     let bar = Bar::new(session, "verifying");
-    let [mut verifying, mut loading] = ["verifying", "restoring"].map(|verb| shown(&bar, verb));
+    // An interrupted restore has the rows deleted that it has loaded.
+    let interrupt = Interrupt::watch()?;
+    let [mut verifying, mut loading] =
+        ["verifying", "restoring"].map(|verb| until(&interrupt, shown(&bar, verb)));
     let backup = (&repository, &manifest);
     vnode_backup::restore(&remote, backup, options, [&mut verifying, &mut loading])?;
     Ok(manifest)
@@ -281,6 +276,17 @@ fn shown<'a>(bar: &'a Bar, verb: &'static str) -> impl FnMut(&str, u64) -> Contr
     }
 }
 
+/// Stops the work at the first report after an interrupt.
+fn until<'a>(
+    interrupt: &'a Interrupt,
+    mut show: impl FnMut(&str, u64) -> ControlFlow<()> + 'a,
+) -> impl FnMut(&str, u64) -> ControlFlow<()> + 'a {
+    move |service, bytes| match interrupt.is_set() {
+        true => ControlFlow::Break(()),
+        false => show(service, bytes),
+    }
+}
+
 fn boxed(error: ClientError) -> Error {
     Error::Cluster(error.into())
 }
@@ -295,9 +301,7 @@ fn explained(error: Error) -> anyhow::Error {
         Error::Destination { why, next } => Failure::usage(why).next(next).into(),
         Error::Refused { why, next } => Failure::refused(why).next(next).into(),
         Error::HalfRestored(error) => {
-            warn(
-                "the backup's services do not serve, and their earlier rows are deleted; run the restore again",
-            );
+            warn("nothing was restored; the services that the cluster had are unchanged");
             explained(*error)
         }
         other => other.into(),

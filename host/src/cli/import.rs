@@ -23,8 +23,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use vnode_api::service::{Consistency, Services};
 
 use self::copy::Copier;
+use self::ledger::Ledger;
 use self::source::{Source, SourceUrl};
 use self::target::Target;
+use super::backup::remote::Remote;
 use super::client::Client;
 use super::output::{ANSWER, Session};
 use super::progress::Bar;
@@ -84,8 +86,14 @@ pub(super) fn run(session: &mut Session<'_>, args: &Import) -> anyhow::Result<Ex
     let source = Source::open(url, timeout)?;
     let interrupt = Interrupt::watch()?;
     let target = Target::open(&client, args, source.info(), timeout, interrupt.clone())?;
-    let (copier, ledger) = Copier::new(source, target, args, interrupt)?;
+    Remote::new(session)?.while_importing(args.service(), |_| {
+        let (copier, ledger) = Copier::new(source, target, args, interrupt)?;
+        copy(session, copier, ledger)
+    })
+}
 
+/// Runs a copy, and shows its progress and its summary.
+fn copy(session: &mut Session<'_>, copier: Copier, ledger: Ledger) -> anyhow::Result<Exit> {
     let bar = Bar::new(session, "importing");
     let mut last_line = Instant::now();
     let (summary, result) = copier.run(ledger, &mut |summary, detail| {

@@ -18,8 +18,8 @@ use vnode_config::Replication;
 use vnode_protocol::descriptor::{CommandSpec, Quorum};
 use vnode_replica::tasks::Agenda;
 use vnode_replica::{ExpirySchedule, Gaps, RangeCounters};
-use vnode_ring::HashId;
-use vnode_ring::service::{Entry, Mode, Settings, storage_name};
+use vnode_ring::service::{Entry, Mode, Settings, is_staged, serving_name, storage_name};
+use vnode_ring::{ClusterMap, HashId};
 use vnode_wasm::{Guest, GuestLog, Placement, Schemas};
 
 pub use vnode_replica::{RangeOperation, RangeTotals};
@@ -70,6 +70,8 @@ pub struct Service {
     /// It has run a command or taken rows in since this was last asked.
     active: AtomicBool,
     retired: AtomicBool,
+    /// A restore is loading it, and it goes by its storage name.
+    staged: AtomicBool,
     first: Arc<GuestVersion>,
     known: RwLock<Known>,
     guard: Mutex<Option<Arc<Guard>>>,
@@ -133,13 +135,14 @@ impl Service {
 
     /// The service at position `index`, with `guest` as its first version.
     pub fn from_spec(index: u16, guest: &Arc<Guest>, spec: ServiceSpec) -> Service {
+        let name = serving_name(&spec.name);
         let placement = Placement {
-            service: spec.name.as_str().into(),
+            service: name.into(),
             hash: spec.settings.placement.hash(spec.hash),
             n: settings::causal_replicas(&spec.settings),
         };
         let mut known = Known {
-            name: spec.name,
+            name: name.to_owned(),
             settings: spec.settings,
             request_timeout: spec.request_timeout,
             executors: spec.executors,
@@ -169,6 +172,7 @@ impl Service {
             n: AtomicU16::new(placement.n),
             active: AtomicBool::new(true),
             retired: AtomicBool::new(false),
+            staged: AtomicBool::new(is_staged(&spec.name)),
             placement,
             first,
             known: RwLock::new(known),
@@ -176,9 +180,36 @@ impl Service {
         }
     }
 
-    /// Its name.
+    /// Its name. While a restore loads it, that is its [storage name](Self::storage_name).
+    #[inline]
     pub fn name(&self) -> &str {
-        &self.placement.service
+        match self.is_staged() {
+            true => &self.storage_name,
+            false => &self.placement.service,
+        }
+    }
+
+    /// Its name in a map that may be outdated. Before the switch of its restore, its present
+    /// [name](Self::name) is that of the service which it has replaced.
+    #[doc(hidden)]
+    pub fn name_in(&self, map: &ClusterMap) -> &str {
+        let name = map.services().name_stored_as(&self.storage_name);
+        name.unwrap_or_else(|| self.name())
+    }
+
+    /// Whether a restore is loading it beside the service that it will replace.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_staged(&self) -> bool {
+        self.staged.load(Ordering::Acquire)
+    }
+
+    /// Gives a staged service the name under which it serves, if `map` has done so.
+    #[doc(hidden)]
+    pub fn follow_name(&self, map: &ClusterMap) {
+        if self.is_staged() && !is_staged(self.name_in(map)) {
+            self.staged.store(false, Ordering::Release);
+        }
     }
 
     /// See [`Entry::generation`].
@@ -253,7 +284,7 @@ impl Service {
             .store(settings::causal_replicas(wanted), Ordering::Relaxed);
         let (replication, within) = (settings::replication(wanted), known.timeout());
         for version in &mut known.guest_versions {
-            let guest = version.guest.configured(self.name(), wanted);
+            let guest = version.guest.configured(&self.placement.service, wanted);
             *version = Arc::new(version.reconfigured(guest, replication, within));
         }
     }

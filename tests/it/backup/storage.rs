@@ -1,32 +1,11 @@
 //! Backups as files: increments, damage, and commands that are interrupted.
 
 use std::path::Path;
-use std::process::{Child, Stdio};
 
+use tests::eventually;
 use tests::resp::Reply;
-use tests::{Node, eventually};
 
-use super::{export, fill, json, kv_node, manifest};
-
-/// A command that is killed when this is dropped.
-struct Running(Child);
-
-impl Running {
-    fn start(node: &Node, args: &[&str]) -> Running {
-        let mut command = tests::command();
-        command
-            .args(["--endpoint", &node.http.to_string()])
-            .args(args);
-        Running(command.stdout(Stdio::null()).spawn().unwrap())
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
-}
+use super::{Running, export, fill, json, kv_node, manifest};
 
 fn size_of(folder: &Path) -> u64 {
     let files = tests::tree(folder)
@@ -109,11 +88,10 @@ fn a_damaged_backup_is_refused_before_anything_changes() {
 }
 
 #[test]
-fn an_interrupted_backup_is_refused_and_an_interrupted_restore_can_be_run_again() {
+fn an_interrupted_backup_is_refused() {
     let (node, folder) = (kv_node(), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();
     fill(&node, "kv", ("k", 1_500, 1_000));
-    let wanted = export(&node, "kv");
     let crawling = Running::start(&node, &["backup", "create", at, "--rate", "1KiB"]);
     let listed = eventually("its start", || {
         json(&node, &["backup", "list", at])["backups"]
@@ -129,21 +107,6 @@ fn an_interrupted_backup_is_refused_and_an_interrupted_restore_can_be_run_again(
         &["backup", "restore", at, "--yes", "--id", id],
         &["is unfinished"],
     );
-
-    let crawling = Running::start(&node, &["backup", "restore", at, "--yes", "--rate", "1KiB"]);
-    eventually("its start", || {
-        (node.json("/v1/backups/catalog")["services"][0]["is_restoring"] == true).then_some(())
-    });
-    drop(crawling);
-    assert!(node.client().run("GET k1").is_error("ERR"));
-    node.refuses(
-        &["service", "deploy", "kv"],
-        &["restore of kv has not finished"],
-    );
-    node.refuses(&["backup", "create", at], &["restore has not finished"]);
-    node.must(&["backup", "restore", at]);
-    assert!(export(&node, "kv") == wanted);
-    assert_eq!(node.client().run("DBSIZE"), Reply::Int(1_500));
 }
 
 #[test]

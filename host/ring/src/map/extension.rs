@@ -8,6 +8,7 @@ use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 
+use super::leases::{LeaseEvent, Leases};
 use super::{ClusterMap, MapError, MapEvent};
 use crate::service::{ServiceError, ServiceEvent};
 use crate::strong::MemberId;
@@ -24,6 +25,8 @@ pub enum Extension {
     MemberDead(MemberId),
     /// A dead member has returned, or was removed.
     MemberAlive(MemberId),
+    /// A step of a restore or an import.
+    Lease(LeaseEvent),
 }
 
 /// The state that only [`Extension`]s change. While it is the default, the map has a released form.
@@ -31,6 +34,8 @@ pub enum Extension {
 pub(super) struct Extended {
     /// See [`ClusterMap::dead`].
     pub(super) dead: Vec<MemberId>,
+    /// See [`ClusterMap::leases`].
+    pub(super) leases: Leases,
 }
 
 impl ClusterMap {
@@ -38,6 +43,7 @@ impl ClusterMap {
         match event {
             Extension::MemberDead(member) => self.mark_dead(member),
             Extension::MemberAlive(member) => self.mark_alive(member),
+            Extension::Lease(event) => self.apply_lease_event(&event)?,
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Whether a node can go on by the map of a recovery, which may lack what the node has seen agreed on.
 
 use super::ClusterMap;
-use crate::service::Mode;
+use crate::service::{Entry, Mode, is_staged, serving_name, storage_name};
 
 impl ClusterMap {
     /// What was done to rows under this map of which `recovered` knows nothing, in words for operators. Under that map they would not be
@@ -15,6 +15,19 @@ impl ClusterMap {
         let knows_copies = filling.is_none_or(|ours| theirs.is_some_and(|one| one.id == ours.id));
         if !finds_rows || !knows_copies {
             return Some("a resize of the ring".into());
+        }
+        // The recovered map would delete these rows, or give their storage name to others.
+        let is_unknown_restore = |(name, entry): &(&str, &Entry)| {
+            let stored = storage_name(name, entry.generation);
+            let is_known = recovered.services.stored_as(&stored).is_some()
+                || recovered.services.purged_on(&stored).is_some();
+            match is_staged(name) {
+                true => !is_known,
+                false => recovered.services.get(&stored).is_some() && stored != *name,
+            }
+        };
+        if let Some((name, _)) = self.services.hosted().into_iter().find(is_unknown_restore) {
+            return Some(format!("a restore of {}", serving_name(name)));
         }
         let hosted = self.services.hosted().into_iter();
         let mut deployed = hosted.map(|(name, entry)| (name, entry.generation));

@@ -349,6 +349,7 @@ pub(super) fn take(
         return Ok(plan::reassign(after, owners, &BTreeSet::new()));
     };
     check_at_rest(after)?;
+    after.check_no_restore()?;
     let from = after.ring.size();
     let split = Split::new(from, to, n).ok_or(ResizeError::Replicas { n })?;
     let before = after.ring.owners().to_vec();

@@ -1,5 +1,7 @@
 //! Applies the events about services and their rollouts to the map.
 
+use std::collections::BTreeSet;
+
 use super::{ClusterMap, MapError, resize};
 use crate::member::{Member, MemberStatus};
 use crate::rollout::{self, RolloutEvent, Surroundings, Versions};
@@ -34,6 +36,9 @@ impl ClusterMap {
     }
 
     pub(super) fn apply_service_event(&mut self, event: &ServiceEvent) -> Result<(), MapError> {
+        if let Some(service) = operated_on(event) {
+            self.check_unleased(service)?;
+        }
         match event {
             ServiceEvent::Deployed(deployment) => {
                 self.check_addition(&deployment.name)?;
@@ -96,20 +101,12 @@ impl ClusterMap {
                 }
             }
             ServiceEvent::Removed(name) => {
-                if self
-                    .versions
-                    .get(name)
-                    .and_then(Versions::under_way)
-                    .is_some()
-                {
-                    return Err(ServiceError::RollingOut(name.clone()).into());
-                }
+                self.check_no_rollout(name)?;
                 self.services.remove(name)?;
             }
             ServiceEvent::Purged(name) => {
                 resize::check_none(self)?;
-                let members = self.members.values().map(|member| member.card.number);
-                self.services.purge(name, members.collect())?;
+                self.services.purge(name, self.member_numbers())?;
                 self.versions.remove(name);
             }
             ServiceEvent::RolloutBegun {
@@ -147,7 +144,12 @@ impl ClusterMap {
         Ok(())
     }
 
-    fn check_addition(&self, name: &str) -> Result<(), MapError> {
+    pub(super) fn member_numbers(&self) -> BTreeSet<u64> {
+        let members = self.members.values();
+        members.map(|member| member.card.number).collect()
+    }
+
+    pub(super) fn check_addition(&self, name: &str) -> Result<(), MapError> {
         resize::check_none(self)?;
         // A member is about to have it adopted, and may have rows.
         let mut members = self.members.values();
@@ -164,6 +166,7 @@ impl ClusterMap {
     ) -> Result<(), MapError> {
         if matches!(event, RolloutEvent::Begun { .. }) {
             resize::check_none(self)?;
+            self.check_unleased(service)?;
         }
         let before = self.versions.get(service).cloned();
         let after = rollout::happen(service, before.clone(), event, &self.surroundings(service))?;
@@ -190,5 +193,23 @@ impl ClusterMap {
             serving: serving.collect(),
             transfers: self.transfers.len(),
         }
+    }
+}
+
+/// The service that an operator changes with this event.
+fn operated_on(event: &ServiceEvent) -> Option<&str> {
+    match event {
+        ServiceEvent::Deployed(deployment) => Some(&deployment.name),
+        ServiceEvent::RestoreBegun(restoration) => Some(&restoration.deployment.name),
+        ServiceEvent::Changed(name, _)
+        | ServiceEvent::Removed(name)
+        | ServiceEvent::Purged(name)
+        | ServiceEvent::RolloutBegun { service: name, .. } => Some(name),
+        ServiceEvent::Adopted(_)
+        | ServiceEvent::FlagsChanged(..)
+        | ServiceEvent::GuardLifted(..)
+        | ServiceEvent::Converted(..)
+        | ServiceEvent::UsesTasks(_)
+        | ServiceEvent::RestoreFinished(..) => None,
     }
 }

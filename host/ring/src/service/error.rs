@@ -55,10 +55,10 @@ pub enum ServiceError {
          most {NAMES_MAX} names; purge a service or reuse a name"
     )]
     TooMany,
-    /// The service has only some of its rows.
+    /// A restore is loading its rows, or was interrupted doing so.
     #[error(
-        "the restore of {0} has not finished; run `host backup restore` again, or delete the \
-         service with `host service remove {0} --purge --yes`"
+        "the restore of {0} has not finished; wait for it, or run `host backup restore` again if \
+         it was interrupted"
     )]
     Restoring(String),
     /// The service is not part of the restore that names it.

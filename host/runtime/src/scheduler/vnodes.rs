@@ -86,7 +86,7 @@ pub fn assigned(
     service: &Service,
     partition: PartitionId,
 ) -> Result<Arc<GuestVersion>, String> {
-    match map.assigned(service.name(), partition) {
+    match map.assigned(service.name_in(map), partition) {
         Some(release) => version_here(service, release),
         None => Ok(service.base_version()),
     }
@@ -99,11 +99,9 @@ pub fn assignment(
     partition: PartitionId,
 ) -> Result<Assignment, String> {
     let mut assignment = Assignment::plain(assigned(map, service, partition)?);
-    let rollout = map
-        .versions()
-        .get(service.name())
-        .and_then(Versions::under_way);
-    let guarding = map.guarding(service.name());
+    let name = service.name_in(map);
+    let rollout = map.versions().get(name).and_then(Versions::under_way);
+    let guarding = map.guarding(name);
     if let Some(rollout) = rollout.filter(|one| one.moved().contains(&partition))
         && guarding != Guarding::Off
     {

@@ -1,5 +1,6 @@
 //! The steps of a backup or an export. A node only streams rows: the CLI has the destination.
 
+pub(super) mod leases;
 pub(super) mod restore;
 
 use std::collections::BTreeSet;

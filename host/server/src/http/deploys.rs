@@ -19,6 +19,7 @@ use vnode_rollout::deploy::DeployError;
 use vnode_wasm::Guest;
 
 use super::access::Identity;
+use super::backups::leases::await_turn;
 use super::body::Sent;
 use super::changes::not_agreed;
 use super::problem::Problem;
@@ -97,6 +98,7 @@ async fn deploy(
     let mut name = name.unwrap_or_else(|| guest.descriptor().name.clone());
     check_service_name(&name).map_err(|error| invalid(error.to_string()))?;
     authorize(identity, &name, &change)?;
+    await_turn(node, &name, None).await?;
     let (view, known) = (
         node.runtime().view(),
         node.runtime().registry.service(&name),
@@ -195,6 +197,7 @@ pub(super) async fn change_service(
     RawQuery(query): RawQuery,
     Sent(change): Sent<ServiceChange, CHANGE_BYTES_MAX>,
 ) -> Result<Json<api::Service>, Problem> {
+    await_turn(&node, &name, None).await?;
     let service = services::find(&node, &name)?;
     if query.is_some_and(|query| !query.is_empty()) {
         let problem = invalid("PATCH takes its settings in the body, not in the query".into());
@@ -222,7 +225,7 @@ pub(super) async fn change_service(
     responses(
         (status = 200, description = "No node that is up serves it", body = Removed),
         (status = 404, description = "The service does not exist"),
-        (status = 409, description = "It has an unfinished rollout"),
+        (status = 409, description = "A rollout, a restore or an import is under way"),
     ),
 )]
 pub(super) async fn remove_service(
@@ -234,6 +237,7 @@ pub(super) async fn remove_service(
         Problem::new(rejection.status(), rejection.body_text())
             .hint("the only parameter is purge=true")
     })?;
+    await_turn(&node, &name, None).await?;
     // The map's own spelling. A service that this node cannot run is not in its registry.
     let known = node.runtime().registry.service(&name);
     let name = known.map_or(name, |service| service.name().to_owned());

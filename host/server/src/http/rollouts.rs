@@ -25,6 +25,7 @@ use vnode_ring::{
 use vnode_rollout::driver::nodes;
 use vnode_wasm::Guest;
 
+use super::backups::leases::await_turn;
 use super::changes::propose;
 use super::deploys::{self, unfit};
 use super::problem::Problem;
@@ -65,6 +66,9 @@ pub(super) async fn start_rollout(
             .hint("the parameters are canary=PERCENT, all_at_once=true, soak_ms=N, force=true, expect_divergence=COMMANDS, unguarded=true and plan=true")
     })?;
     let body = deploys::component(body)?;
+    if !query.plan {
+        await_turn(&node, &service, None).await?;
+    }
     let service = services::find(&node, &service)?;
     let guest = load(&node, &service, body.clone()).await?;
     let view = node.runtime().view();

@@ -41,7 +41,8 @@ pub(super) async fn list_services(
     Extension(identity): Extension<Identity>,
 ) -> Json<Services> {
     let (view, serving) = (node.runtime().view(), node.serving());
-    let is_removed = |one: &&Arc<Service>| view.map().services().is_removed(one.name());
+    let is_removed =
+        |one: &&Arc<Service>| !one.is_staged() && view.map().services().is_removed(one.name());
     let removed = node.runtime().services().filter(is_removed);
     let shown = |one: &Arc<Service>| describe_for(&identity, &node, one);
     Json(Services {

@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use vnode_api::backup::{
-    Catalog, HoldAction, HoldRequest, INTERRUPTED, LoadQuery, ReadQuery, RestoreRequest,
+    Catalog, HoldAction, HoldRequest, INTERRUPTED, ImportQuery, LeaseRequest, LeaseStep, LoadQuery,
+    ReadQuery, RestoreRequest,
 };
 use vnode_backup::{Cluster, ClusterError};
 
@@ -12,10 +13,11 @@ use crate::cli::client::{Client, ClientError};
 use crate::cli::output::Session;
 
 /// Time for one answer. Nodes may have to compile a component or delete a service first.
-const ANSWER_WITHIN: Duration = Duration::from_secs(300);
+const ANSWER_WITHIN: Duration = Duration::from_secs(600);
 /// How long a request is repeated.
 const RETRY_FOR: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+const LEASES: &str = "/v1/backups/leases";
 
 pub(in crate::cli) struct Remote {
     client: Client,
@@ -48,9 +50,36 @@ impl Remote {
         self.retry(|| self.client.download(&path, query, Some(position)))
     }
 
-    pub(in crate::cli) fn import(&self, service: &str, rows: &[u8]) -> Result<(), ClientError> {
+    /// Runs an import under a lease on its service. It gets none from a cluster that is not fully
+    /// upgraded, or without the admin role.
+    pub(in crate::cli) fn while_importing<T>(
+        &self,
+        service: &str,
+        import: impl FnOnce(Option<u64>) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        vnode_backup::with_lease(self, |id| {
+            let service = service.to_owned();
+            let step = LeaseStep::Import { service };
+            let request = LeaseRequest { id, step };
+            match self.retry(|| self.client.post(LEASES, &request)) {
+                Ok(_) => import(Some(id)),
+                Err(ClientError::Refused {
+                    status: 403 | 404 | 501,
+                    ..
+                }) => import(None),
+                Err(error) => Err(error.into()),
+            }
+        })?
+    }
+
+    pub(in crate::cli) fn import(
+        &self,
+        service: &str,
+        query: ImportQuery,
+        rows: &[u8],
+    ) -> Result<(), ClientError> {
         let path = route(service, "import");
-        self.retry(|| self.client.post_bytes(&path, &(), rows))
+        self.retry(|| self.client.post_bytes(&path, &query, rows))
             .map(drop)
     }
 
@@ -119,6 +148,11 @@ impl Cluster for Remote {
             self.client
                 .post_bytes("/v1/backups/components", &(), component)
         })?;
+        Ok(())
+    }
+
+    fn lease(&self, request: &LeaseRequest) -> Result<(), ClusterError> {
+        self.client.post(LEASES, request)?;
         Ok(())
     }
 

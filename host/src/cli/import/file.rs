@@ -1,12 +1,13 @@
-//! `host import FILE`: writes the rows of an export into a service. The file is read twice, so that
-//! a bad line is found before anything is written.
+//! `host import FILE`: writes the rows of an export into a service. The CLI and then the node check
+//! the whole file, so that a bad line is found before anything is written.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use vnode_api::backup::CatalogEntry;
+use anyhow::Context;
+use vnode_api::backup::{CatalogEntry, ImportQuery};
 use vnode_backup::lines::{Header, Line, decode_line};
 use vnode_ring::{ObjectRef, is_private};
 use vnode_store::{Batch, KEY_BYTES_MAX, OBJECT_BYTES_MAX, RowKey};
@@ -49,35 +50,14 @@ pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyh
     let catalog = remote.fetch_catalog()?;
     let target = export::find(&catalog, name)?;
     let is_origin = header.as_ref() == Some(&export::header(&catalog, target));
-    let total = check(path, header.as_ref(), target, is_origin)?;
-    if !args.replace {
-        check_empty(&remote, target)?;
-    }
-
-    let (name, bar) = (&target.definition.name, Bar::new(session, "importing"));
-    let (mut lines, mut rows, mut done) = (Lines::open(path)?, Batch::new(), 0);
-    loop {
-        let line = lines.next()?;
-        if let Some(Line::Row(key, object)) = &line {
-            // The node hashes the key.
-            rows.pass_on(RowKey { hash: 0, key }, object);
+    let counts = check(path, header.as_ref(), target, is_origin)?;
+    let (name, done) = (&target.definition.name, counts.total);
+    remote.while_importing(name, |lease| {
+        if !args.replace {
+            check_empty(&remote, target)?;
         }
-        if line.is_none() || rows.as_bytes().len() >= REQUEST_BYTES {
-            remote.import(name, rows.as_bytes()).map_err(|error| {
-                anyhow::Error::new(error).context(format!(
-                    "the import stopped after {}; running it again needs --replace",
-                    count(done, "row")
-                ))
-            })?;
-            done += rows.len();
-            rows.clear();
-            bar.count(done, total, "rows");
-        }
-        if line.is_none() {
-            break;
-        }
-    }
-    drop(bar);
+        write(session, (&remote, name, lease), path, &counts)
+    })?;
     match session.wants_json() {
         true => session.print_json(&serde_json::json!({ "service": name, "rows": done })),
         false => session.print(&format!("imported {} into {name}\n", count(done, "row"))),
@@ -85,14 +65,79 @@ pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyh
     Ok(Exit::Ok)
 }
 
-/// Reads the whole file, and returns the number of its rows.
+/// The rows of a file.
+#[derive(Default)]
+struct Counts {
+    total: usize,
+    private: usize,
+}
+
+/// Writes the rows of a checked file.
+fn write(
+    session: &Session<'_>,
+    (remote, service, lease): (&Remote, &str, Option<u64>),
+    path: &Path,
+    counts: &Counts,
+) -> anyhow::Result<()> {
+    let (bar, mut done) = (Bar::new(session, "importing"), 0);
+    let send = |rows: &Batch, dry_run| {
+        remote.import(service, ImportQuery { lease, dry_run }, rows.as_bytes())
+    };
+    // A node that grants no lease may not know dry runs, and would write.
+    if lease.is_some() {
+        bar.spin("checking the rows");
+        for_each_batch(
+            path,
+            |_| true,
+            |rows| send(rows, true).context("nothing was imported"),
+        )?;
+    }
+    let mut store = |rows: &Batch| {
+        send(rows, false).with_context(|| {
+            let done = count(done, "row");
+            format!("the import stopped after {done}; running it again needs --replace")
+        })?;
+        done += rows.len();
+        bar.count(done, counts.total, "rows");
+        Ok(())
+    };
+    // A key refers to its private rows, so they must be there before it replaces an older key.
+    if counts.private > 0 {
+        for_each_batch(path, is_private, &mut store)?;
+    }
+    for_each_batch(path, |key| !is_private(key), store)
+}
+
+/// Reads the rows whose keys are `wanted`, in batches of the size of a request.
+fn for_each_batch(
+    path: &Path,
+    wanted: fn(&[u8]) -> bool,
+    mut visit: impl FnMut(&Batch) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let (mut lines, mut rows) = (Lines::open(path)?, Batch::new());
+    while let Some(line) = lines.next()? {
+        if let Line::Row(key, object) = &line
+            && wanted(key)
+        {
+            // The node hashes the key.
+            rows.pass_on(RowKey { hash: 0, key }, object);
+        }
+        if rows.as_bytes().len() >= REQUEST_BYTES {
+            visit(&rows)?;
+            rows.clear();
+        }
+    }
+    visit(&rows)
+}
+
+/// Reads and checks the whole file.
 fn check(
     path: &Path,
     header: Option<&Header>,
     target: &CatalogEntry,
     is_origin: bool,
-) -> Result<usize, Failure> {
-    let (mut lines, mut rows, mut has_ended) = (Lines::open(path)?, 0, false);
+) -> Result<Counts, Failure> {
+    let (mut lines, mut rows, mut has_ended) = (Lines::open(path)?, Counts::default(), false);
     let release = &target.definition.release;
     let schemas = release.schema_reads_from..=release.schema_writes;
     if header.is_some() {
@@ -123,7 +168,8 @@ fn check(
                 "the guest does not read values of schema {schema}"
             )));
         }
-        rows += 1;
+        rows.total += 1;
+        rows.private += usize::from(is_private(&key));
     }
     if header.is_some() && !has_ended {
         let failure = lines.bad("the export is cut short: its end mark is missing");

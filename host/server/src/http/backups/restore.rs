@@ -1,6 +1,7 @@
 //! The steps of a restore or an import.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Bytes;
@@ -9,11 +10,13 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use vnode::failure::Failure;
 use vnode::service::Service;
-use vnode_api::backup::{Binary, LoadQuery, RestoreRequest, ServiceDefinition, StepDone};
+use vnode_api::backup::{
+    Binary, ImportQuery, LoadQuery, RestoreRequest, ServiceDefinition, StepDone,
+};
 use vnode_api::rollout::Component;
 use vnode_backup::format::decode_rows;
 use vnode_protocol::descriptor::check_service_name;
-use vnode_ring::service::{Deployment, Mode, Restoration, ServiceError};
+use vnode_ring::service::{Deployment, Entry, Mode, Restoration};
 use vnode_ring::{ObjectRef, View, is_private};
 use vnode_runtime::backup;
 use vnode_store::Change;
@@ -22,7 +25,8 @@ use super::super::body::Sent;
 use super::super::deploys::{component, refused, unfit};
 use super::super::problem::Problem;
 use super::super::{Node, services};
-use super::{DONE, hosted, invalid, unavailable};
+use super::leases::{await_turn, holder, lapsed};
+use super::{DONE, invalid, unavailable};
 use crate::capacity::Capacity;
 use crate::shared::Shared;
 
@@ -57,7 +61,8 @@ pub(in crate::http) async fn offer_component(
 
 /// Begin a restore
 ///
-/// The services are added without rows, and do not serve until the restore is finished.
+/// The services are added without rows, beside those that they will replace. The restore holds a
+/// lease on their names, which its loads renew.
 #[utoipa::path(
     post,
     path = "/v1/backups/restore",
@@ -65,7 +70,7 @@ pub(in crate::http) async fn offer_component(
     request_body = RestoreRequest,
     responses(
         (status = 200, description = "The rows can be loaded", body = StepDone),
-        (status = 409, description = "A service exists, a member is down, or the hash differs"),
+        (status = 409, description = "A service exists or is busy, a member is down, or the hash differs"),
         (status = 422, description = "A definition is invalid"),
     ),
 )]
@@ -77,6 +82,9 @@ pub(in crate::http) async fn begin_restore(
         .adopt()
         .await
         .map_err(|error| refused(error.into()))?;
+    for service in &request.services {
+        await_turn(&node, &service.name, Some(request.id)).await?;
+    }
     check_target(&node, &node.runtime().view(), &request)?;
     let services = request.services.into_iter().map(|service| Restoration {
         id: request.id,
@@ -89,7 +97,9 @@ pub(in crate::http) async fn begin_restore(
         sender_generation: service.sender_generation,
         has_tasks: service.has_tasks,
     });
-    let begun = node.rollouts().begin_restore(services.collect());
+    let begun = node
+        .rollouts()
+        .stage_restore(request.id, services.collect(), request.replace);
     begun.await.map_err(refused)?;
     Ok(DONE)
 }
@@ -113,10 +123,18 @@ fn check_target(node: &Shared, view: &View, request: &RestoreRequest) -> Result<
         let name = &service.name;
         check_service_name(name).map_err(|error| invalid(error.to_string()))?;
         let known = view.map().services().get(name);
-        if !request.replace && known.is_some_and(|one| one.is_hosted() && one.restore.is_none()) {
+        let known = known.filter(|one| one.is_hosted() && one.restore != Some(request.id));
+        if known.is_some() && !node.rollouts().has_leases() {
+            let detail = format!("{name} cannot be replaced safely until every member is upgraded");
+            return Err(Problem::new(StatusCode::CONFLICT, detail).hint(format!(
+                "nothing was changed; finish the upgrade to feature level 3, or delete the service \
+                 first with `host service remove {name} --purge --yes`"
+            )));
+        }
+        if !request.replace && known.is_some_and(|one| one.restore.is_none()) {
             let detail = format!("the cluster already has a service named {name}");
             return Err(Problem::new(StatusCode::CONFLICT, detail)
-                .hint("nothing was changed; add --yes to delete it with its rows"));
+                .hint("nothing was changed; add --yes to replace it and delete its rows"));
         }
         names.insert(name);
     }
@@ -145,12 +163,8 @@ pub(in crate::http) async fn load_rows(
     Query(query): Query<LoadQuery>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Json<StepDone>, Problem> {
-    let (service, view) = (hosted(&node, &name)?, node.runtime().view());
-    let entry = view.map().services().get(service.name());
-    if !entry.is_some_and(|entry| entry.restore == Some(query.restore) && service.is_of(entry)) {
-        let detail = ServiceError::OtherRestore(service.name().into()).to_string();
-        return Err(Problem::new(StatusCode::CONFLICT, detail).hint("run one restore at a time"));
-    }
+    let service = loading(&node, &name, query.restore)?;
+    node.rollouts().note_lease_use(query.restore).await;
     let body = rows_in(body)?;
     let rows = decode_rows(&body).map_err(|error| invalid(error.to_string()))?;
     backup::restore(node.runtime(), &service, &rows)
@@ -159,7 +173,25 @@ pub(in crate::http) async fn load_rows(
     Ok(DONE)
 }
 
+/// The service into which the restore with this id loads the rows of `name`.
+fn loading(node: &Shared, name: &str, id: u64) -> Result<Arc<Service>, Problem> {
+    let view = node.runtime().view();
+    let all = view.map().services();
+    // Below feature level 3 it has its own name.
+    let mut entries = all
+        .staged(name)
+        .into_iter()
+        .chain(all.get(name).map(|entry| (name, entry)));
+    let is_loading = |(_, entry): &(&str, &Entry)| entry.restore == Some(id);
+    let (name, entry) = entries.find(is_loading).ok_or_else(|| lapsed("restore"))?;
+    let service = node.runtime().registry.service(name);
+    let service = service.filter(|service| service.is_of(entry)).cloned();
+    service.ok_or_else(|| unavailable(format!("this node does not run {name} yet")))
+}
+
 /// Finish a restore
+///
+/// Its services replace those with the same names, all in one step.
 #[utoipa::path(
     post,
     path = "/v1/backups/restore/finish",
@@ -190,11 +222,12 @@ pub(in crate::http) async fn finish_restore(
     post,
     path = "/v1/backups/services/{service}/import",
     tag = "backups",
-    params(("service" = String, Path, description = "The name of the service")),
+    params(("service" = String, Path, description = "The name of the service"), ImportQuery),
     request_body(content = Binary, content_type = "application/octet-stream"),
     responses(
         (status = 200, description = "All replicas have them on disk", body = StepDone),
         (status = 404, description = "The service does not exist"),
+        (status = 409, description = "The lease has ended, or is another operation's"),
         (status = 422, description = "The rows are invalid, and none was written"),
         (status = 503, description = "Some range does not answer; the request can be repeated"),
     ),
@@ -202,9 +235,15 @@ pub(in crate::http) async fn finish_restore(
 pub(in crate::http) async fn import_rows(
     State(node): Node,
     Path(name): Path<String>,
+    Query(query): Query<ImportQuery>,
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Json<StepDone>, Problem> {
     super::require_upgraded(&node)?;
+    match query.lease {
+        Some(_) if query.lease != holder(&node, &name) => return Err(lapsed("import")),
+        Some(_) => {}
+        None => await_turn(&node, &name, None).await?,
+    }
     let (service, body) = (services::find(&node, &name)?, rows_in(body)?);
     let mut rows = decode_rows(&body).map_err(|error| invalid(error.to_string()))?;
     for change in &mut rows {
@@ -214,9 +253,10 @@ pub(in crate::http) async fn import_rows(
             invalid(format!("the row \"{key:.80}\" {why}")).hint("correct or remove its line")
         })?;
     }
-    backup::import(node.runtime(), &service, &rows)
-        .await
-        .map_err(not_stored)?;
+    if !query.dry_run {
+        let imported = backup::import(node.runtime(), &service, &rows);
+        imported.await.map_err(not_stored)?;
+    }
     Ok(DONE)
 }
 
@@ -254,7 +294,7 @@ fn not_stored(failure: Failure) -> Problem {
     match failure.code() {
         "OOM" => Problem::new(StatusCode::INSUFFICIENT_STORAGE, failure.to_string())
             .code("OOM")
-            .hint("raise --memory-max or add nodes, and run the command again"),
+            .hint("make room or add nodes, and run the command again; a restore needs room for the old and the new rows"),
         _ => unavailable(failure),
     }
 }

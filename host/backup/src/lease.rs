@@ -1,0 +1,43 @@
+//! Keeps the lease of a restore or an import while it runs.
+
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::Duration;
+
+use vnode_api::backup::{LeaseRequest, LeaseStep};
+
+use crate::error::random_id;
+use crate::{Cluster, Error};
+
+/// A third of the time after which another operation may take the lease.
+const RENEW_EVERY: Duration = Duration::from_secs(2);
+
+/// Runs `work` with the id of a lease that it may take. The lease is renewed meanwhile, and ended
+/// afterwards.
+#[doc(hidden)]
+pub fn with_lease<T>(cluster: &dyn Cluster, work: impl FnOnce(u64) -> T) -> Result<T, Error> {
+    let id = random_id()?;
+    // If a renewal fails, the work's next request finds out whether that has mattered. If the end
+    // fails, the lease expires.
+    let take = |step| drop(cluster.lease(&LeaseRequest { id, step }));
+    let outcome = renewing(RENEW_EVERY, || take(LeaseStep::Renew), || work(id))?;
+    take(LeaseStep::End);
+    Ok(outcome)
+}
+
+/// Runs `work`, while another thread calls `renew` at intervals.
+pub(crate) fn renewing<T>(
+    interval: Duration,
+    renew: impl Fn() + Send,
+    work: impl FnOnce() -> T,
+) -> std::io::Result<T> {
+    let (running, ended) = channel::<()>();
+    std::thread::scope(|scope| {
+        std::thread::Builder::new().spawn_scoped(scope, move || {
+            while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+                renew();
+            }
+        })?;
+        let _running = running;
+        Ok(work())
+    })
+}

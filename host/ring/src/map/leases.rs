@@ -1,0 +1,295 @@
+//! Admin operations of several steps, and which operations on one service exclude each other.
+//!
+//! A restore or an import holds a *lease* on its services. Until the lease ends, the map refuses
+//! every other change to them. The holder renews it, and a node that has seen no renewal for a
+//! while proposes its expiry, so no clock is shared.
+//!
+//! A restore loads [staged services](crate::service::serving_name). A [`Switch`] puts all of them in
+//! place at once. Any other end of its lease deletes them, and leaves the old services as they are.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::extension::Extension;
+use super::{ClusterMap, MapError, MapEvent, resize};
+use crate::rollout::Versions;
+use crate::service::{Mode, Restoration, ServiceError, ServiceEvent, serving_name};
+
+/// The leases of a cluster, by the ids that their holders have chosen.
+pub type Leases = BTreeMap<u64, Lease>;
+
+/// The right of one operation to change some services.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Lease {
+    /// The operation.
+    pub purpose: Purpose,
+    /// The names of the services.
+    pub services: BTreeSet<String>,
+    /// How often it has been renewed.
+    pub renewals: u64,
+}
+
+/// What a lease is for. Variant order is wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Purpose {
+    /// A restore that only adds services.
+    Restore,
+    /// A restore that may replace services.
+    Replace,
+    /// An import.
+    Import,
+}
+
+/// A change to the leases. Repeating one changes nothing, except for a renewal. Variant order is
+/// wire format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum LeaseEvent {
+    /// A restore takes a lease and stages its services.
+    Restore {
+        /// The lease, and the id in each of the services.
+        id: u64,
+        /// Whether it may replace services.
+        replace: bool,
+        /// The services of the backup.
+        services: Vec<Restoration>,
+    },
+    /// An import takes a lease on a service.
+    Import(u64, String),
+    /// The holder is alive. Ignored if the lease has ended.
+    Renew(u64),
+    /// The holder gives the lease up.
+    End(u64),
+    /// The lease ends if it still has this number of renewals.
+    Expire(u64, u64),
+    /// A restore has loaded all its rows.
+    Switch(Switch),
+    /// An event of an earlier release, refused also if it would overlap a conversion and a rollout.
+    Exclusive(Box<ServiceEvent>),
+}
+
+/// Replaces services by the staged ones of a restore, and ends its lease.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Switch {
+    /// The lease.
+    pub id: u64,
+    /// All its services. Each gets its short names, or stays removed if it has `None`.
+    pub services: BTreeMap<String, Option<BTreeSet<String>>>,
+}
+
+impl From<LeaseEvent> for MapEvent {
+    fn from(event: LeaseEvent) -> MapEvent {
+        Extension::Lease(event).into()
+    }
+}
+
+impl Switch {
+    /// The switch of the restore with this id.
+    #[must_use]
+    pub fn new(id: u64, services: BTreeMap<String, Option<BTreeSet<String>>>) -> Switch {
+        Switch { id, services }
+    }
+}
+
+impl Lease {
+    /// Why another operation on one of its services is refused.
+    #[must_use]
+    pub fn refusal(&self, service: &str) -> ServiceError {
+        match self.purpose {
+            Purpose::Restore | Purpose::Replace => ServiceError::Restoring(service.to_owned()),
+            Purpose::Import => ServiceError::Setting(format!(
+                "another import into {service} is running; wait for it, or stop it"
+            )),
+        }
+    }
+}
+
+impl ClusterMap {
+    /// The restores and imports under way.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn leases(&self) -> &Leases {
+        &self.extended.leases
+    }
+
+    /// The lease on a service, with its id. Names that differ only in case are one name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lease_on(&self, service: &str) -> Option<(u64, &Lease)> {
+        let is_it = |name: &String| name.eq_ignore_ascii_case(serving_name(service));
+        let mut leases = self.leases().iter().map(|(id, lease)| (*id, lease));
+        leases.find(|(_, lease)| lease.services.iter().any(is_it))
+    }
+
+    /// Refuses a change to a service that is leased.
+    pub(super) fn check_unleased(&self, service: &str) -> Result<(), ServiceError> {
+        let lease = self.lease_on(service);
+        lease.map_or(Ok(()), |(_, lease)| Err(lease.refusal(service)))
+    }
+
+    /// Refuses a resize during a restore, whose switch deletes rows. An import is like any client.
+    pub(super) fn check_no_restore(&self) -> Result<(), ServiceError> {
+        let leases = self.leases().values();
+        let mut restores = leases.filter(|lease| lease.purpose != Purpose::Import);
+        let found = restores.find_map(|lease| Some(lease.refusal(lease.services.first()?)));
+        found.map_or(Ok(()), Err)
+    }
+
+    pub(super) fn apply_lease_event(&mut self, event: &LeaseEvent) -> Result<(), MapError> {
+        match event {
+            LeaseEvent::Restore { id, .. } | LeaseEvent::Import(id, _)
+                if self.leases().contains_key(id) => {}
+            LeaseEvent::Restore {
+                id,
+                replace,
+                services,
+            } => self.stage(*id, *replace, services)?,
+            LeaseEvent::Import(id, service) => {
+                self.services.hosted_mut(service)?;
+                self.grant(*id, Purpose::Import, [service.clone()].into())?;
+            }
+            LeaseEvent::Renew(id) => {
+                if let Some(lease) = self.extended.leases.get_mut(id) {
+                    lease.renewals += 1;
+                }
+            }
+            LeaseEvent::End(id) => self.end_lease(*id),
+            LeaseEvent::Expire(id, renewals) => {
+                if self.leases().get(id).map(|lease| lease.renewals) == Some(*renewals) {
+                    self.end_lease(*id);
+                }
+            }
+            LeaseEvent::Switch(switch) => self.switch(switch)?,
+            LeaseEvent::Exclusive(event) => {
+                match &**event {
+                    ServiceEvent::RolloutBegun { service, .. } => {
+                        self.check_not_converting(service)?;
+                    }
+                    ServiceEvent::Changed(service, change)
+                        if change.mode == Some(Mode::Strong)
+                            && self.mode_of(service) == Some(Mode::Causal) =>
+                    {
+                        self.check_no_rollout(service)?;
+                    }
+                    _ => {}
+                }
+                self.apply_service_event(event)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn grant(
+        &mut self,
+        id: u64,
+        purpose: Purpose,
+        services: BTreeSet<String>,
+    ) -> Result<(), ServiceError> {
+        for service in &services {
+            self.check_unleased(service)?;
+            self.check_no_rollout(service)?;
+            self.check_not_converting(service)?;
+        }
+        let lease = Lease {
+            purpose,
+            services,
+            renewals: 0,
+        };
+        self.extended.leases.insert(id, lease);
+        Ok(())
+    }
+
+    fn stage(&mut self, id: u64, replace: bool, services: &[Restoration]) -> Result<(), MapError> {
+        resize::check_none(self)?;
+        let names = services.iter().map(|one| one.deployment.name.clone());
+        let purpose = match replace {
+            true => Purpose::Replace,
+            false => Purpose::Restore,
+        };
+        self.grant(id, purpose, names.clone().collect())?;
+        for service in services {
+            self.check_addition(&service.deployment.name)?;
+            let members = self.member_numbers();
+            self.services.stage(service, members, &mut self.versions)?;
+        }
+        // What would refuse the switch is found before any row is loaded.
+        let switch = Switch::new(id, names.map(|name| (name, None)).collect());
+        self.clone().switch(&switch)
+    }
+
+    fn switch(&mut self, switch: &Switch) -> Result<(), MapError> {
+        let Switch { id, services, .. } = switch;
+        // Without a lease, `finish_restore` tells a repeated switch from a restore that has ended.
+        if let Some(lease) = self.extended.leases.remove(id) {
+            let listed = services.keys().cloned().collect();
+            if let Some(name) = lease.services.symmetric_difference(&listed).next() {
+                return Err(ServiceError::OtherRestore(name.clone()).into());
+            }
+            for name in &lease.services {
+                self.promote(name, lease.purpose)?;
+            }
+            for name in &lease.services {
+                self.services.check_name(name)?;
+            }
+        }
+        Ok(self.services.finish_restore(*id, services)?)
+    }
+
+    fn promote(&mut self, name: &str, purpose: Purpose) -> Result<(), ServiceError> {
+        // What an earlier release has left of an interrupted restore is worth nothing.
+        let old = self.services.get(name);
+        if purpose != Purpose::Replace
+            && old.is_some_and(|old| old.is_hosted() && old.restore.is_none())
+        {
+            return Err(ServiceError::Exists(name.to_owned()));
+        }
+        let staged = self.services.promote(name, self.member_numbers())?;
+        rename(&mut self.versions, &staged, name);
+        rename(&mut self.groups, &staged, name);
+        Ok(())
+    }
+
+    fn end_lease(&mut self, id: u64) {
+        let lease = self.extended.leases.remove(&id);
+        for name in lease.iter().flat_map(|lease| &lease.services) {
+            if let Some(staged) = self.services.abandon(name, self.member_numbers()) {
+                self.versions.remove(&staged);
+            }
+        }
+    }
+
+    pub(super) fn check_no_rollout(&self, service: &str) -> Result<(), ServiceError> {
+        match self.versions.get(service).and_then(Versions::under_way) {
+            Some(_) => Err(ServiceError::RollingOut(service.to_owned())),
+            None => Ok(()),
+        }
+    }
+
+    fn check_not_converting(&self, service: &str) -> Result<(), ServiceError> {
+        match self.mode_of(service) {
+            Some(Mode::Converting) => Err(ServiceError::Setting(format!(
+                "{service} is being converted to strong; wait for that, or cancel it with \
+                 `host service set {service} --consistency causal`"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    fn mode_of(&self, service: &str) -> Option<Mode> {
+        Some(self.services.get(service)?.settings.mode)
+    }
+}
+
+/// Moves the value of one key to another, which loses its own in any case.
+fn rename<T>(map: &mut BTreeMap<String, T>, from: &str, to: &str) {
+    map.remove(to);
+    let moved = map.remove(from);
+    map.extend(moved.map(|value| (to.to_owned(), value)));
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,243 @@
+use proptest::prelude::*;
+
+use super::*;
+use crate::map::change::{Change as RingChange, Staged};
+use crate::rollout::shadow::Expected;
+use crate::service::{Change, Deployment, Settings, State, storage_name};
+use crate::{
+    Addresses, Card, ClusterId, HashId, MapEvent, NodeName, Release, RingSize, RolloutEvent, Terms,
+};
+
+fn node() -> NodeName {
+    NodeName::new("n").unwrap()
+}
+
+fn deployment(name: &str, digest: &str, mode: Mode) -> Deployment {
+    Deployment {
+        name: name.into(),
+        release: Release {
+            digest: digest.into(),
+            version: digest.into(),
+            schema_reads_from: 1,
+            schema_writes: 1,
+            schema_stores_from: 1,
+            bytes: 1,
+        },
+        commands: BTreeSet::new(),
+        settings: Settings {
+            mode,
+            ..Settings::default()
+        },
+    }
+}
+
+fn service(event: ServiceEvent) -> MapEvent {
+    MapEvent::Service(Box::new(event))
+}
+
+fn deploy(name: &str) -> MapEvent {
+    service(ServiceEvent::Deployed(deployment(
+        name,
+        "old",
+        Mode::Causal,
+    )))
+}
+
+fn purge(name: &str) -> MapEvent {
+    service(ServiceEvent::Purged(name.into()))
+}
+
+fn restore(id: u64, names: &[&str], replace: bool) -> MapEvent {
+    let services = names.iter().map(|name| Restoration {
+        id,
+        deployment: deployment(name, "new", Mode::Strong),
+        sender_generation: 9,
+        has_tasks: true,
+    });
+    let services = services.collect();
+    LeaseEvent::Restore {
+        id,
+        replace,
+        services,
+    }
+    .into()
+}
+
+fn switch(id: u64, names: &[&str]) -> MapEvent {
+    let services = names
+        .iter()
+        .map(|&name| (name.into(), Some(["GET".into()].into())));
+    LeaseEvent::Switch(Switch::new(id, services.collect())).into()
+}
+
+fn convert(name: &str) -> MapEvent {
+    let change = Change {
+        mode: Some(Mode::Strong),
+        ..Change::default()
+    };
+    LeaseEvent::Exclusive(Box::new(ServiceEvent::Changed(name.into(), change))).into()
+}
+
+fn roll_out(name: &str) -> MapEvent {
+    let [from, to] = ["old", "next"].map(|digest| deployment(name, digest, Mode::Causal).release);
+    let begun = ServiceEvent::RolloutBegun {
+        service: name.into(),
+        begun: RolloutEvent::Begun {
+            from,
+            to,
+            terms: Terms {
+                n: 3,
+                w: 2,
+                canary_percent: 10,
+                all_at_once: false,
+                soak_ms: 0,
+                forced: false,
+                expected: Expected::Nothing,
+            },
+            by: node(),
+        },
+        commands: BTreeSet::new(),
+        guarded: false,
+    };
+    LeaseEvent::Exclusive(Box::new(begun)).into()
+}
+
+/// A map with the services `a` and `b`, after these events.
+fn after(events: &[MapEvent]) -> ClusterMap {
+    let card = Card {
+        number: 1,
+        addresses: Addresses::default(),
+        guests: BTreeMap::new(),
+    };
+    let size = RingSize::new(8).unwrap();
+    let mut map = ClusterMap::new(ClusterId([7; 16]), 3, size, HashId::V1, node(), card, None);
+    for event in [deploy("a"), deploy("b")].iter().chain(events) {
+        map.apply(event).unwrap();
+    }
+    map
+}
+
+fn stored(map: &ClusterMap) -> BTreeSet<String> {
+    let hosted = map.services().hosted().into_iter();
+    hosted
+        .map(|(name, entry)| storage_name(name, entry.generation))
+        .collect()
+}
+
+#[test]
+fn a_switch_replaces_all_services_and_keeps_the_storage_of_the_staged_ones() {
+    let names = ["a", "c"];
+    let mut map = after(&[restore(1, &names, true)]);
+    assert_eq!(map.services().get("a"), after(&[]).services().get("a"));
+    assert!(map.services().is_removed("a#1") && map.services().get("c").is_none());
+    let groups = map.groups()["a#1"].clone();
+    assert!(map.apply(&switch(1, &["a"])).is_err(), "not all of them");
+
+    let (before, epoch) = (map.clone(), map.apply(&switch(1, &names)).unwrap());
+    assert_eq!(Vec::from_iter(stored(&map)), ["a#1", "b", "c#1"]);
+    assert_eq!(map.services().get("a").unwrap().state, State::Serving);
+    assert_eq!(map.versions()["a"].current().digest, "new");
+    assert_eq!(map.groups()["a"], groups);
+    assert!(map.services().purged_on("a").is_some() && map.leases().is_empty());
+    assert_eq!(map.apply(&switch(1, &names)), Ok(epoch), "repeated");
+    assert_eq!(map.apply(&LeaseEvent::End(1).into()), Ok(epoch));
+    assert_eq!(map.undone_by(&before).unwrap(), "a restore of a");
+}
+
+#[test]
+fn a_lease_expires_only_if_it_was_not_renewed_and_then_cannot_switch() {
+    let renewed = [restore(1, &["a"], true), LeaseEvent::Renew(1).into()];
+    let mut map = after(&renewed);
+    map.apply(&LeaseEvent::Expire(1, 0).into()).unwrap();
+    assert!(map.lease_on("A").is_some());
+    map.apply(&LeaseEvent::Expire(1, 1).into()).unwrap();
+    assert_eq!(stored(&map), stored(&after(&[])));
+    assert!(map.services().purged_on("a#1").is_some() && map.groups().is_empty());
+    map.apply(&restore(2, &["a"], true)).unwrap();
+    assert!(map.apply(&switch(1, &["a"])).is_err());
+}
+
+#[test]
+fn a_restore_that_could_not_switch_does_not_begin() {
+    for refused in [
+        restore(1, &["a"], false),
+        restore(1, &["A"], true),
+        restore(1, &["c", "c"], true),
+    ] {
+        assert!(after(&[]).apply(&refused).is_err(), "{refused:?}");
+    }
+}
+
+#[test]
+fn operations_on_one_service_exclude_each_other() {
+    let long = |id, name: &str| {
+        let import = LeaseEvent::Import(id, name.into()).into();
+        [
+            restore(id, &[name], true),
+            import,
+            convert(name),
+            roll_out(name),
+        ]
+    };
+    for (nth, first) in long(1, "a").into_iter().enumerate() {
+        let map = after(&[first]);
+        for (other, (same, beside)) in long(2, "a").iter().zip(long(2, "b")).enumerate() {
+            let repeats_conversion = (nth, other) == (2, 2);
+            assert_eq!(
+                map.clone().apply(same).is_ok(),
+                repeats_conversion,
+                "{nth} {other}"
+            );
+            map.clone().apply(&beside).unwrap();
+        }
+        // A purge is the way out of a conversion or a rollout.
+        assert_eq!(map.clone().apply(&purge("a")).is_ok(), nth >= 2);
+    }
+}
+
+#[test]
+fn a_restore_and_a_resize_exclude_each_other() {
+    let resize = |map: &mut ClusterMap| {
+        let change = RingChange::Resize {
+            partitions: 16,
+            n: 3,
+        };
+        map.apply(&MapEvent::ChangeStaged(Staged {
+            node: node(),
+            change,
+        }))?;
+        map.apply(&map.plan()?.commit())
+    };
+    assert!(resize(&mut after(&[restore(1, &["a"], true)])).is_err());
+    let mut map = after(&[]);
+    resize(&mut map).unwrap();
+    assert!(map.apply(&restore(1, &["a"], true)).is_err());
+}
+
+fn event() -> impl Strategy<Value = MapEvent> {
+    let names = prop::sample::subsequence(&["a", "c"][..], 1..=2);
+    (0..6, 1..3_u64, names).prop_map(|(kind, id, names)| match kind {
+        0 | 1 => restore(id, &names, true),
+        2 => switch(id, &names),
+        3 => LeaseEvent::End(id).into(),
+        4 => purge(names[0]),
+        _ => deploy(names[0]),
+    })
+}
+
+proptest! {
+    #[test]
+    fn rows_are_hosted_or_purged_and_never_come_back(events in prop::collection::vec(event(), 0..60)) {
+        let (mut map, mut gone) = (after(&[]), BTreeSet::new());
+        for event in events {
+            let before = stored(&map);
+            drop(map.apply(&event));
+            let now = stored(&map);
+            gone.extend(before.difference(&now).cloned());
+            for name in gone.iter().chain(&now) {
+                prop_assert_eq!(map.services().stored_as(name).is_some(), !gone.contains(name));
+                prop_assert_eq!(map.services().purged_on(name).is_some(), gone.contains(name));
+            }
+        }
+    }
+}

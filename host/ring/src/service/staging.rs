@@ -1,0 +1,91 @@
+//! Staged services: a restore loads its rows beside the service that it will replace.
+//!
+//! A staged service is an ordinary removed service whose name is its storage name, such as `kv#4`.
+//! It is replicated like any other, but no client can call it and none of its tasks runs. Giving it
+//! the name `kv` moves no rows.
+//!
+//! A name has at most one staged entry. An abandoned one stays as purged, so that its generation is
+//! not used again and a node that was down still deletes its rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Entry, Restoration, ServiceError, Services, split_storage_name, storage_name};
+use crate::rollout::Versions;
+
+/// The name that a service has once it serves: `kv` for `kv#4`, and for `kv`.
+#[doc(hidden)]
+#[must_use]
+pub fn serving_name(name: &str) -> &str {
+    split_storage_name(name).0
+}
+
+/// Whether this is the name of a staged service.
+#[doc(hidden)]
+#[must_use]
+pub fn is_staged(name: &str) -> bool {
+    serving_name(name) != name
+}
+
+impl Services {
+    /// The staged entry of a service, in any state, with its own name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn staged(&self, name: &str) -> Option<(&str, &Entry)> {
+        let (key, entry) = self.0.range(format!("{name}#")..).next()?;
+        (serving_name(key) == name).then_some((key, entry))
+    }
+
+    /// Forgets the staged entry of a service. Returns the highest generation that the name has had.
+    pub(super) fn forget_staged(&mut self, name: &str) -> u32 {
+        let key = self.staged(name).map(|(key, _)| key.to_owned());
+        let staged = key.and_then(|key| self.0.remove(&key));
+        let entries = staged.iter().chain(self.get(name));
+        entries.map(|entry| entry.generation).max().unwrap_or(0)
+    }
+
+    /// Adds the staged service of a restore. `members` are to delete the rows of earlier ones.
+    pub(crate) fn stage(
+        &mut self,
+        restoration: &Restoration,
+        members: BTreeSet<u64>,
+        versions: &mut BTreeMap<String, Versions>,
+    ) -> Result<(), ServiceError> {
+        let name = &restoration.deployment.name;
+        if self.staged(name).is_some_and(|(_, one)| one.is_hosted()) {
+            return Err(ServiceError::Restoring(name.clone()));
+        }
+        let generation = self.forget_staged(name) + 1;
+        let mut staged = restoration.clone();
+        staged.deployment.name = storage_name(name, generation);
+        self.begin_restore(&staged, versions)?;
+        let entry = self.hosted_mut(&staged.deployment.name)?;
+        (entry.generation, entry.purged_on) = (generation, members);
+        Ok(())
+    }
+
+    /// Has `members` delete the staged rows of a service. Returns the name that they had.
+    pub(crate) fn abandon(&mut self, name: &str, members: BTreeSet<u64>) -> Option<String> {
+        let key = self.staged(name)?.0.to_owned();
+        self.delete(&key, members).ok()?;
+        Some(key)
+    }
+
+    /// Puts a staged service in the place of `name`, whose rows `members` are to delete. It stays
+    /// removed. Returns the name that it had.
+    pub(crate) fn promote(
+        &mut self,
+        name: &str,
+        members: BTreeSet<u64>,
+    ) -> Result<String, ServiceError> {
+        // Only a service that a joining node has brought along can have a later generation.
+        let replaced = self.get(name).map_or(0, |entry| entry.generation);
+        let staged = self.staged(name);
+        let staged = staged.filter(|(_, one)| one.is_hosted() && one.generation > replaced);
+        let (key, entry) = staged.ok_or_else(|| ServiceError::OtherRestore(name.to_owned()))?;
+        let (key, mut entry) = (key.to_owned(), entry.clone());
+        entry.purged_on = members;
+        self.0.remove(&key);
+        self.0.insert(name.to_owned(), entry);
+        Ok(key)
+    }
+}

@@ -1,0 +1,146 @@
+//! Takes, renews and ends the leases of restores and imports, and expires those whose holder has
+//! died. The rules are in the cluster map.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+use vnode_cluster::ProposeError;
+use vnode_cluster::features::FeatureLevel;
+use vnode_ring::View;
+use vnode_ring::map::leases::LeaseEvent;
+use vnode_ring::service::ServiceError;
+use vnode_runtime::join_all;
+
+use crate::RolloutManager;
+use crate::deploy::DeployError;
+
+/// A lease expires after this time without a renewal. Its holder retries a request for as long.
+const EXPIRE_AFTER: Duration = Duration::from_secs(30);
+/// It expires sooner if another operation waits for it. The CLI renews it every two seconds.
+const YIELD_AFTER: Duration = Duration::from_secs(6);
+/// Rows that arrive this long after a renewal renew the lease too, for clients that do not.
+const IMPLY_RENEWAL_AFTER: Duration = Duration::from_secs(3);
+
+/// Expires the leases that are not renewed, until the node stops. Every node does, since a second
+/// expiry changes nothing.
+pub async fn expire(rollouts: Arc<RolloutManager>) {
+    let mut views = rollouts.runtime.router.views();
+    loop {
+        let found = views.wait_for(|view| !view.map().leases().is_empty()).await;
+        let Ok(view) = found.map(|view| Arc::clone(&view)) else {
+            return;
+        };
+        let leases = view.map().leases().iter();
+        let watched =
+            leases.map(|(id, lease)| rollouts.await_renewal(*id, lease.renewals, EXPIRE_AFTER));
+        join_all(watched.collect()).await;
+    }
+}
+
+impl RolloutManager {
+    /// Whether every member knows leases.
+    #[doc(hidden)]
+    pub fn has_leases(&self) -> bool {
+        self.runtime.cluster.feature_level() >= FeatureLevel::V3
+    }
+
+    /// Waits until the lease on a service, if it has one, is renewed or ends.
+    ///
+    /// # Errors
+    /// When the service is still leased.
+    #[doc(hidden)]
+    pub async fn await_unleased(&self, service: &str) -> Result<(), ServiceError> {
+        if let Some((id, lease)) = self.runtime.view().map().lease_on(service) {
+            self.await_renewal(id, lease.renewals, YIELD_AFTER).await;
+        }
+        let view = self.runtime.view();
+        let lease = view.map().lease_on(service);
+        lease.map_or(Ok(()), |(_, lease)| Err(lease.refusal(service)))
+    }
+
+    /// Takes the lease of an import.
+    ///
+    /// # Errors
+    /// See [`DeployError`].
+    #[doc(hidden)]
+    pub async fn lease_for_import(&self, id: u64, service: &str) -> Result<(), DeployError> {
+        self.require_cluster_services().await?;
+        let event = LeaseEvent::Import(id, service.to_owned());
+        self.propose_lease(event).await?;
+        Ok(())
+    }
+
+    /// Renews a lease, if it exists.
+    ///
+    /// # Errors
+    /// When the cluster does not decide.
+    #[doc(hidden)]
+    pub async fn renew_lease(&self, id: u64) -> Result<(), ProposeError> {
+        let view = self.runtime.view();
+        let is_held = |id: &u64| view.map().leases().contains_key(id);
+        if is_held(&id) {
+            {
+                let mut renewed = self.renewed.lock();
+                renewed.retain(|id, _| is_held(id));
+                renewed.insert(id, Instant::now());
+            }
+            self.propose_lease(LeaseEvent::Renew(id)).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes a request of a lease's holder as a sign of life.
+    #[doc(hidden)]
+    pub async fn note_lease_use(&self, id: u64) {
+        let since = *self.renewed.lock().entry(id).or_insert_with(Instant::now);
+        if since.elapsed() >= IMPLY_RENEWAL_AFTER {
+            // The next request tries again.
+            drop(self.renew_lease(id).await);
+        }
+    }
+
+    /// Ends a lease. If it is that of a restore, waits until the rows that it loaded are deleted.
+    ///
+    /// # Errors
+    /// See [`DeployError`].
+    #[doc(hidden)]
+    pub async fn end_lease(&self, id: u64) -> Result<(), DeployError> {
+        if !self.has_leases() {
+            return Ok(());
+        }
+        let view = self.runtime.view();
+        let epoch = self.propose_lease(LeaseEvent::End(id)).await?;
+        for name in loaded_by(&view, id) {
+            self.await_applied(name, epoch).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns when a lease is renewed or ends. After `patience`, it proposes its expiry.
+    async fn await_renewal(&self, id: u64, renewals: u64, patience: Duration) {
+        let mut views = self.runtime.router.views();
+        let has_changed = |view: &Arc<View>| {
+            let lease = view.map().leases().get(&id);
+            lease.is_none_or(|lease| lease.renewals != renewals)
+        };
+        if timeout(patience, views.wait_for(has_changed)).await.is_ok() {
+            return;
+        }
+        tracing::info!(id, "ending a restore or import that has gone silent");
+        if let Err(error) = self.propose_lease(LeaseEvent::Expire(id, renewals)).await {
+            tracing::debug!(id, %error, "cannot expire a lease");
+        }
+    }
+
+    pub(crate) async fn propose_lease(&self, event: LeaseEvent) -> Result<u64, ProposeError> {
+        self.propose(event.into()).await
+    }
+}
+
+/// The names of the services into which the restore with this id loads rows.
+pub(crate) fn loaded_by(view: &View, id: u64) -> Vec<&str> {
+    let hosted = view.map().services().hosted().into_iter();
+    let loading = hosted.filter(|(_, entry)| entry.restore == Some(id));
+    loading.map(|(name, _)| name).collect()
+}

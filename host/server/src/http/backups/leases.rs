@@ -1,0 +1,79 @@
+//! The leases that keep other admin operations away from a restore or an import.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use vnode_api::backup::{LeaseRequest, LeaseStep, StepDone};
+
+use super::super::body::Sent;
+use super::super::deploys::refused;
+use super::super::problem::Problem;
+use super::super::{Node, services};
+use super::DONE;
+use crate::shared::Shared;
+
+/// Take, renew or end the lease of a restore or an import
+///
+/// A restore takes its lease when it begins. Ending that lease abandons the restore.
+#[utoipa::path(
+    post,
+    path = "/v1/backups/leases",
+    tag = "backups",
+    request_body = LeaseRequest,
+    responses(
+        (status = 200, description = "The cluster has taken the step", body = StepDone),
+        (status = 409, description = "Another operation on the service is under way"),
+        (status = 501, description = "The cluster is below feature level 3"),
+    ),
+)]
+pub(in crate::http) async fn step_lease(
+    State(node): Node,
+    Sent(request): Sent<LeaseRequest>,
+) -> Result<Json<StepDone>, Problem> {
+    let (rollouts, id) = (node.rollouts(), request.id);
+    let taken = match request.step {
+        LeaseStep::Import { .. } if !rollouts.has_leases() => {
+            let detail = "leases need feature level 3";
+            return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail)
+                .hint("finish the upgrade of the hosts, or import without a lease"));
+        }
+        LeaseStep::Import { service } => {
+            let service = services::find(&node, &service)?;
+            await_turn(&node, service.name(), Some(id)).await?;
+            rollouts.lease_for_import(id, service.name()).await
+        }
+        LeaseStep::Renew => rollouts.renew_lease(id).await.map_err(Into::into),
+        LeaseStep::End => rollouts.end_lease(id).await,
+    };
+    taken.map(|()| DONE).map_err(refused)
+}
+
+/// Refuses an operation on a service while another one holds a lease on it. It takes a few seconds
+/// to tell whether that one is alive. `own` is the caller's lease, for a repeated request.
+pub(in crate::http) async fn await_turn(
+    node: &Shared,
+    service: &str,
+    own: Option<u64>,
+) -> Result<(), Problem> {
+    if holder(node, service) == own {
+        return Ok(());
+    }
+    let free = node.rollouts().await_unleased(service).await;
+    free.map_err(|error| {
+        Problem::new(StatusCode::CONFLICT, error.to_string())
+            .hint("nothing was changed; run the command again when that has ended")
+    })
+}
+
+/// The id of the lease on a service.
+pub(super) fn holder(node: &Shared, service: &str) -> Option<u64> {
+    let view = node.runtime().view();
+    view.map().lease_on(service).map(|(id, _)| id)
+}
+
+/// The response to a step of an operation that has lost its lease.
+pub(super) fn lapsed(operation: &str) -> Problem {
+    let detail =
+        format!("this {operation} is no longer under way; it has ended or was silent too long");
+    Problem::new(StatusCode::CONFLICT, detail).hint("run the command again")
+}
