@@ -20,6 +20,7 @@ mod repair;
 mod restored;
 mod returning;
 mod sessions;
+mod stalls;
 mod tombstones;
 mod upgrade;
 

@@ -116,31 +116,155 @@ fn the_tools_of_redis_take_it_for_a_cluster() {
     );
 }
 
+/// Three nodes that wait briefly for a primary, of which one is dead, and a key that it had a copy of.
+fn with_unavailable_ranges() -> (Cluster, String) {
+    let flags = [
+        FLAGS,
+        &[
+            "--n",
+            "2",
+            "--request-timeout",
+            "300ms",
+            "--command-budget",
+            "300ms",
+        ],
+    ];
+    let mut cluster = Cluster::of_redis(3, "sharded", &flags.concat());
+    let mut client = cluster.node(1).client();
+    let mut keys = (0..).map(|number: u32| number.to_string());
+    let is_on_third = |key: &String| {
+        let mut replicas = client.call(&["VNODE.PREFLIST", key]).items().into_iter();
+        replicas.any(|one| one.items()[1].text() == "node3@test")
+    };
+    let key = keys.find(is_on_third).unwrap();
+    cluster.kill(3);
+    eventually("the range to pause", || {
+        client
+            .call(&["GET", &key])
+            .is_error("CLUSTERDOWN")
+            .then_some(())
+    });
+    (cluster, key)
+}
+
 #[test]
-#[ignore = "soak"]
-fn the_cluster_clients_of_redis_py_and_ioredis_send_each_key_to_its_node() {
+fn only_cluster_clients_hear_tryagain_for_an_unavailable_range() {
+    let (cluster, key) = with_unavailable_ranges();
+    for (greeting, word) in [
+        ("PING", "CLUSTERDOWN"),
+        ("READONLY", "TRYAGAIN"),
+        ("CLIENT SETINFO LIB-NAME redis-py", "TRYAGAIN"),
+    ] {
+        let mut client = cluster.node(1).client();
+        client.run(greeting);
+        for command in ["GET", "VNODE.WITH TIMEOUT 100 -- GET"] {
+            let reply = client.run(&format!("{command} {key}"));
+            assert!(reply.is_error(word), "{greeting}, {command}: {reply:?}");
+        }
+    }
+}
+
+#[test]
+fn a_client_that_knows_the_slots_is_redirected_and_sees_each_key_on_one_node() {
+    let cluster = Cluster::of_redis(3, "sharded", FLAGS);
+    let mut plain = cluster.node(1).client();
+    let addresses = addresses(cluster.node(1));
+    assert_eq!(
+        BTreeSet::from_iter(&addresses).len(),
+        3,
+        "after commit --wait"
+    );
+    for key in 0..60 {
+        crate::strong::retry(cluster.node(1), &format!("SET {key} v"));
+    }
+    let greetings = ["CLUSTER SLOTS", "CLUSTER SHARDS", "READWRITE"];
+    let aware = cluster.nodes().zip(greetings).map(|(node, greeting)| {
+        let mut client = node.client();
+        client.run(greeting);
+        client
+    });
+    let mut aware = Vec::from_iter(aware);
+    let counts = aware.iter_mut().map(|client| client.run("DBSIZE").int());
+    assert_eq!(counts.sum::<i64>(), 60);
+    let keys = aware
+        .iter_mut()
+        .flat_map(|client| client.run("KEYS *").items());
+    assert_eq!(keys.count(), 60);
+    assert_eq!(plain.run("DBSIZE").int(), 60);
+
+    let slot = usize::try_from(plain.run("CLUSTER KEYSLOT 0").int()).unwrap();
+    let moved = Reply::Error(format!("MOVED {slot} {}", addresses[slot]));
+    for (node, client) in cluster.nodes().zip(&mut aware) {
+        match node.resp.to_string() == addresses[slot] {
+            true => assert_eq!(client.run("GET 0"), "v".into()),
+            false => eventually("a redirection", || {
+                (client.run("GET 0") == moved).then_some(())
+            }),
+        }
+        client.run("RESET");
+        assert_eq!(client.run("GET 0"), "v".into());
+    }
+}
+
+/// Runs a script of `tests/libraries` against a node. `redis_py` selects another release than the
+/// pinned one.
+fn run_script(script: &str, redis_py: Option<&str>, node: &Node) {
     let (scripts, installed) = (
         root().join("tests/libraries"),
         root().join("target/libraries"),
     );
     let output = finish(&mut Command::new(scripts.join("install.sh")));
     assert!(output.status.success(), "{}", text(&output));
-    let python = installed.join("venv/bin/python");
-    for (program, script) in [(python, "cluster.py"), ("node".into(), "cluster.cjs")] {
-        let cluster = Cluster::of_redis(3, "sharded", FLAGS);
-        cluster.node(1).must(&["cluster", "wait"]);
-        eventually("each node to lead ranges", || {
-            (BTreeSet::from_iter(addresses(cluster.node(1))).len() == 3).then_some(())
-        });
-        let mut command = Command::new(program);
+    let mut command = match script.ends_with(".py") {
+        true => Command::new(installed.join("venv/bin/python")),
+        false => Command::new("node"),
+    };
+    if let Some(release) = redis_py {
+        command.env("PYTHONPATH", installed.join(format!("redis-py-{release}")));
+    }
+    command.env("NODE_PATH", installed.join("node_modules"));
+    let output = finish(
         command
             .arg(scripts.join(script))
-            .arg(cluster.node(1).resp.port().to_string());
-        let output = finish(command.env("NODE_PATH", installed.join("node_modules")));
-        assert!(output.status.success(), "{script}: {}", text(&output));
+            .arg(node.resp.port().to_string()),
+    );
+    assert!(
+        output.status.success(),
+        "{script}, {redis_py:?}: {}",
+        text(&output)
+    );
+}
+
+#[test]
+#[ignore = "soak"]
+fn the_cluster_clients_of_redis_py_and_ioredis_send_each_key_to_its_node() {
+    for (script, redis_py) in [
+        ("cluster.py", None),
+        ("cluster.py", Some("8.1")),
+        ("cluster.cjs", None),
+    ] {
+        let cluster = Cluster::of_redis(3, "sharded", FLAGS);
+        cluster.node(1).must(&["cluster", "wait"]);
+        run_script(script, redis_py, cluster.node(1));
         for node in cluster.nodes() {
             let sets = r#"vnode_commands_total{service="redis",command="SET",outcome="ok"}"#;
             assert!(node.metric(sets) > Some(30.0), "{script}: {}", node.name);
         }
+    }
+}
+
+#[test]
+#[ignore = "soak"]
+fn a_pipeline_of_redis_py_is_applied_once_although_a_range_is_unavailable() {
+    let (cluster, _) = with_unavailable_ranges();
+    let dead = cluster.node(3).resp.to_string();
+    eventually("the slots to leave the dead node", || {
+        let mut alive = cluster.alive();
+        alive
+            .all(|node| !addresses(node).contains(&dead))
+            .then_some(())
+    });
+    for redis_py in [None, Some("8.1")] {
+        run_script("cluster-pipeline.py", redis_py, cluster.node(1));
     }
 }

@@ -38,7 +38,8 @@ pub struct Cluster {
     /// is an active member.
     #[schema(required = true, nullable = false)]
     pub ready: Option<bool>,
-    /// The ranges of strong services that are being copied to a node, or taken from one.
+    /// The ranges of strong services that are being copied to a node, taken from one, or about to
+    /// return to their preferred primary.
     pub moving_ranges: usize,
     /// The members, by name.
     pub members: Vec<Member>,

@@ -3,6 +3,7 @@
 //! Requests of one connection run in parallel when they have different keys, as in any sharded store; those for one key
 //! stay in order. A command that needs several vnodes waits for all before it, and all after it wait for it.
 
+mod cluster_client;
 pub mod connection;
 mod dispatch;
 pub mod info;
@@ -12,7 +13,7 @@ pub mod login;
 mod node_commands;
 pub(crate) mod outbox;
 pub mod permissions;
-mod slots;
+pub(crate) mod slots;
 mod subscriptions;
 mod transaction;
 mod wait;

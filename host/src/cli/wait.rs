@@ -195,7 +195,7 @@ fn settled(client: &Client) -> Result<Look, ClientError> {
     }
     if view.moving_ranges > 0 {
         open.push(format!(
-            "{} ranges of strong services are still being copied",
+            "{} ranges of strong services are still being copied or handed over",
             view.moving_ranges
         ));
     }

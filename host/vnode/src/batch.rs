@@ -50,7 +50,7 @@ impl Vnode {
         call.touched.clear();
         let before = call.staged.len();
         let mut part = Part::default();
-        while let Some(request) = mailbox.front() {
+        while let Some(request) = mailbox.front_mut() {
             let first = call.staged.get(before);
             let full = call.staged.len() >= BATCH_COMMANDS_MAX
                 || call.frames.bytes().len() + request.words.bytes() > BATCH_BYTES_MAX;
@@ -63,6 +63,12 @@ impl Vnode {
                 || first.is_some() && (full || apart)
             {
                 break;
+            }
+            if let Err(earlier) = self.order.enter(request) {
+                if let Some(request) = mailbox.pop_front() {
+                    replies.postponed.push(request, earlier);
+                }
+                continue;
             }
             let placement = &self.service.placement;
             match call.touched.add(&self.guest_version, placement, request) {

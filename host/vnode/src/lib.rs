@@ -7,6 +7,7 @@
 //! - [`request`] is a command and its reply, [`args`] its arguments, and [`failure`] its errors.
 //! - `batch` runs many commands in one [`call`], which several vnodes may share.
 //! - [`cold`] keeps executors from waiting for the disk.
+//! - `order` keeps a connection's commands in order around their quorum reads.
 //! - `shadow` dry-runs another version beside the serving one; [`comparison`] keeps the results.
 //! - [`guard`] runs the old and the new version of a rollout on every command.
 //! - [`tag`] extends a quorum read to the rows that a command does not declare.
@@ -40,6 +41,8 @@ pub mod guard;
 pub mod guest_version;
 mod job;
 mod life;
+#[doc(hidden)]
+pub mod order;
 pub mod origin;
 mod outcome;
 pub mod replica;
@@ -73,6 +76,7 @@ use self::failure::Failure;
 use self::guard::{Candidate, Guard};
 use self::guest_version::GuestVersion;
 use self::job::{Job, Stopped};
+use self::order::Order;
 use self::origin::Origin;
 use self::request::{Consistency, HeldReplies, Replies, ReplyTo, Request, Work, Written};
 use self::service::{CallSampler, CommandStats, Ended, Service};
@@ -142,6 +146,7 @@ pub struct Vnode {
     overruns: u64,
     sampler: CallSampler,
     cold: Cold,
+    order: Order,
 }
 
 /// What a run left undone.
@@ -198,6 +203,7 @@ impl Vnode {
             overruns: 0,
             sampler: CallSampler::default(),
             cold: Cold::default(),
+            order: Order::default(),
         }
     }
 
@@ -371,6 +377,10 @@ impl Vnode {
         }
         if request.work == Work::Backup {
             self.serve_backup(*request, replies);
+            return None;
+        }
+        if let Err(earlier) = self.order.enter(&mut request) {
+            replies.postponed.push(request, earlier);
             return None;
         }
         match self.strong {

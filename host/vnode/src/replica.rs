@@ -366,6 +366,7 @@ impl Vnode {
     /// Says what is held under the keys of a command that is to run once others have been heard.
     fn look(&mut self, mut request: Box<Request>, replies: &mut Replies) {
         self.note_version(&mut request);
+        self.order.leave(&mut request);
         let mut held = SmallVec::new();
         let looked = match self.replica() {
             None => Err(Failure::Draining),

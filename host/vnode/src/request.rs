@@ -35,8 +35,8 @@ pub struct Consistency {
     pub pw: u8,
     /// How many of `w` have to have it on disk, whatever `sync` says.
     pub dw: u8,
-    /// On how many different nodes the replicas that are waited for have to be. 0: a read does not care, and a write wants as
-    /// many as `w`, or all that can be reached where those are fewer.
+    /// On how many different nodes the replicas that are waited for have to be. 0: as many as `r` or `w`, or
+    /// all that can be reached where those are fewer.
     pub node_confirms: u8,
     /// Time for the reply, milliseconds.
     pub timeout_ms: u32,
@@ -82,8 +82,15 @@ impl Consistency {
             primaries: self.pr,
             durable: 0,
             nodes: self.node_confirms,
-            spread: false,
+            spread: self.node_confirms == 0,
         }
+    }
+
+    /// The largest number that a read asks for.
+    #[doc(hidden)]
+    #[inline]
+    pub fn read_quorum(&self) -> u8 {
+        self.r.max(self.pr).max(self.node_confirms)
     }
 
     /// What a write waits for, in words: `w=2 pw=1`.
@@ -337,6 +344,13 @@ impl Request {
         true
     }
 
+    /// Has the command hold `token` until it is answered or routed again.
+    #[doc(hidden)]
+    pub fn begin_detour(&mut self, token: Arc<()>) {
+        let to = std::mem::replace(&mut self.reply_to, ReplyTo::Nobody);
+        self.reply_to = ReplyTo::Detour(Box::new(Detour { to, token }));
+    }
+
     /// Ends the [`Detour`]s of a command that is routed again.
     #[inline]
     pub fn end_detours(&mut self) {
@@ -375,7 +389,8 @@ pub struct Entruster {
     pub entrusted: Vec<Entrusted>,
 }
 
-/// A command that a later replica coordinates in place of an earlier one.
+/// A command that others wait for: a later replica coordinates it in place of an earlier one, or it
+/// has left its vnode for a quorum read.
 #[derive(Debug)]
 pub struct Detour {
     /// Who waits for its reply.

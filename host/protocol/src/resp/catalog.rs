@@ -94,10 +94,10 @@ impl Catalog {
             services,
             names: HashMap::default(),
         };
-        // Guests of release 0.1.0 may have commands with these names, and keep them.
+        // Guests of earlier releases may have commands with these names, and keep them.
         let yields = |builtin: &&Builtin| {
             matches!(builtin.group, "pubsub" | "transactions") && builtin.name != "multi"
-                || builtin.name == "slowlog"
+                || matches!(builtin.name, "slowlog" | "readonly" | "readwrite")
         };
         for builtin in builtin::TABLE.iter().filter(|builtin| !yields(builtin)) {
             catalog.claim(builtin.name, Target::Builtin(builtin));

@@ -24,6 +24,9 @@ pub struct Session {
     pub user: Option<Arc<str>>,
     /// The users of the other clients by id, for the next `CLIENT LIST` or `CLIENT KILL`.
     pub other_users: BTreeMap<u64, Arc<str>>,
+    /// It has asked for the hash slots, or sent `READONLY` or `READWRITE`.
+    #[doc(hidden)]
+    pub is_slot_aware: bool,
     pub(super) replies: Replies,
     pub(super) info_details: Option<Box<Details>>,
 }
@@ -89,6 +92,7 @@ impl Session {
             follows_multi: false,
             user: None,
             other_users: BTreeMap::new(),
+            is_slot_aware: false,
             replies: Replies::All,
             info_details: None,
         }
@@ -139,5 +143,6 @@ impl Session {
         self.authenticated = authenticated;
         self.follows_multi = false;
         self.user = None;
+        self.is_slot_aware = false;
     }
 }

@@ -21,6 +21,7 @@ use vnode_cluster::stream::PeerStream;
 use vnode_protocol::resp::session::Session;
 
 use crate::Runtime;
+use crate::client::cluster_client;
 use crate::client::connection::state::State;
 use crate::client::connection::tally::Tally;
 use crate::peer::net::OwnedWriteHalf;
@@ -198,6 +199,8 @@ impl Connections {
         if state.dead {
             return;
         }
+        let reworded = cluster_client::reword(&self.runtime, &state.session, reply);
+        let reply = reworded.as_deref().unwrap_or(reply);
         let Some((target, ended)) = state.fulfil(seq, reply) else {
             return;
         };

@@ -19,12 +19,15 @@ use vnode_ring::Role;
 
 use crate::client::connection::Pending;
 use crate::client::info_details::is_info;
+use crate::client::key_order::KeyUse;
 use crate::client::transaction::Taken;
-use crate::client::{Found, Parsed, Place, Task, Time, node_commands, shows_clients};
+use crate::client::{
+    Found, Parsed, Place, Task, Time, cluster_client, node_commands, shows_clients, slots,
+};
 use crate::observe::hot_keys;
 use crate::observe::slow_log::SlowTimer;
 use crate::registry::command_table::CommandTable;
-use crate::router::call;
+use crate::router::call::{self, Client};
 use crate::router::once::Token;
 use crate::router::options::{RequestOptions, WithOptions};
 use crate::router::reply::Reply;
@@ -167,13 +170,25 @@ impl Task {
                 Dispatched::Waits(Waits::Vnodes(command), words(), silent)
             }
             Next::Node(command) => {
+                if matches!(command, NodeCommand::Slots) && slots::gives_slots(&words()) {
+                    self.connection.state.borrow_mut().session.is_slot_aware = true;
+                }
                 let reply = node_commands::run(&self.runtime, &*self.info, command, &words());
                 self.answer(Reply::Whole(reply), silent);
                 Dispatched::Sent
             }
             Next::Guest(target) => {
                 let words = words();
-                match self.route(&command_table, target, &words) {
+                let route = self.route(&command_table, target, &words);
+                if let Ok(Route::One { partition, .. }) = route
+                    && self.is_slot_aware()
+                    && let Some(moved) =
+                        self.redirection((&command_table, target), &words, partition)
+                {
+                    self.answer(moved.into(), silent);
+                    return Dispatched::Sent;
+                }
+                match route {
                     Ok(Route::One { partition, hash }) if !command_table.may_wait(target) => {
                         let place = Place {
                             partition,
@@ -271,9 +286,15 @@ impl Task {
             command.target,
             &command.words,
         ));
-        let client = (Some(self.executor.borrow().index), || self.has_left());
-        let call = call::execute_for(&self.runtime, command, token, client);
-        let (reply, steps) = self.meanwhile(call).await;
+        let client = Client {
+            executor: Some(self.executor.borrow().index),
+            is_slot_aware: self.is_slot_aware(),
+        };
+        let call = call::execute_for(&self.runtime, command, token, (client, || self.has_left()));
+        let (mut reply, steps) = self.meanwhile(call).await;
+        if let Reply::Whole(reply) = &mut reply {
+            self.reword(reply);
+        }
         self.stop_timer(*timer);
         if writes {
             let pipeline = &mut self.connection.state.borrow_mut().pipeline;
@@ -289,6 +310,14 @@ impl Task {
                 state.reply(|out| form.transcode(&reply, protocol, out));
             }
             reply => self.answer(reply, silent),
+        }
+    }
+
+    /// Fits an error to the client's library.
+    pub(super) fn reword(&self, reply: &mut Vec<u8>) {
+        let session = &self.connection.state.borrow().session;
+        if let Some(reworded) = cluster_client::reword(&self.runtime, session, reply) {
+            *reply = reworded;
         }
     }
 
@@ -380,29 +409,27 @@ impl Task {
         if state.slots.is_empty() {
             state.key_order.clear();
         }
-        if self
-            .runtime
-            .service_at(target.service)
-            .is_some_and(|service| service.is_strong())
-        {
-            let epoch = self.executor.borrow().view.map().epoch();
-            return state.key_order.crosses_epoch(epoch);
-        }
-        let several = spec.key_positions(words.len()).nth(1).is_some();
-        if state.key_order.blocks(place.hash, spec.writes(), several) {
+        let executor = self.executor.borrow();
+        if state.key_order.changes_routes(executor.routes.version) {
             return true;
         }
-        let heard = {
-            let executor = self.executor.borrow();
-            let (replicator, view) = (&executor.replicator, &executor.view);
-            replicator.reads_first(view, spec, place.partition, &place.consistency)
+        let service = self.runtime.service_at(target.service);
+        if service.is_some_and(|service| service.is_strong()) {
+            return false;
+        }
+        let (range, consistency) = (place.partition, &place.consistency);
+        let is_moving = executor.is_moving(range, consistency.n.into());
+        let key_use = KeyUse {
+            is_exclusive: spec.writes() || is_moving,
+            read_quorum: consistency.read_quorum(),
+            several: spec.key_positions(words.len()).nth(1).is_some(),
         };
-        let moving = || {
-            let n = place.consistency.n.into();
-            self.executor.borrow().is_moving(place.partition, n)
-        };
-        if heard || moving() {
-            state.key_order.add(place.hash, spec.writes(), several);
+        if state.key_order.blocks(place.hash, key_use) {
+            return true;
+        }
+        let (replicator, view) = (&executor.replicator, &executor.view);
+        if is_moving || replicator.reads_first(view, spec, range, consistency) {
+            state.key_order.add(place.hash, key_use);
         }
         false
     }

@@ -20,7 +20,7 @@ const FOR_ANY_USER: &[&str] = &[
     "client|help", "command", "command|count", "command|list", "command|info", "command|docs",
     "command|getkeys", "command|help", "config|get", "config|help", "cluster|info",
     "cluster|slots", "cluster|shards", "cluster|nodes", "cluster|myid", "cluster|keyslot",
-    "vnode.preflist", "vnode.ring", "vnode.status", "vnode.help",
+    "readonly", "readwrite", "vnode.preflist", "vnode.ring", "vnode.status", "vnode.help",
 ];
 
 /// Checks a request whose arity is right.

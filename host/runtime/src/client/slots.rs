@@ -1,6 +1,6 @@
 //! `CLUSTER`: the ring as hash slots, for clients that send each key to the node that runs it.
 //!
-//! The slots are only advice. A node forwards what it does not run, and never answers `MOVED`.
+//! The slots are only advice: any node can forward a command. `cluster_client` has the redirection.
 
 use std::net::SocketAddr;
 
@@ -30,8 +30,34 @@ pub(super) fn run(runtime: &Runtime, words: &CommandArgs) -> Result<Value, Failu
     })
 }
 
+/// Whether a subcommand is one by which a client library learns the slots.
+pub(super) fn gives_slots(words: &CommandArgs) -> bool {
+    let is = |name: &[u8]| words.get(1).eq_ignore_ascii_case(name);
+    is(b"slots") || is(b"shards")
+}
+
+/// Tells for each range whether the slot map gives it to this node.
+pub(crate) fn own_ranges<'a>(
+    runtime: &'a Runtime,
+    view: &'a View,
+) -> impl Fn(PartitionId) -> bool + 'a {
+    let service = routed_service(runtime, view);
+    move |range| announced(view, service, range) == view.my_position()
+}
+
+/// The position of the member that the slot map names for a range.
+fn announced(view: &View, service: Option<&Service>, range: PartitionId) -> Option<u16> {
+    let runner = service.and_then(|service| runner_of(view, service, range));
+    runner.or(view.my_position())
+}
+
+pub(super) fn range_of(view: &View, slot: u16) -> PartitionId {
+    let size = view.ring().size();
+    size.range_of(u64::from(slot) << BITS_BELOW_SLOT)
+}
+
 /// Services may run a slot on different nodes. Redis clients most likely use the one with `GET`.
-fn routed_service<'a>(runtime: &'a Runtime, view: &View) -> Option<&'a Service> {
+pub(super) fn routed_service<'a>(runtime: &'a Runtime, view: &View) -> Option<&'a Service> {
     let (served, names) = (runtime.served(view), view.map().services().short_names());
     let with_get = served
         .iter()
@@ -56,8 +82,7 @@ fn slot_map(view: &View, service: Option<&Service>) -> SlotMap {
     let slot_of = |hash: u64| u16::try_from(hash >> BITS_BELOW_SLOT).unwrap_or(u16::MAX);
     // The range of partition 1 has the lowest hashes.
     for range in (1..=size.get()).map(|number| size.at(number)) {
-        let runner = service.and_then(|service| runner_of(view, service, range));
-        let runner = runner.or(view.my_position()).map(usize::from);
+        let runner = announced(view, service, range).map(usize::from);
         let Some(node) = runner.and_then(|runner| nodes.get_mut(runner)) else {
             continue;
         };
@@ -72,7 +97,7 @@ fn slot_map(view: &View, service: Option<&Service>) -> SlotMap {
 }
 
 /// The position of the member that runs the commands of a range, if it is up.
-fn runner_of(view: &View, service: &Service, mut range: PartitionId) -> Option<u16> {
+pub(super) fn runner_of(view: &View, service: &Service, mut range: PartitionId) -> Option<u16> {
     if service.placement.hash == HashId::Single {
         range = view.ring().size().range_of(service.placement.hash_of(b""));
     }
@@ -82,7 +107,7 @@ fn runner_of(view: &View, service: &Service, mut range: PartitionId) -> Option<u
 }
 
 /// A member that listens on all interfaces is named by the host that its peers use.
-fn client_address(addresses: &Addresses) -> (String, u16) {
+pub(super) fn client_address(addresses: &Addresses) -> (String, u16) {
     let resp = addresses.resp.parse::<SocketAddr>().ok();
     let host = match resp.map(|resp| resp.ip()).filter(|ip| !ip.is_unspecified()) {
         Some(ip) => ip.to_string(),

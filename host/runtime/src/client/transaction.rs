@@ -242,6 +242,7 @@ impl Task {
             }
         }
         if !silent {
+            self.reword(&mut out);
             self.connection
                 .state
                 .borrow_mut()

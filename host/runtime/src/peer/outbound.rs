@@ -478,9 +478,12 @@ async fn serve(
     link.flush();
     link.heard.set(Instant::now());
     link.silent.set(false);
-    if link.broken_at.take().is_some() && link.stopping_until.take().is_some() {
-        executor.borrow_mut().retry_held();
-        inbox.wake();
+    if link.broken_at.take().is_some() {
+        executor.borrow_mut().routes.change();
+        if link.stopping_until.take().is_some() {
+            executor.borrow_mut().retry_held();
+            inbox.wake();
+        }
     }
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
     while !link.over.get() && !link.silent.get() {

@@ -57,6 +57,7 @@ use vnode_ring::{Holder, PartitionId, View};
 use self::catch_up::Pulled;
 use self::duty::Detours;
 pub(crate) use self::duty::Duty;
+use self::failover::HandedOn;
 use self::fanout::Fanout;
 use self::in_flight::{InFlight, RequestId};
 pub(crate) use self::port::{Port, SendOptions};
@@ -83,6 +84,9 @@ pub(crate) struct Replicator {
     rejoin_window: RejoinWindow,
     duty: Duty,
     detours: Detours,
+    handed_on: HandedOn,
+    /// Whether this thread has just stood still, so that it may have missed writes.
+    has_stalled: bool,
     /// Whether the local store refused writes when it was last checked.
     read_only: bool,
     counters: Arc<ReplicaRequests>,
@@ -101,6 +105,8 @@ impl Replicator {
             rejoin_window: RejoinWindow::at_start(view),
             duty: Duty::default(),
             detours: Detours::default(),
+            handed_on: HandedOn::default(),
+            has_stalled: false,
             read_only: false,
             counters: Arc::default(),
         }
@@ -151,8 +157,14 @@ impl Replicator {
         self.read_only = store_is_read_only;
     }
 
-    /// Ends the requests whose deadline has passed. Silent replicas count as failed.
+    pub(crate) fn set_stalled(&mut self, has_stalled: bool) {
+        self.has_stalled = has_stalled;
+    }
+
+    /// Ends the requests whose deadline has passed. Silent replicas count as failed. The caller
+    /// retries its held commands afterwards.
     pub(crate) fn expire_requests(port: &mut impl Port, now: Instant) {
+        port.replicator_mut().handed_on.forget_answered();
         for id in port.replicator().requests.expired(now) {
             if let Some(request) = in_flight(port).get_mut(id) {
                 match request.stop_waiting() {

@@ -75,7 +75,7 @@ pub async fn execute_once(
     command: WithOptions,
     token: Option<Token>,
 ) -> (Reply, Vec<Step>) {
-    execute_for(runtime, command, token, (None, || false)).await
+    execute_for(runtime, command, token, (Client::default(), || false)).await
 }
 
 /// The same for a client of an executor. It can leave unnoticed, which ends a wait.
@@ -83,14 +83,14 @@ pub(crate) async fn execute_for(
     runtime: &Arc<Runtime>,
     command: WithOptions,
     token: Option<Token>,
-    (executor, has_left): (Option<usize>, impl Fn() -> bool),
+    (client, has_left): (Client, impl Fn() -> bool),
 ) -> (Reply, Vec<Step>) {
     let _under_way = runtime.router.begin_call();
     let call = Call {
         options: command.wishes,
         recorder: command.traced.then(Recorder::default),
         token,
-        executor,
+        client,
     };
     let reply = dispatch(runtime, command.target, command.words, &call, has_left).await;
     let reply = reply.unwrap_or_else(Reply::from);
@@ -370,7 +370,7 @@ impl Running<'_> {
         };
         submit_on(
             self.runtime,
-            self.call.executor,
+            self.call.client.executor,
             submission,
             self.spec.writes(),
         )
@@ -384,6 +384,14 @@ pub(crate) struct Call {
     /// Takes down who had a part, if somebody wants to hear.
     pub(crate) recorder: Option<Recorder>,
     pub(crate) token: Option<Token>,
+    pub(crate) client: Client,
+}
+
+/// Who has sent a command.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Client {
     /// The executor on which the command's task runs, if it does.
-    executor: Option<usize>,
+    pub(crate) executor: Option<usize>,
+    /// It sends a coverage read to every node, and wants each one's own slots.
+    pub(crate) is_slot_aware: bool,
 }

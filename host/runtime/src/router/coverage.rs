@@ -23,6 +23,7 @@ use vnode_ring::{Holder, NodeName, PartitionId, Role, View};
 use vnode_store::Acknowledge;
 use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 
+use crate::client::slots;
 use crate::replication::{anti_entropy, replicas};
 use crate::router::aggregation::Aggregation;
 use crate::router::call::{self, Call};
@@ -128,7 +129,7 @@ async fn join_parts(
     (call, begun, until): (&Call, Instant, Instant),
 ) -> Result<Reply, Failure> {
     let mut joined = Aggregation::new(spec.aggregate, &runtime.limits);
-    let plan = plan(runtime, target, call.options.partial)?;
+    let plan = plan(runtime, target, Extent::of(call, spec))?;
     bring_together(runtime, target, &plan).await;
     let mut ranges: VecDeque<_> = plan.into();
     let mut window = VecDeque::new();
@@ -177,7 +178,7 @@ pub async fn stream(
         let spec = command_table
             .spec(target)
             .ok_or_else(|| Failure::Usage("no such command".into()))?;
-        plan(runtime, target, false)?;
+        plan(runtime, target, Extent::default())?;
         // Where to go on. A place means the same on every ring, so a resize changes nothing.
         let mut reached = Vec::new();
         loop {
@@ -292,22 +293,43 @@ fn covered_after(runtime: &Arc<Runtime>, target: GuestCommand, tried: &Covered) 
     Covered::new(&view, tried.range, later.chain(primaries).next()?)
 }
 
+/// Which ranges a command may leave out.
+#[derive(Clone, Copy, Default)]
+struct Extent {
+    /// Those without a replica that is up.
+    partial: bool,
+    /// Those whose hash slots are on other nodes.
+    own_slots: bool,
+}
+
+impl Extent {
+    fn of(call: &Call, spec: &CommandSpec) -> Extent {
+        Extent {
+            partial: call.options.partial,
+            own_slots: call.client.is_slot_aware && !spec.writes(),
+        }
+    }
+}
+
 /// Which vnode answers for which range, in ring order: the one that runs the commands of the range, since it has seen every
 /// write that was acknowledged.
 fn plan(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
-    partial: bool,
+    extent: Extent,
 ) -> Result<Vec<Covered>, Failure> {
     let (mut covered, mut missing) = (Vec::new(), Vec::new());
     let size = runtime.ring_size();
-    for range in size.partitions() {
+    let view = runtime.view();
+    let is_own = extent.own_slots.then(|| slots::own_ranges(runtime, &view));
+    let is_wanted = |range: &PartitionId| is_own.as_ref().is_none_or(|is_own| is_own(*range));
+    for range in size.partitions().filter(is_wanted) {
         match replica_for(runtime, target, range) {
             Some(one) => covered.push(one),
             None => missing.push(range),
         }
     }
-    if !missing.is_empty() && !partial {
+    if !missing.is_empty() && !extent.partial {
         return Err(uncovered(&missing));
     }
     covered.sort_by_key(|covered| size.hash_range(covered.range).0);
@@ -484,7 +506,7 @@ async fn scan_page(
     let mut joined = Aggregation::new(Aggregate::Concat, &runtime.limits);
     let short = runtime.cluster.feature_level() >= FeatureLevel::V2;
     let mut next = cursor;
-    let mut ahead = plan(runtime, target, call.options.partial)?
+    let mut ahead = plan(runtime, target, Extent::of(call, spec))?
         .into_iter()
         .filter(|covered| size.hash_range(covered.range).1 >= cursor);
     while joined.len() < PAGE_ITEMS_MIN {

@@ -33,6 +33,27 @@ pub(crate) struct Held {
     request: Box<Request>,
 }
 
+/// Tracks the changes after which a key's commands may go to another node than before.
+pub(crate) struct Routes {
+    pub(crate) version: u64,
+    pub(crate) changed_at: Instant,
+}
+
+impl Routes {
+    pub(crate) fn new() -> Routes {
+        Routes {
+            version: 0,
+            changed_at: Instant::now(),
+        }
+    }
+
+    /// Notes a new view, or a link that works again.
+    pub(crate) fn change(&mut self) {
+        self.version += 1;
+        self.changed_at = Instant::now();
+    }
+}
+
 impl Executor {
     /// Takes a request of a client of this node, or of this node itself, and sends it where it belongs.
     pub fn submit(&mut self, request: Box<Request>) {
@@ -340,6 +361,7 @@ impl Executor {
         let newest = Arc::clone(&self.views.borrow_and_update());
         self.replicator.on_view_changed(&self.view, &newest);
         self.view = newest;
+        self.routes.change();
         self.adopt_command_table();
         self.inbound.adopt(&self.view);
         for (node, request) in self.outbound.adopt(&self.view) {

@@ -17,7 +17,7 @@ impl Executor {
     /// This node's digest of the key of a command for `coordinator`, if the two make its quorum.
     pub(crate) fn witness_for(&self, request: &Request, coordinator: &Holder) -> Option<u64> {
         let wanted = &request.consistency;
-        let suffices = wanted.r.max(wanted.pr).max(wanted.node_confirms) == 2 && wanted.dw == 0;
+        let suffices = wanted.read_quorum() == 2 && wanted.dw == 0;
         let is_forwarded = coordinator.is_primary() && !self.view.is_here(coordinator);
         if !(request.work == Work::Command && suffices && is_forwarded && self.sends_witnesses) {
             return None;

@@ -29,6 +29,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const STILL: Duration = Duration::from_millis(500);
 /// So long after that it may read what had come before.
 const CATCHES_UP_FOR: Duration = Duration::from_secs(1);
+/// So long after that its links may still fail although their nodes are up.
+const RECONNECTS_WITHIN: Duration = Duration::from_secs(3);
 
 /// When a thread has last stood still: it was stopped, or the whole machine was.
 #[derive(Clone, Copy)]
@@ -51,6 +53,12 @@ impl Pauses {
             self.last = Some((self.awake, now));
         }
         self.awake = now;
+    }
+
+    /// Whether it has just stood still.
+    pub(crate) fn is_recent(&self, now: Instant) -> bool {
+        let last = self.last;
+        last.is_some_and(|(_, until)| now < until + RECONNECTS_WITHIN)
     }
 
     /// Since when something may have been there that is read now, on a connection that was last read at `read`. Whoever sent it

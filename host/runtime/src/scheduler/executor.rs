@@ -21,6 +21,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use vnode::call::BatchMember;
 use vnode::failure::Failure;
+use vnode::order::Postponed;
 use vnode::request::{Replies, ReplyTo, Request};
 use vnode::service::Ended;
 use vnode::{Call, refuse_late};
@@ -37,7 +38,7 @@ use crate::peer::net::Detached;
 use crate::peer::outbound::OutboundLinks;
 use crate::registry::command_table::CommandTable;
 use crate::replication::quorum::Replicator;
-use crate::router::forward::{self, Held};
+use crate::router::forward::{self, Held, Routes};
 use crate::scheduler::blocking_pool::{BlockingPool, PageRequest};
 use crate::scheduler::cell::NO_CELL;
 use crate::scheduler::delivery::Delivery;
@@ -86,6 +87,7 @@ pub struct Executor {
     reply_batches: Vec<ReplyBatch>,
     pub(crate) replies: Replies,
     parked: VecDeque<Parked>,
+    postponed: Postponed,
     pub(super) acknowledge: Acknowledge,
     pub(super) slow: BlockingPool,
     /// What clients may ask for. A copy: it is counted with each command, which threads must not share.
@@ -96,6 +98,7 @@ pub struct Executor {
     pub(crate) room: Vec<u8>,
     pub(crate) views: watch::Receiver<Arc<View>>,
     pub(crate) view: Arc<View>,
+    pub(crate) routes: Routes,
     pub(crate) inbound: InboundLinks,
     pub(crate) outbound: OutboundLinks,
     pub(crate) held: VecDeque<Held>,
@@ -139,6 +142,7 @@ impl Executor {
             index,
             view: runtime.view(),
             views,
+            routes: Routes::new(),
             inbound: InboundLinks::default(),
             outbound: OutboundLinks::default(),
             held: VecDeque::new(),
@@ -163,6 +167,7 @@ impl Executor {
                 .collect(),
             replies: Replies::default(),
             parked: VecDeque::new(),
+            postponed: Postponed::default(),
             acknowledge,
             slow,
             meter: Meter::start(),
@@ -342,6 +347,7 @@ impl Executor {
             // A request to an unreachable node fails at once, and that failure is an answer too.
             self.settle_own();
             self.stage_answers();
+            self.stage_postponed();
             if self.is_through() {
                 break;
             }
@@ -364,6 +370,16 @@ impl Executor {
         self.share(now);
     }
 
+    /// Returns the commands to their vnodes that no longer wait for an earlier one.
+    fn stage_postponed(&mut self) {
+        if !self.postponed.is_empty() {
+            for request in self.postponed.take_due() {
+                self.stage(request);
+            }
+            self.settle_own();
+        }
+    }
+
     /// Periodic upkeep: enforces timeouts and checks the store.
     pub(super) fn tick(&mut self, now: Instant) {
         self.refuse_overdue();
@@ -371,6 +387,7 @@ impl Executor {
         self.sends_witnesses = self.runtime.cluster.feature_level() >= FeatureLevel::V2;
         let read_only = self.runtime.peer_health.is_read_only();
         self.replicator.on_tick(now, read_only);
+        self.replicator.set_stalled(self.pauses.is_recent(now));
     }
 
     /// Whether a reply waits for its commit to become durable.
@@ -390,11 +407,12 @@ impl Executor {
     }
 
     /// Whether something is not written yet, because it had better go out with more or may not be
-    /// needed.
+    /// needed, or a command waits for one that may end on another executor.
     pub(super) fn holds(&self) -> bool {
         self.connections.count_dirty() > 0
             || self.inbound.has_dirty()
             || self.replicator.has_hedges()
+            || !self.postponed.is_empty()
     }
 
     pub(super) fn settle_own(&mut self) {
@@ -438,6 +456,7 @@ impl Executor {
             }
             _ => delivery.deliver(reply.to, bytes),
         });
+        self.postponed.append(&mut replies.postponed);
         // A vnode looks keys up before it runs commands. In the same order, replicas do not differ.
         if !replies.looked.is_empty() {
             Replicator::on_keys_looked_up(self, replies.take_looked());
@@ -513,6 +532,7 @@ impl Executor {
 
     pub(super) fn idle(&self) -> bool {
         self.parked.is_empty()
+            && self.postponed.is_empty()
             && self.due.is_empty()
             && !self.waits_for_others()
             && self.connections.idle()

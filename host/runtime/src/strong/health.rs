@@ -13,7 +13,8 @@ pub struct RangeCounts {
     pub unavailable: usize,
     /// Those whose in-sync set lacks a node that should hold them.
     pub degraded: usize,
-    /// Those that are being copied to a node that is up, or taken from one.
+    /// Those that are being copied to a node that is up, taken from one, or about to return to
+    /// their preferred primary.
     pub moving: usize,
     /// Those of which this node is the primary.
     pub primary_here: usize,
@@ -34,10 +35,15 @@ pub fn counts(view: &View) -> Vec<(&str, RangeCounts)> {
             let up = group.members.iter().filter(|id| !down.contains(id)).count();
             let is_missing = |id| !group.members.contains(id) && !down.contains(id);
             let has_extra = group.has_all(&wanted) && group.members.len() > wanted.len();
+            // A primary hands over only to a node that it can reach, with the whole set in sync.
+            let is_returning = up == group.members.len()
+                && group.has_all(&wanted)
+                && group.primary() != wanted.first().copied();
             counts.total += 1;
             counts.unavailable += usize::from(!group.is_enough(up));
             counts.degraded += usize::from(!group.has_all(&wanted));
-            counts.moving += usize::from(wanted.iter().any(is_missing) || has_extra);
+            counts.moving +=
+                usize::from(wanted.iter().any(is_missing) || has_extra || is_returning);
             counts.primary_here += usize::from(me.is_some() && group.primary() == me);
             counts.in_sync_here += usize::from(me.is_some_and(|me| group.members.contains(&me)));
         }

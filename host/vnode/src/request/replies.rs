@@ -10,6 +10,7 @@ use vnode_store::{Batch, Changes, Commit};
 
 use super::{Consistency, Entrusted, Held, LinkEnd, ReplyTo, Request};
 use crate::failure::Failure;
+use crate::order::Postponed;
 use crate::strong::Exchange;
 use crate::tag::TagDigest;
 use crate::trace::Trace;
@@ -31,6 +32,9 @@ pub struct Replies {
     pub to_followers: Vec<(Exchange, Vec<u8>)>,
     /// Commands of a strong range that has another primary.
     pub redirected: Vec<Box<Request>>,
+    /// Commands that wait for earlier ones on their tag.
+    #[doc(hidden)]
+    pub postponed: Postponed,
 }
 
 /// What one run of commands wrote.
@@ -252,6 +256,7 @@ impl Replies {
             && self.unstored.is_empty()
             && self.to_followers.is_empty()
             && self.redirected.is_empty()
+            && self.postponed.is_empty()
     }
 
     /// The size of the replies that wait for no other replica.

@@ -51,6 +51,12 @@ pub(super) fn unwatch(call: &mut Call<'_>) -> After {
     call.ok()
 }
 
+/// `READONLY` and `READWRITE`, which only clients of Redis Cluster send.
+pub(super) fn cluster_mode(call: &mut Call<'_>) -> After {
+    call.session.is_slot_aware = true;
+    call.ok()
+}
+
 pub(super) fn select(call: &mut Call<'_>) -> After {
     match integer(call.word(1)) {
         Some(0) => call.ok(),

@@ -74,6 +74,8 @@ pub static TABLE: &[Builtin] = &[
     Builtin { name: "watch", arity: -2, key: Some(1), syntax: "key [key ...]", summary: "Abort the next transaction if one of these keys changes", run: Run::Node(NodeCommand::Watch), ..TRANSACTIONS },
     Builtin { name: "unwatch", arity: 1, summary: "Forget the watched keys", run: Run::Here(connection::unwatch), ..TRANSACTIONS },
     Builtin { name: "cluster", arity: -2, group: "cluster", summary: "Tell cluster clients which node runs each key", subcommands: CLUSTER, ..BASE },
+    Builtin { name: "readonly", summary: "Declare a cluster client; there are no replicas to read from", run: Run::Here(connection::cluster_mode), ..SLOTS },
+    Builtin { name: "readwrite", summary: "Declare a cluster client", run: Run::Here(connection::cluster_mode), ..SLOTS },
     Builtin { name: "vnode.preflist", arity: -2, key: Some(1), syntax: "key [SERVICE service]", summary: "The vnodes that are responsible for a key", run: Run::Node(NodeCommand::Preflist), ..VNODE },
     Builtin { name: "vnode.trace", arity: -2, syntax: "command [arg [arg ...]]", summary: "Run a command of a guest, and tell what each vnode did", run: Run::Node(NodeCommand::Wished), ..VNODE },
     Builtin { name: "vnode.with", arity: -3, syntax: "[N n] [R r] [W w] [PR n] [PW n] [DW n] [NODE_CONFIRMS n] [TIMEOUT ms] [ID token] [PARTIAL] -- command [arg [arg ...]]", summary: "Run a command of a guest with other quorums, or with an idempotency token", run: Run::Node(NodeCommand::Wished), ..VNODE },

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use vnode::request::{Detour, ReplyTo, Request};
+use vnode::request::Request;
 use vnode_ring::{Holder, NodeName};
 
 use super::{Port, Replicator, failover};
@@ -37,8 +37,7 @@ impl Replicator {
     /// Counts a command as a detour around `node` until it is answered or routed again.
     pub(crate) fn begin_detour(&mut self, node: &NodeName, request: &mut Request) {
         let token = Arc::clone(self.detours.0.entry(node.clone()).or_default());
-        let to = std::mem::replace(&mut request.reply_to, ReplyTo::Nobody);
-        request.reply_to = ReplyTo::Detour(Box::new(Detour { to, token }));
+        request.begin_detour(token);
     }
 
     /// Whether a command that was routed around `node` is still unanswered.

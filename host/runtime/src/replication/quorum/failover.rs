@@ -1,10 +1,40 @@
 //! Hands a command to another replica when the local one cannot coordinate it.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use tokio::time::Instant;
 use vnode::request::Request;
-use vnode_ring::Holder;
+use vnode_ring::{Holder, PartitionId};
 
 use super::{Port, SendOptions};
+
+/// The local replicas that have lately handed commands on, by service, partition and range. Each
+/// has a token that its unanswered commands share.
+#[derive(Default)]
+pub(super) struct HandedOn(BTreeMap<(u16, PartitionId, PartitionId), Arc<()>>);
+
+impl HandedOn {
+    /// Whether a command has to be held, because it could overtake those that were handed on.
+    pub(super) fn blocks(&self, request: &Request) -> bool {
+        let replica = (request.service, request.partition, request.range);
+        self.0.contains_key(&replica)
+    }
+
+    /// Forgets the replicas whose commands are answered. Held commands must be retried next.
+    pub(super) fn forget_answered(&mut self) {
+        self.0.retain(|_, token| Arc::strong_count(token) > 1);
+    }
+}
+
+/// Forwards a command that the local replica cannot coordinate for now. Once it can again, it waits
+/// for that command's reply.
+pub(super) fn hand_on(port: &mut impl Port, mut request: Box<Request>, holder: &Holder) {
+    let replica = (request.service, request.partition, request.range);
+    let token = port.replicator_mut().handed_on.0.entry(replica);
+    request.begin_detour(Arc::clone(token.or_default()));
+    forward(port, request, holder);
+}
 
 /// The replica that coordinates a range in place of the local one: the next reachable primary on
 /// another node. It gets the reads too, because the local replica may miss writes.

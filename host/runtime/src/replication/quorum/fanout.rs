@@ -2,9 +2,6 @@
 //!
 //! The others are the read's *reserve*. They are asked when an answer does not count, or when none
 //! comes in time. Reads that ask all replicas keep read repair going, and show which are fastest.
-//!
-//! No replica is asked by a read unless the earlier reads of that range have asked it too. Otherwise
-//! two pipelined reads of one key could run in the wrong order.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,7 +10,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 use vnode::request::Request;
 use vnode_ring::quorum::Outcome;
-use vnode_ring::{Holder, PartitionId, View};
+use vnode_ring::{Holder, View};
 
 use super::in_flight::RequestId;
 use super::request::{Purpose, QuorumRequest};
@@ -40,8 +37,6 @@ pub(super) struct Fanout {
     lags: u64,
     /// The reads that had a reserve, and when they ask it. Oldest first.
     hedges: VecDeque<(Instant, RequestId)>,
-    /// The last read with a reserve, by service and range.
-    latest: BTreeMap<(u16, PartitionId), RequestId>,
 }
 
 impl Fanout {
@@ -157,44 +152,19 @@ pub(super) fn reserve(
     others.into_iter().skip(asked).collect()
 }
 
-/// Takes note of a new read, before its `fetch` is sent to all replicas but the `reserve`.
-pub(super) fn begin(port: &mut impl Port, id: RequestId, fetch: &Request, reserve: &[usize]) {
+/// Notes the replicas that a new read leaves out, and when it asks them.
+pub(super) fn hold_in_reserve(port: &mut impl Port, id: RequestId, reserve: &[usize]) {
     let Replicator {
         fanout, requests, ..
     } = port.replicator_mut();
-    let range = (fetch.service, fetch.range);
-    let previous = match reserve {
-        [] => fanout.latest.remove(&range),
-        _ => fanout.latest.insert(range, id),
-    };
-    let is_overtaken = previous
-        .and_then(|previous| requests.get(previous))
-        .is_some_and(|previous| {
-            previous
-                .reserve()
-                .any(|replica| !reserve.contains(&replica))
-        });
-    if let Some(request) = requests.get_mut(id).filter(|_| !reserve.is_empty()) {
+    if let Some(request) = requests.get_mut(id) {
         request.hold_in_reserve(reserve);
-        request.previous = previous;
         fanout.hedges.push_back((request.started + HEDGE_AFTER, id));
     }
-    if let Some(previous) = previous.filter(|_| is_overtaken) {
-        ask_reserve(port, previous);
-    }
 }
 
-/// Sends the fetches of a read, and of those before it, to the replicas that they have left out.
+/// Sends the fetch of a read to the replicas that it has left out.
 pub(super) fn ask_reserve(port: &mut impl Port, id: RequestId) {
-    let requests = &port.replicator().requests;
-    let previous = |id: &RequestId| requests.get(*id).filter(|one| one.has_reserve())?.previous;
-    let reads: SmallVec<[RequestId; 4]> = std::iter::successors(Some(id), previous).collect();
-    for id in reads.into_iter().rev() {
-        send_to_reserve(port, id);
-    }
-}
-
-fn send_to_reserve(port: &mut impl Port, id: RequestId) {
     let Some(request) = in_flight(port).get_mut(id) else {
         return;
     };

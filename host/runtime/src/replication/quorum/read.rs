@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::replica::{DONE, Fetched, INCOMPLETE, fetch_header, fetched_tags, split_fetched};
-use vnode::request::{Held, Looked, Request, Work};
+use vnode::request::{Consistency, Held, Looked, Request, Work};
 use vnode::tag::{self, TagDigest};
 use vnode_replica::cursor;
 use vnode_ring::{Holder, ObjectRef};
@@ -71,6 +71,7 @@ fn fetch(port: &mut impl Port, commands: Vec<Looked>, tags: Vec<TagDigest>) {
         work: Work::Fetch,
         words: fetch_args(port, &commands, &tags),
         arrived: last_arrival(&commands),
+        consistency: quorum_of(port, first),
         ..first.copy()
     };
     let version = first.trace.as_ref().and_then(|trace| trace.version.clone());
@@ -89,6 +90,18 @@ fn fetch(port: &mut impl Port, commands: Vec<Looked>, tags: Vec<TagDigest>) {
         port.reply(to, &fetch_header(version.as_deref(), is_incomplete));
     }
     Replicator::decide(port, id);
+}
+
+/// A read normally does without the nodes that fail. Just after a stall it must not: the local
+/// replicas are the stale ones, and links may have broken because of the stall.
+fn quorum_of(port: &impl Port, command: &Request) -> Consistency {
+    let mut wanted = command.consistency;
+    if port.replicator().has_stalled && wanted.node_confirms == 0 {
+        let holders = port.view().holders(command.range, wanted.n.into());
+        let nodes: BTreeSet<u16> = holders.iter().map(|one| one.node).collect();
+        wanted.node_confirms = wanted.r.min(u8::try_from(nodes.len()).unwrap_or(u8::MAX));
+    }
+    wanted
 }
 
 /// Each key of the commands, followed by its hash and local digest, and then the query for `tags`.

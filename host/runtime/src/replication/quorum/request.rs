@@ -142,8 +142,6 @@ pub(super) struct QuorumRequest {
     pub(super) decided: bool,
     pub(super) first_error: Option<AnswerBytes>,
     pub(super) purpose: Purpose,
-    /// For a read with a reserve: the one before it in its range.
-    pub(super) previous: Option<RequestId>,
 }
 
 impl QuorumRequest {
@@ -171,7 +169,6 @@ impl QuorumRequest {
             decided: false,
             first_error: None,
             purpose,
-            previous: None,
         }
     }
 

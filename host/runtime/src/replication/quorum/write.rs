@@ -69,14 +69,17 @@ impl Replicator {
         if port.replicator().read_only
             && let Some(holder) = failover::next_node(port, &request)
         {
-            return failover::forward(port, request, &holder);
+            return failover::hand_on(port, request, &holder);
         }
         let Some(mut request) = aliases::redirect(port, request) else {
             return;
         };
         let is_incomplete = incomplete::is_incomplete(port, &request);
         if is_incomplete && let Some(holder) = incomplete::next_primary(port, &request) {
-            return failover::forward(port, request, &holder);
+            return failover::hand_on(port, request, &holder);
+        }
+        if port.replicator().handed_on.blocks(&request) {
+            return port.hold(request);
         }
         if request.trace.is_some() {
             trace::intercept_reply(port, &mut request);
@@ -200,8 +203,8 @@ impl Replicator {
             _ => SmallVec::new(),
         };
         let id = in_flight(port).insert(pending);
-        if request.work == Work::Fetch {
-            fanout::begin(port, id, request, &reserve);
+        if !reserve.is_empty() {
+            fanout::hold_in_reserve(port, id, &reserve);
             skipped.extend(reserve);
         }
 

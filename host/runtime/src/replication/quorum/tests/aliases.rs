@@ -7,6 +7,7 @@ use vnode_replica::AliasState;
 use vnode_ring::Role;
 use vnode_store::Verdict;
 
+use super::read::{get, has, take_queued};
 use super::write::set;
 use super::{GET, SET, TestPort};
 use crate::replication::quorum::Replicator;
@@ -104,5 +105,28 @@ fn a_command_for_each_replica_counts_the_result_of_a_remote_keeper_for_its_alias
         assert!(port.replies.is_empty());
         port.answer(0, result.as_bytes());
         assert!(port.take_replies()[0].starts_with(reply));
+    }
+}
+
+#[test]
+fn two_replicas_on_one_node_are_no_read_quorum() {
+    let mut port = port(2, AliasState::Idle);
+    get(&mut port, Some(1));
+    assert!(port.queued.is_empty());
+    port.answer(1, &has(2));
+    assert_eq!(take_queued(&mut port), [Work::Merge]);
+}
+
+#[test]
+fn a_read_does_without_a_failed_node_unless_its_own_has_stalled() {
+    for has_stalled in [false, true] {
+        let mut port = port(2, AliasState::Idle);
+        port.replicator.set_stalled(has_stalled);
+        get(&mut port, Some(1));
+        port.answer(1, b"-TRYAGAIN unreachable\r\n");
+        match has_stalled {
+            true => assert!(port.take_shortfall().contains("node_confirms=2")),
+            false => assert_eq!(take_queued(&mut port), [Work::Command]),
+        }
     }
 }

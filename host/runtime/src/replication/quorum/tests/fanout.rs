@@ -88,19 +88,6 @@ fn some_reads_ask_all_replicas() {
 }
 
 #[test]
-fn a_replica_gets_the_reads_of_a_range_in_their_order() {
-    let mut port = after_sample(1);
-    for read_quorum in [2, 2, 3] {
-        port.read_quorum = read_quorum;
-        get(&mut port, Some(1));
-    }
-    for replica in [1, 2] {
-        let quorums = [(); 3].map(|()| port.take_sent(replica).request.consistency.r);
-        assert_eq!(quorums, [2, 2, 3]);
-    }
-}
-
-#[test]
 fn all_replicas_are_asked_after_one_has_returned() {
     let mut port = after_sample(1);
     let without = port.view_without(2);

@@ -317,3 +317,20 @@ fn a_command_whose_pull_fails_does_not_run() {
     assert!(port.queued.is_empty());
     assert_eq!(port.retried.len(), 1);
 }
+
+#[test]
+fn a_refilled_replica_waits_for_the_commands_that_it_has_handed_on() {
+    let mut port = TestPort::new();
+    for has_gap in [true, false] {
+        port.has_gap = has_gap;
+        let command = port.command(GET);
+        Replicator::on_command(&mut port, command);
+        Replicator::expire_requests(&mut port, Instant::now());
+    }
+    assert!(port.queued.is_empty());
+    port.answer(1, b"_\r\n");
+    Replicator::expire_requests(&mut port, Instant::now());
+    let held = port.held.pop().unwrap();
+    Replicator::on_command(&mut port, held);
+    assert_eq!(take_queued(&mut port), [Work::Look]);
+}

@@ -1,0 +1,295 @@
+//! Keeps the commands of one sender on one tag in order while some wait for a read quorum.
+//!
+//! Such a command is *away*: it leaves the mailbox, and returns when its replicas have answered and
+//! their rows are merged. Commands return in any order and through any executor, so the vnode
+//! restores the order. One that is too early goes back to its executor as [`Postponed`].
+//!
+//! A command that is away carries a token in its reply address. It may fail or be routed elsewhere
+//! at many places, and each of them drops the token, so none has to tell the vnode.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use tokio::time::Instant;
+
+use crate::request::{ReplyTo, Request};
+
+/// Entries of commands that never returned are not swept from a smaller table.
+const SWEEP_MIN: usize = 64;
+
+/// Commands that keep their order. Another quorum makes another lane, so that a read which waits
+/// for a stalled replica delays none that can do without it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Lane {
+    hash: u64,
+    sender: Sender,
+    quorum: u8,
+}
+
+/// A client's connection or a peer's link, by its executor and its id there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Sender {
+    Connection(u16, u64),
+    Link(u16, u64),
+}
+
+/// Sorts the commands of one connection as it has sent them.
+type Rank = (Instant, u64);
+
+/// A command's key in [`Order::away`]. A rank of `None` is the start of the lane.
+type Place = (Lane, Option<Rank>);
+
+fn rank(request: &Request) -> Rank {
+    (request.arrived, request.id)
+}
+
+/// `None` for a task, which awaits each reply before it sends a command that depends on it.
+fn place(request: &Request) -> Option<Place> {
+    let sender = match *request.reply_to.sender() {
+        ReplyTo::Connection {
+            executor,
+            connection,
+            ..
+        } => Sender::Connection(executor, connection),
+        ReplyTo::Peer { executor, link, .. } => Sender::Link(executor, link),
+        _ => return None,
+    };
+    let lane = Lane {
+        hash: request.hash,
+        sender,
+        quorum: request.consistency.read_quorum(),
+    };
+    let is_command = request.work.is_named();
+    is_command.then_some((lane, Some(rank(request))))
+}
+
+fn is_alive(token: &Weak<()>) -> bool {
+    token.strong_count() > 0
+}
+
+fn carries(request: &Request, token: &Weak<()>) -> bool {
+    matches!(&request.reply_to, ReplyTo::Detour(own) if Arc::as_ptr(&own.token) == token.as_ptr())
+}
+
+/// The commands of one vnode that are away.
+#[derive(Default)]
+pub(crate) struct Order {
+    away: BTreeMap<Place, Weak<()>>,
+    sweep_at: usize,
+}
+
+impl Order {
+    /// Keeps the place of a command that leaves the vnode without having run.
+    pub(crate) fn leave(&mut self, request: &mut Request) {
+        let Some(place) = place(request) else { return };
+        if self.away.len() >= self.sweep_at {
+            self.away.retain(|_, token| is_alive(token));
+            self.sweep_at = SWEEP_MIN.max(2 * self.away.len());
+        }
+        let entry = self.away.entry(place).or_default();
+        if !carries(request, entry) {
+            let token = Arc::new(());
+            *entry = Arc::downgrade(&token);
+            request.begin_detour(token);
+        }
+    }
+
+    /// Lets a command run, or returns the token of an earlier one that it has to wait for.
+    #[inline]
+    pub(crate) fn enter(&mut self, request: &mut Request) -> Result<(), Weak<()>> {
+        match self.away.is_empty() {
+            true => Ok(()),
+            false => self.enter_lane(request),
+        }
+    }
+
+    fn enter_lane(&mut self, request: &mut Request) -> Result<(), Weak<()>> {
+        let Some(place @ (lane, _)) = place(request) else {
+            return Ok(());
+        };
+        while let Some((&first, token)) = self.away.range((lane, None)..=place).next() {
+            if first != place && is_alive(token) {
+                let earlier = Weak::clone(token);
+                self.leave(request);
+                return Err(earlier);
+            }
+            if carries(request, token)
+                && let ReplyTo::Detour(own) = &mut request.reply_to
+            {
+                request.reply_to = std::mem::replace(&mut own.to, ReplyTo::Nobody);
+            }
+            self.away.remove(&first);
+            if first == place {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Commands that would have overtaken earlier ones.
+#[derive(Debug, Default)]
+pub struct Postponed(Vec<(Box<Request>, Weak<()>)>);
+
+impl Postponed {
+    pub(crate) fn push(&mut self, request: Box<Request>, earlier: Weak<()>) {
+        self.0.push((request, earlier));
+    }
+
+    /// Whether no command waits.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Takes over the commands of `other`.
+    #[inline]
+    pub fn append(&mut self, other: &mut Postponed) {
+        self.0.append(&mut other.0);
+    }
+
+    /// Removes the commands that may go to their vnodes again, oldest first.
+    pub fn take_due(&mut self) -> Vec<Box<Request>> {
+        let due = self.0.extract_if(.., |(_, earlier)| !is_alive(earlier));
+        let mut due: Vec<_> = due.map(|(request, _)| request).collect();
+        due.sort_unstable_by_key(|request| rank(request));
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use proptest::prelude::*;
+    use vnode_ring::{PartitionId, Role};
+
+    use super::*;
+    use crate::args::CommandArgs;
+    use crate::request::{Consistency, Work};
+
+    fn command(id: u64, arrived: Instant) -> Box<Request> {
+        Box::new(Request {
+            service: 0,
+            work: Work::Command,
+            command: 0,
+            partition: PartitionId::from_id(0),
+            range: PartitionId::from_id(0),
+            hash: 0,
+            words: CommandArgs::copy([b"GET".as_slice()]),
+            now_ms: 0,
+            id,
+            alone: false,
+            role: Role::Primary,
+            consistency: Consistency::single(Duration::from_secs(1)),
+            trace: None,
+            tries: 0,
+            arrived,
+            reply_to: link(0),
+        })
+    }
+
+    fn link(link: u64) -> ReplyTo {
+        let (executor, id) = (0, 0);
+        ReplyTo::Peer { executor, link, id }
+    }
+
+    /// A vnode and its executor.
+    #[derive(Default)]
+    struct Rig {
+        order: Order,
+        postponed: Postponed,
+        ran: Vec<u64>,
+    }
+
+    impl Rig {
+        fn offer(&mut self, mut request: Box<Request>) {
+            match self.order.enter(&mut request) {
+                Ok(()) => {
+                    assert!(matches!(request.reply_to, ReplyTo::Peer { .. }));
+                    self.ran.push(request.id);
+                }
+                Err(earlier) => self.postponed.push(request, earlier),
+            }
+        }
+
+        fn pass(&mut self) {
+            while let due = self.postponed.take_due()
+                && !due.is_empty()
+            {
+                due.into_iter().for_each(|request| self.offer(request));
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn commands_run_in_order_however_their_quorum_reads_end(
+            // For each command: whether it has a quorum read, when that ends, and whether it fails.
+            fates in prop::collection::vec(any::<(bool, u8, bool)>(), 0..100),
+        ) {
+            let (mut rig, now) = (Rig::default(), Instant::now());
+            let (mut away, mut expected) = (Vec::new(), Vec::new());
+            for (id, (reads, ends, fails)) in (0..).zip(fates) {
+                let mut request = command(id, now);
+                expected.extend((!reads || !fails).then_some(id));
+                if reads {
+                    rig.order.leave(&mut request);
+                    away.push((ends, fails, request));
+                } else {
+                    rig.offer(request);
+                }
+            }
+            away.sort_by_key(|(ends, ..)| *ends);
+            for (ends, fails, request) in away {
+                match fails {
+                    true => drop(request),
+                    false => rig.offer(request),
+                }
+                if ends % 2 == 0 {
+                    rig.pass();
+                }
+            }
+            rig.pass();
+            prop_assert_eq!(rig.ran, expected);
+        }
+    }
+
+    #[test]
+    fn a_command_that_repeats_its_quorum_read_stays_first() {
+        let (mut rig, now) = (Rig::default(), Instant::now());
+        let (mut first, mut third) = (command(1, now), command(3, now));
+        rig.order.leave(&mut third);
+        rig.order.leave(&mut first);
+        rig.order.leave(&mut first);
+        for request in [command(2, now), third, first] {
+            rig.offer(request);
+        }
+        rig.pass();
+        assert_eq!(rig.ran, [1, 2, 3]);
+    }
+
+    #[test]
+    fn other_tags_senders_and_quorums_do_not_wait() {
+        let (mut order, now) = (Order::default(), Instant::now());
+        let mut first = command(1, now);
+        order.leave(&mut first);
+        let changes: [fn(&mut Request); 3] = [
+            |later| later.hash = 1,
+            |later| later.reply_to = link(1),
+            |later| later.consistency.r = 3,
+        ];
+        for change in changes {
+            let mut later = command(2, now);
+            change(&mut later);
+            assert!(order.enter(&mut later).is_ok());
+        }
+    }
+
+    #[test]
+    fn commands_that_never_return_are_forgotten() {
+        let (mut order, now) = (Order::default(), Instant::now());
+        (0..1000).for_each(|id| order.leave(&mut command(id, now)));
+        assert!(order.away.len() <= SWEEP_MIN);
+    }
+}
