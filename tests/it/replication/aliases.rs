@@ -3,7 +3,7 @@
 use tests::resp::Reply;
 use tests::{Cluster, eventually};
 
-use super::operator::{await_settled, expect, stored};
+use super::operator::{await_settled, expect, retrying, stored};
 use super::{ALWAYS, MEMORY, seen_down};
 
 const KEYS: usize = 400;
@@ -105,7 +105,9 @@ fn a_node_that_takes_over_from_a_lost_one_hides_no_key_and_ends_with_one_copy() 
     cluster.node(1).must(&["cluster", "plan"]);
     cluster.node(1).must(&["cluster", "commit"]);
     eventually("one copy on each node", || {
-        expect(cluster.node(2), "GET k#", 0..KEYS, "v");
+        for reply in retrying(cluster.node(2), "GET k#", 0..KEYS) {
+            assert_eq!(reply, "v".into());
+        }
         ([1, 2].map(|number| rows_on(&cluster, number)) == [KEYS as u64; 2]).then_some(())
     });
 }

@@ -18,11 +18,13 @@ pub(super) fn await_ready(node: &Node) {
     node.must(&["cluster", "wait", "--for", "ready", "--timeout", "90s"]);
 }
 
+/// Waits until nothing moves and every node that runs is ready.
 pub(super) fn await_settled(cluster: &Cluster) {
     cluster.agree();
     cluster
         .node(1)
         .must(&["cluster", "wait", "--timeout", "90s"]);
+    cluster.alive().for_each(await_ready);
 }
 
 /// Copies the data directory of a stopped node.
@@ -63,7 +65,8 @@ pub(super) fn for_each(node: &Node, command: &str, numbers: Range<usize>) -> Vec
         .collect()
 }
 
-/// The same, repeating what is safe to repeat: a link to a node that has just returned may pause.
+/// The same, repeating what is safe to repeat. Only for the time in which a test's own fault is
+/// active: nodes that are ready must not refuse.
 pub(super) fn retrying(node: &Node, command: &str, numbers: Range<usize>) -> Vec<Reply> {
     let is_final = |reply: &Reply| {
         let refusals = ["NOREPLICAS", "TRYAGAIN", "CLUSTERDOWN"];
@@ -87,7 +90,7 @@ pub(super) fn retrying(node: &Node, command: &str, numbers: Range<usize>) -> Vec
     replies.map(settle).collect()
 }
 
-/// The same, and every reply must be `expected`.
+/// Runs a command once for each number, and every first reply must be `expected`.
 #[track_caller]
 pub(super) fn expect(
     node: &Node,
@@ -95,7 +98,7 @@ pub(super) fn expect(
     numbers: Range<usize>,
     expected: impl Into<Reply>,
 ) {
-    let (expected, mut replies) = (expected.into(), retrying(node, command, numbers));
+    let (expected, mut replies) = (expected.into(), for_each(node, command, numbers));
     replies.retain(|reply| *reply != expected);
     let (count, first) = (replies.len(), replies.first());
     assert!(

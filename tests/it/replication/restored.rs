@@ -6,8 +6,7 @@ use tests::resp::Reply;
 use tests::{Cluster, Node, Starter, eventually};
 
 use super::operator::{
-    assert_stored, await_ready, await_settled, back_up, expect, for_each, problem, replace,
-    retrying, stop,
+    assert_stored, await_ready, await_settled, back_up, expect, for_each, problem, replace, stop,
 };
 use super::seen_down;
 
@@ -35,7 +34,6 @@ fn restore_alone(cluster: &mut Cluster, backup: PathBuf) {
 fn start_the_others(cluster: &mut Cluster) {
     (1..=2).for_each(|number| cluster.restart(number));
     await_settled(cluster);
-    cluster.nodes().for_each(await_ready);
 }
 
 /// Writes the value `old` under the keys `gone#` and `kept#`.
@@ -49,9 +47,6 @@ fn fill(node: &Node) {
 /// Deletes the keys with these prefixes, and waits until their tombstones are gone.
 fn delete_and_reap(cluster: &Cluster, prefixes: &[&str]) {
     for prefix in prefixes {
-        // A read can be repeated until the links are up; a delete that timed out cannot.
-        let get = format!("VNODE.WITH R 3 -- GET {prefix}#");
-        expect(cluster.node(1), &get, 0..KEYS, "old");
         expect(cluster.node(1), &format!("DEL {prefix}#"), 0..KEYS, 1);
     }
     eventually("the tombstones to go", || {
@@ -176,7 +171,7 @@ fn a_copy_brings_no_reaped_key_back() {
         let third = cluster.node(3);
         expect(third, "VNODE.WITH R 3 -- GET gone#", 0..KEYS, Reply::Nil);
         expect(third, "VNODE.WITH R 1 -- GET kept#", 0..KEYS, "old");
-        for reply in retrying(third, "VNODE.WITH R 3 -- VGET reused#", 0..KEYS) {
+        for reply in for_each(third, "VNODE.WITH R 3 -- VGET reused#", 0..KEYS) {
             assert_eq!(reply.items().remove(1).items(), ["new".into()]);
         }
     }

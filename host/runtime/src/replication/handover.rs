@@ -30,6 +30,8 @@ const HOLD_MAX: Duration = Duration::from_secs(60);
 const HOLD_POLL: Duration = Duration::from_millis(2);
 /// How often a returning node asks its peers.
 const RESUME_POLL: Duration = Duration::from_millis(50);
+/// A peer whose links do not open keeps a node from being ready for no longer than this.
+const LINKS_WITHIN: Duration = Duration::from_secs(10);
 
 /// What a node tells its peers. Variant order is wire format.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -46,6 +48,8 @@ pub enum Stage {
 pub struct Handover {
     has_resumed: AtomicBool,
     has_stopped: AtomicBool,
+    /// See [`check_links`].
+    is_linked: AtomicBool,
     /// The peer that keeps a node which has caught up from resuming, and since when some peer does.
     blocked: Mutex<Option<(NodeName, Instant)>>,
 }
@@ -55,6 +59,7 @@ impl Handover {
         Handover {
             has_resumed: AtomicBool::new(!is_returning(first_view)),
             has_stopped: AtomicBool::new(false),
+            is_linked: AtomicBool::new(!is_returning(first_view)),
             blocked: Mutex::default(),
         }
     }
@@ -62,6 +67,12 @@ impl Handover {
     /// Whether the node coordinates its ranges itself.
     pub fn has_resumed(&self) -> bool {
         self.has_resumed.load(Ordering::Acquire)
+    }
+
+    /// Whether the data links to and from its peers have opened since it last caught up.
+    #[doc(hidden)]
+    pub fn is_linked(&self) -> bool {
+        self.is_linked.load(Ordering::Acquire)
     }
 
     /// The peer that keeps the node from resuming, if that has lasted for longer than `patience`.
@@ -135,6 +146,50 @@ async fn await_links(runtime: &Runtime) {
         let asked = peers_up(&view).map(|peer| tell(runtime, peer, Stage::Returned));
         let answers = join_all(asked.collect()).await;
         if answers.into_iter().all(|answer| answer == Ok(true)) {
+            return;
+        }
+        sleep(RESUME_POLL).await;
+    }
+}
+
+/// Opens the data links in both directions each time that the node has caught up.
+///
+/// A link that has failed refuses requests until it is tried again. Links fail while a node starts,
+/// and for as long as it is quarantined, which may begin after it has resumed.
+#[doc(hidden)]
+pub async fn check_links(runtime: Arc<Runtime>) {
+    let (state, is_linked) = (&runtime.replica_state, &runtime.handover.is_linked);
+    let mut changes = state.changes();
+    loop {
+        changes.mark_unchanged();
+        if !state.is_ready() {
+            is_linked.store(false, Ordering::Release);
+        } else if !runtime.handover.is_linked() {
+            let both = async { tokio::join!(await_links(&runtime), await_own_links(&runtime)) };
+            if timeout(LINKS_WITHIN, both).await.is_err() {
+                tracing::warn!("a data link to or from a peer does not open; serving without it");
+            }
+            is_linked.store(state.is_ready(), Ordering::Release);
+        }
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Waits until every executor has a link to every peer that is up. A quarantined peer takes none,
+/// and checks these links itself afterwards.
+async fn await_own_links(runtime: &Runtime) {
+    let is_done = async |peer: &NodeName| {
+        let name = peer.clone();
+        let scheduler = &runtime.scheduler;
+        let open = scheduler.ask_executors(move |executor| executor.outbound.connect(&name));
+        !open.await.contains(&false) || lineage::is_quarantined(runtime, peer).await == Ok(true)
+    };
+    loop {
+        let view = runtime.view();
+        let answers = join_all(peers_up(&view).map(is_done).collect()).await;
+        if !answers.contains(&false) {
             return;
         }
         sleep(RESUME_POLL).await;

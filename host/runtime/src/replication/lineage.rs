@@ -97,6 +97,12 @@ pub(crate) async fn has_hints(runtime: &Runtime, peer: &NodeName) -> Result<bool
     Ok(theirs.is_some_and(|theirs| is_hinted(runtime, &theirs)))
 }
 
+/// Asks a peer whether it is quarantined.
+pub(crate) async fn is_quarantined(runtime: &Runtime, peer: &NodeName) -> Result<bool, String> {
+    let theirs = exchange(runtime, peer, Action::Compare).await?;
+    Ok(theirs.is_some_and(|theirs| theirs.quarantined))
+}
+
 /// Outdates every existing copy of every member's store, before tombstones older than `before_ms`
 /// are removed: each member takes a checkpoint, and then all of them store all checkpoints.
 pub(crate) async fn fence(runtime: &Runtime, view: &View, before_ms: u64) -> Result<(), String> {

@@ -15,21 +15,21 @@ const HANDOVER_PATIENCE: Duration = Duration::from_secs(15);
 pub(crate) fn checks(runtime: &Runtime) -> Vec<(&'static str, bool)> {
     let view = runtime.view();
     let mut vnodes = runtime.scheduler.cells().views(view.ring().size());
+    let has_caught_up = runtime.replica_state.is_ready();
+    let lacks_links = has_caught_up && !runtime.handover.is_linked();
     vec![
         ("draining", !runtime.router.is_draining()),
         ("cluster", !runtime.cluster.is_orphaned()),
         ("storage", matches!(runtime.engine.health(), Health::Good)),
         // Until then commands for the vnodes of a dead peer fail, which other nodes know better.
-        ("peers", view.unheard().is_empty()),
+        ("peers", view.unheard().is_empty() && !lacks_links),
         (
             "vnodes",
             !vnodes.any(|one| one.owned && one.figures.down.is_some()),
         ),
         (
             "replicas",
-            runtime.replica_state.is_ready()
-                && runtime.handover.has_resumed()
-                && runtime.strong.is_ready(&view),
+            has_caught_up && runtime.handover.has_resumed() && runtime.strong.is_ready(&view),
         ),
     ]
 }

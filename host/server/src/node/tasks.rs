@@ -37,6 +37,7 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("replica trim", handoff, trim::run);
     supervisor.spawn("store lineage", runtime, lineage::announce);
     supervisor.spawn("range handover", runtime, handover::resume);
+    supervisor.spawn("data links", runtime, handover::check_links);
     supervisor.spawn("tombstone GC", runtime, tombstone_gc::reap);
     supervisor.spawn("row expiry", runtime, expiry::sweep);
     supervisor.spawn("key counts", runtime, keyspace::local::scan);
