@@ -5,5 +5,7 @@
 pub mod cli;
 mod compat;
 pub mod conformance;
+#[doc(hidden)]
+pub mod text;
 
 pub use self::compat::*;

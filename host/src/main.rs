@@ -9,6 +9,8 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, reload};
 use vnode_config::{Config, LogFormat, expand_log_targets};
 use vnode_host::cli::{self, Exit, Invocation, JsonError};
+use vnode_host::text;
+use vnode_host::text::log::{JsonLog, TextFields};
 use vnode_server::node::LogLevel;
 
 /// Buffers are freed on other threads than they were made on, which the system's allocator is slow at.
@@ -56,7 +58,7 @@ fn report(error: &anyhow::Error, json: bool, output: &mut Output) -> io::Result<
         true => writeln!(output, "{}", JsonError::from(error)),
         false => Ok(()),
     };
-    writeln!(io::stderr(), "{}", cli::render(error)).and(printed)
+    writeln!(io::stderr(), "{}", text::entry(&cli::render(error))).and(printed)
 }
 
 fn run(invocation: &Invocation, output: &mut Output) -> anyhow::Result<Exit> {
@@ -79,7 +81,6 @@ fn start_logging(config: &Config, invocation: &Invocation) -> anyhow::Result<Log
     let (filter, handle) = reload::Layer::new(filter);
     // Standard output carries the banner; lines of the log go beside it.
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(io::stderr)
         // That would be said on standard error as well, and the node would end when its disk is full.
         .log_internal_errors(false);
     let json = match config.log_format {
@@ -88,8 +89,16 @@ fn start_logging(config: &Config, invocation: &Invocation) -> anyhow::Result<Log
         LogFormat::Auto => !io::stderr().is_terminal(),
     };
     let lines = match json {
-        true => lines.json().flatten_event(true).boxed(),
-        false => lines.with_ansi(invocation.colours()).boxed(),
+        true => lines
+            .json()
+            .flatten_event(true)
+            .with_writer(|| JsonLog(io::stderr()))
+            .boxed(),
+        false => lines
+            .with_ansi(invocation.colours())
+            .fmt_fields(TextFields)
+            .with_writer(io::stderr)
+            .boxed(),
     };
     let subscriber = tracing_subscriber::registry().with(lines).with(filter);
     let started = subscriber.try_init();

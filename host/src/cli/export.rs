@@ -12,6 +12,7 @@ use vnode_ring::Object;
 use super::backup::remote::Remote;
 use super::output::Session;
 use super::report::{Exit, Failure};
+use crate::text;
 
 pub(super) fn run(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
     let remote = Remote::new(session)?;
@@ -25,7 +26,7 @@ pub(super) fn run(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit>
     let mut out = BufWriter::new(&mut *session.out);
     writeln!(out, "{}", serde_json::to_string(&header(&catalog, entry))?)?;
     for_each_line(&remote, entry, |line| {
-        writeln!(out, "{line}").map(ControlFlow::Continue)
+        writeln!(out, "{}", text::escape(&line)).map(ControlFlow::Continue)
     })?;
     writeln!(out, "{}", lines::END)?;
     out.flush()?;

@@ -17,6 +17,7 @@ use super::report::{Exit, Failure};
 use super::services::commands;
 use super::table::size;
 use crate::conformance::{self, Finding, Outcome};
+use crate::text::entry;
 
 const COMPILING: &str = "compiling the component";
 
@@ -160,11 +161,11 @@ fn findings_text(session: &Session<'_>, report: &Report<'_>) -> String {
             Outcome::Skipped => "skip".to_owned(),
         };
         let line = format!(" {mark}  {:<width$}  {}", finding.name, finding.detail);
-        text.push_str(line.trim_end());
+        text.push_str(&entry(line.trim_end()));
         text.push('\n');
     }
     for warning in report.warnings {
-        text.push_str(&format!(" warn  {warning}\n"));
+        text.push_str(&format!(" warn  {}\n", entry(warning)));
     }
     let Report {
         passed,

@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 
 use super::client::ClientError;
 use super::report::{Exit, Explanation, exit_of, explain};
+use crate::text;
 
 /// An error as one JSON object.
 #[derive(Debug)]
@@ -77,7 +78,8 @@ impl From<&clap::Error> for JsonError {
 
 impl fmt::Display for JsonError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&serde_json::to_string_pretty(&self.0).map_err(|_| fmt::Error)?)
+        let json = serde_json::to_string_pretty(&self.0).map_err(|_| fmt::Error)?;
+        f.write_str(&text::escape(&json))
     }
 }
 

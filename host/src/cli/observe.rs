@@ -10,6 +10,7 @@ use vnode_api::observe::{
 use super::output::{Session, warn};
 use super::report::{Exit, Failure};
 use super::table::Table;
+use crate::text;
 
 /// How often `--follow` asks for new lines.
 const POLL: Duration = Duration::from_millis(300);
@@ -117,21 +118,8 @@ fn describe(entry: &LogEntry) -> String {
         "trap" => "TRAP".into(),
         _ => entry.level.to_uppercase(),
     };
-    let lines: Vec<_> = entry.message.lines().map(printable).collect();
-    let message = lines.join("\n  ");
+    let message = text::entry(entry.message.trim_end_matches('\n'));
     format!("{time} {node} {partition:4} {level:5} {message}")
-}
-
-/// Escapes what a terminal would act on.
-fn printable(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter.is_control() {
-            true => shown.extend(letter.escape_default()),
-            false => shown.push(letter),
-        }
-    }
-    shown
 }
 
 fn warn_of_silent<'a>(nodes: impl IntoIterator<Item = &'a String>) {
@@ -153,7 +141,7 @@ pub(super) fn hot_keys(session: &mut Session<'_>, limit: &Limit) -> anyhow::Resu
         let mut table = Table::new(&[">PER SECOND", "SERVICE", "KEY"]);
         for one in hot.keys {
             let rate = format!("{:.0}", one.per_second);
-            table.row([rate, one.service, printable(&one.key)]);
+            table.row([rate, one.service, text::one_line(&one.key)]);
         }
         session.print(&table.to_string())?;
     }
@@ -172,7 +160,7 @@ pub(super) fn slow_log(session: &mut Session<'_>, limit: &Limit) -> anyhow::Resu
         let mut table = Table::new(&[">ID", "TIME", ">DURATION", "CLIENT", "COMMAND"]);
         for one in log.entries {
             let took = format!("{:.1} ms", one.duration_us as f64 / 1000.0);
-            let mut command = printable(&one.arguments.join(" "));
+            let mut command = text::one_line(&one.arguments.join(" "));
             if let Some((end, _)) = command.char_indices().nth(COMMAND_CHARS_MAX) {
                 command.replace_range(end.., "…");
             }
@@ -215,7 +203,7 @@ mod tests {
             kind: "log".into(),
             message: "é\x1b[2J\rx\nT b p1 TRAP".into(),
         };
-        let shown = "T a p7   INFO  é\\u{1b}[2J\\rx\n  T b p1 TRAP";
+        let shown = "T a p7   INFO  é\\u001b[2J\\rx\n  T b p1 TRAP";
         assert_eq!(describe(&entry), shown);
     }
 }

@@ -8,9 +8,30 @@ use serde::Serialize;
 
 use super::args::{Color, Format, Global};
 use super::client::{Client, ClientError};
+use crate::text;
 
 /// How long a node may take to answer when nobody says.
 pub(super) const ANSWER: Duration = Duration::from_secs(10);
+
+/// A style is marked by a Unicode noncharacter until its text is printed, so that every escape
+/// character in that text is known to come from elsewhere.
+#[derive(Clone, Copy)]
+struct Style {
+    mark: char,
+    sequence: &'static str,
+}
+
+impl Style {
+    const PLAIN: Style = Style::new('\u{fdd0}', "\u{1b}[0m");
+    const BOLD: Style = Style::new('\u{fdd1}', "\u{1b}[1m");
+    const RED: Style = Style::new('\u{fdd2}', "\u{1b}[31m");
+    const GREEN: Style = Style::new('\u{fdd3}', "\u{1b}[32m");
+    const ALL: [Style; 4] = [Style::PLAIN, Style::BOLD, Style::RED, Style::GREEN];
+
+    const fn new(mark: char, sequence: &'static str) -> Style {
+        Style { mark, sequence }
+    }
+}
 
 /// What a command needs from the command line besides its own arguments.
 pub struct Session<'a> {
@@ -69,10 +90,20 @@ impl<'a> Session<'a> {
         self.global.format == Format::Json
     }
 
-    /// Prints text as it is.
+    /// Prints text. Only its newlines, tabs and this session's styles act on the terminal.
     pub(super) fn print(&mut self, text: &str) -> anyhow::Result<()> {
-        self.out.write_all(text.as_bytes())?;
-        Ok(())
+        let mut shown = text::escape(text);
+        for Style { mark, sequence } in Style::ALL {
+            if self.colours && !self.wants_json() && shown.contains(mark) {
+                shown = shown.replace(mark, sequence).into();
+            }
+        }
+        Ok(self.out.write_all(shown.as_bytes())?)
+    }
+
+    /// Erases the terminal.
+    pub(super) fn clear_screen(&mut self) -> anyhow::Result<()> {
+        Ok(self.out.write_all(b"\x1b[H\x1b[2J")?)
     }
 
     /// Prints a value as JSON.
@@ -83,22 +114,22 @@ impl<'a> Session<'a> {
 
     /// Text that says all is well.
     pub(super) fn good(&self, text: &str) -> String {
-        self.painted("32", text)
+        self.painted(Style::GREEN, text)
     }
 
     /// Text that asks for attention.
     pub(super) fn bad(&self, text: &str) -> String {
-        self.painted("31", text)
+        self.painted(Style::RED, text)
     }
 
     /// Text that stands out.
     pub(super) fn strong(&self, text: &str) -> String {
-        self.painted("1", text)
+        self.painted(Style::BOLD, text)
     }
 
-    fn painted(&self, code: &str, text: &str) -> String {
-        if self.colours {
-            format!("\u{1b}[{code}m{text}\u{1b}[0m")
+    fn painted(&self, style: Style, text: &str) -> String {
+        if self.colours && !self.wants_json() {
+            format!("{}{text}{}", style.mark, Style::PLAIN.mark)
         } else {
             text.to_owned()
         }
@@ -125,5 +156,21 @@ fn dumb() -> bool {
 /// Prints a warning to standard error, where it does not disturb JSON output.
 pub(super) fn warn(warning: &str) {
     // Nothing can be done if standard error is closed.
-    let _ = writeln!(std::io::stderr(), "warning: {warning}");
+    let _ = writeln!(std::io::stderr(), "warning: {}", text::entry(warning));
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::cli::Cli;
+
+    #[test]
+    fn only_the_sessions_own_styles_reach_the_terminal() {
+        let (cli, mut out) = (Cli::parse_from(["host", "--color", "always"]), Vec::new());
+        let mut session = Session::new(&cli.global, &mut out);
+        session.print(&session.bad("\x1b[32mok")).unwrap();
+        assert_eq!(out, b"\x1b[31m\\u001b[32mok\x1b[0m");
+    }
 }

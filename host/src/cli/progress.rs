@@ -9,6 +9,7 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 
 use super::output::Session;
+use crate::text::{entry, one_line};
 
 const SPINNER: &str = "{spinner} {wide_msg} {elapsed}";
 /// For a number of things, such as partitions.
@@ -34,7 +35,7 @@ impl Bar {
     }
 
     fn on(target: ProgressDrawTarget, message: &str) -> Self {
-        let bar = ProgressBar::with_draw_target(None, target).with_message(message.to_owned());
+        let bar = ProgressBar::with_draw_target(None, target).with_message(one_line(message));
         Self(bar.with_finish(ProgressFinish::AndClear))
     }
 
@@ -62,7 +63,7 @@ impl Bar {
     /// Prints a line to standard output, above the bar.
     pub(super) fn println(&self, session: &mut Session<'_>, line: &str) -> anyhow::Result<()> {
         self.0.suspend(|| {
-            session.print(&format!("{line}\n"))?;
+            session.print(&format!("{}\n", entry(line)))?;
             Ok(session.out.flush()?)
         })
     }
@@ -75,7 +76,7 @@ impl Bar {
             state.set_len(length);
             state.set_pos(position);
         });
-        self.0.set_message(message.to_owned());
+        self.0.set_message(one_line(message));
     }
 }
 

@@ -7,6 +7,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 use vnode_api::command::{Argument, Binary};
 
+use crate::text::entry;
+
 /// Bytes as an argument: text if they are UTF-8, and Base64 otherwise.
 pub(super) fn encode(bytes: &[u8]) -> Argument {
     match std::str::from_utf8(bytes) {
@@ -72,7 +74,7 @@ fn write_pretty(text: &mut String, value: &Value, indent: usize) {
         // JSON does not tell a status from a string, and OK is what a status says.
         Item::Bytes(bytes) if bytes == b"OK" => text.push_str("OK\n"),
         Item::Bytes(bytes) => text.push_str(&format!("{}\n", quoted(&bytes))),
-        Item::Error(error) => text.push_str(&format!("(error) {error}\n")),
+        Item::Error(error) => text.push_str(&format!("(error) {}\n", entry(&error))),
         Item::Plain(plain) => text.push_str(&format!("{plain}\n")),
         Item::Array([]) => text.push_str("(empty array)\n"),
         Item::Array(items) => {

@@ -18,6 +18,7 @@ use super::output::Session;
 use super::progress::{Bar, spin_while};
 use super::report::{Exit, Failure};
 use super::writes;
+use crate::text::entry;
 
 /// Time for the node to compile a component, or for all nodes to apply a change.
 const TAKE_IN: Duration = Duration::from_secs(120);
@@ -327,7 +328,7 @@ fn progress(rollout: &Rollout) -> String {
     }
     match notes.is_empty() {
         true => head,
-        false => format!("{head}   {}", notes.join("; ")),
+        false => format!("{head}   {}", entry(&notes.join("; "))),
     }
 }
 
@@ -340,7 +341,7 @@ pub(super) fn rollout_text(rollout: &Rollout) -> String {
         text.push_str(&format!(
             "gate       {}: {}   {} of {soak}   new: {} commands, {} errors, {} traps   old: {}, {}, {}   {} of {} results differ\n",
             gate.state,
-            gate.text,
+            entry(&gate.text),
             humantime::format_duration(Duration::from_secs(gate.watched_milliseconds / 1000)),
             new.commands,
             new.errors,

@@ -16,6 +16,7 @@ use super::progress::spin_while;
 use super::report::{Exit, Failure};
 use super::rollout::{UPLOADING, component, milliseconds, patient_client, service_of};
 use super::table::{Table, size};
+use crate::text::entry;
 
 /// How often the node is asked what was seen.
 const EVERY: Duration = Duration::from_millis(200);
@@ -137,12 +138,13 @@ fn text(session: &Session<'_>, report: &ShadowReport) -> String {
     let ran = Duration::from_secs(report.ran_milliseconds / 1000);
     let ran = humantime::format_duration(ran);
     let state = match &report.why {
-        Some(why) => format!("{}: {why}", report.state),
+        Some(why) => format!("{}: {}", report.state, entry(why)),
         None => report.state.to_string(),
     };
     let mut text = format!("{}   {ran}   {state}\n", session.strong(&head(report)));
     text.push_str(&commands(&report.commands).to_string());
-    let mut line = |label: &str, words: String| text.push_str(&format!("{label:<10} {words}\n"));
+    let mut line =
+        |label: &str, words: String| text.push_str(&format!("{label:<10} {}\n", entry(&words)));
     for example in &report.examples {
         let Difference {
             command,

@@ -5,6 +5,7 @@ use vnode_api::node::{Status, Verdict};
 
 use super::output::Session;
 use super::report::Exit;
+use crate::text::entry;
 
 /// Verdict and problems; the exit code says whether all is well.
 pub(super) fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
@@ -48,11 +49,11 @@ fn text(session: &Session<'_>, status: &Status, well: bool) -> String {
         text.push_str(&format!(
             " {} {}{}\n",
             session.bad("!"),
-            problem.text,
+            entry(&problem.text),
             since.unwrap_or_default()
         ));
         if let Some(hint) = &problem.hint {
-            text.push_str(&format!("   {hint}\n"));
+            text.push_str(&format!("   {}\n", entry(hint)));
         }
     }
     text

@@ -7,6 +7,8 @@ use std::fmt;
 use bytesize::ByteSize;
 use comfy_table::{CellAlignment, presets};
 
+use crate::text;
+
 /// A table in the making.
 pub(super) struct Table {
     table: comfy_table::Table,
@@ -45,7 +47,7 @@ impl Table {
             if cell.is_empty() {
                 "-".into()
             } else {
-                cell.replace(['\n', '\r'], " ")
+                text::one_line(&cell.replace(['\n', '\r'], " "))
             }
         };
         self.table

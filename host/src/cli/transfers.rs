@@ -14,8 +14,6 @@ use super::table::{Table, count, optional, size};
 
 /// How often a list that is watched is asked for.
 const EVERY: Duration = Duration::from_millis(500);
-/// Erases a terminal, so that a list takes the place of the one before.
-const ERASE: &str = "\u{1b}[H\u{1b}[2J";
 
 /// `limit 2 in, 2 out, 20.0 MiB/s`
 fn limits_text(limits: &Limits) -> String {
@@ -39,12 +37,12 @@ pub(super) fn transfers(session: &mut Session<'_>, watch: bool) -> anyhow::Resul
             if session.wants_json() {
                 session.print_json(&body)?;
             } else {
-                let before = match (&shown, watch && session.is_live()) {
-                    (_, true) => ERASE,
-                    (Some(_), false) => "\n",
-                    (None, false) => "",
-                };
-                session.print(&format!("{before}{}", text(&list)))?;
+                if watch && session.is_live() {
+                    session.clear_screen()?;
+                } else if shown.is_some() {
+                    session.print("\n")?;
+                }
+                session.print(&text(&list))?;
             }
             session.out.flush()?;
             shown = Some(body);

@@ -123,7 +123,8 @@ impl From<exported::Descriptor> for Descriptor {
     fn from(d: exported::Descriptor) -> Descriptor {
         Descriptor {
             name: d.name,
-            version: d.version,
+            // It is printed in many places.
+            version: d.version.replace(char::is_control, ""),
             schema_reads_from: d.schema_reads_from,
             schema_writes: d.schema_writes,
             merge: match d.merge {

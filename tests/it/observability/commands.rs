@@ -51,7 +51,7 @@ fn slowlog_answers_as_redis_does_and_keeps_no_credentials() {
     assert_eq!((items(entries).len(), &entries[0]["id"]), (2, &5.into()));
     assert_eq!(entries[1]["client"], "http");
     let table = node.must(&["node", "slowlog"]);
-    assert!(table.contains(r"GET \u{1b}[2J"), "{table}");
+    assert!(table.contains(r"GET \u001b[2J"), "{table}");
 
     assert_eq!(client.run("SLOWLOG LEN").int(), 5);
     assert_eq!(client.run("SLOWLOG GET 2").items().len(), 2);

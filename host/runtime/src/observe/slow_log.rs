@@ -181,22 +181,53 @@ impl SlowTimer {
 pub(crate) fn shorten<'a>(mut words: impl Iterator<Item = &'a [u8]>, count: usize) -> Vec<Vec<u8>> {
     let name = words.next().unwrap_or_default();
     let mut kept = vec![shorten_word(name)];
-    if count > 1 && takes_credentials(name) {
-        kept.push(b"(redacted)".to_vec());
-        return kept;
-    }
     let room = WORDS_MAX - usize::from(count > WORDS_MAX);
-    kept.extend(words.take(room - 1).map(shorten_word));
+    let (secrets, mut previous) = (Secrets::of(name), name);
+    for (position, word) in (1..room).zip(words) {
+        if secrets.begin_after(position - 1, previous) {
+            kept.push(b"(redacted)".to_vec());
+            return kept;
+        }
+        kept.push(shorten_word(word));
+        previous = word;
+    }
     if count > room {
         kept.push(format!("... ({} more arguments)", count - room).into_bytes());
     }
     kept
 }
 
-/// A guest may have an `AUTH` of its own.
-fn takes_credentials(name: &[u8]) -> bool {
-    let name = name.rsplit(|byte| *byte == b'.').next().unwrap_or(name);
-    name.eq_ignore_ascii_case(b"auth") || name.eq_ignore_ascii_case(b"hello")
+/// Where the arguments of a command may hold credentials. A guest may have any of the commands
+/// that Redis redacts.
+#[derive(Clone, Copy)]
+enum Secrets {
+    None,
+    /// After the word at this position.
+    After(usize),
+    /// After the option `AUTH` or `AUTH2`.
+    InOption,
+}
+
+impl Secrets {
+    fn of(name: &[u8]) -> Secrets {
+        let name = name.rsplit(|byte| *byte == b'.').next().unwrap_or(name);
+        match name.to_ascii_lowercase().as_slice() {
+            b"auth" | b"hello" => Secrets::After(0),
+            b"acl" | b"config" | b"sentinel" => Secrets::After(1),
+            b"migrate" => Secrets::InOption,
+            _ => Secrets::None,
+        }
+    }
+
+    fn begin_after(self, position: usize, word: &[u8]) -> bool {
+        match self {
+            Secrets::None => false,
+            Secrets::After(last) => position == last,
+            Secrets::InOption => {
+                word.eq_ignore_ascii_case(b"auth") || word.eq_ignore_ascii_case(b"auth2")
+            }
+        }
+    }
 }
 
 fn shorten_word(word: &[u8]) -> Vec<u8> {
@@ -234,5 +265,15 @@ mod tests {
         for name in ["AUTH", "hello", "shop.Auth"] {
             assert_eq!(shortened(&[name, "ann", "secret"]), [name, "(redacted)"]);
         }
+        for kept in [
+            "MIGRATE h 1 k 0 9 auth",
+            "redis.migrate h 1 k 0 9 COPY AUTH2",
+            "x.ACL SETUSER",
+        ] {
+            let line = format!("{kept} ann secret");
+            let words: Vec<&str> = line.split(' ').collect();
+            assert_eq!(shortened(&words).join(" "), format!("{kept} (redacted)"));
+        }
+        assert_eq!(shortened(&["SET", "auth", "v"]), ["SET", "auth", "v"]);
     }
 }

@@ -1,0 +1,76 @@
+//! Keeps text from users and guests from controlling a terminal or forging a line.
+//!
+//! The CLI and the node's log pass everything that they print through here.
+
+pub mod log;
+
+use std::borrow::Cow;
+use std::fmt::Write;
+
+/// Whether a terminal or a log viewer acts on a character: it is a control character, a line
+/// separator, or changes the direction of what follows.
+fn is_active(character: char) -> bool {
+    character.is_control() && !matches!(character, '\n' | '\t')
+        || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes what a terminal would act on, apart from newlines and tabs. The escapes are those of
+/// JSON, so a JSON document keeps its meaning.
+pub fn escape(text: &str) -> Cow<'_, str> {
+    if !text.contains(is_active) {
+        return text.into();
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '\r' => escaped.push_str("\\r"),
+            // Writing to a string cannot fail.
+            _ if is_active(character) => {
+                let _ = write!(escaped, "\\u{:04x}", u32::from(character));
+            }
+            _ => escaped.push(character),
+        }
+    }
+    escaped.into()
+}
+
+/// [`escape`] for text that has to stay on one line.
+pub fn one_line(text: &str) -> String {
+    escape(text).replace('\n', "\\n").replace('\t', "\\t")
+}
+
+/// [`escape`] for one entry of a list. Its further lines are indented, so that none can pass for
+/// the next entry.
+pub fn entry(text: &str) -> String {
+    let mut entry = String::with_capacity(text.len());
+    for (number, line) in escape(text).split('\n').enumerate() {
+        if number > 0 {
+            entry.push_str(if line.starts_with("  ") { "\n" } else { "\n  " });
+        }
+        entry.push_str(line);
+    }
+    entry
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOSTILE: &str = "é\x1b[2J\x07\u{9b}\u{202e}\rx\nINFO forged\n  next";
+
+    #[test]
+    fn text_neither_controls_the_terminal_nor_starts_a_line() {
+        let start = r"é\u001b[2J\u0007\u009b\u202e\rx";
+        assert_eq!(entry(HOSTILE), format!("{start}\n  INFO forged\n  next"));
+        assert_eq!(one_line(HOSTILE), format!(r"{start}\nINFO forged\n  next"));
+    }
+
+    #[test]
+    fn json_keeps_its_meaning() {
+        let value = serde_json::json!({ HOSTILE: ["\\\u{7f}", HOSTILE] });
+        let json = serde_json::to_string_pretty(&value).unwrap();
+        let escaped = escape(&json);
+        assert!(!escaped.contains(is_active));
+        assert_eq!(escaped.parse::<serde_json::Value>().unwrap(), value);
+    }
+}
