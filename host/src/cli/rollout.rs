@@ -21,7 +21,7 @@ use super::writes;
 use crate::text::entry;
 
 /// Time for the node to compile a component, or for all nodes to apply a change.
-const TAKE_IN: Duration = Duration::from_secs(120);
+const TAKE_IN: Duration = Duration::from_secs(600);
 /// Shown during that time.
 pub(super) const UPLOADING: &str = "uploading and compiling the component";
 /// How often the node is asked how far it is.

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use vnode_cluster::damping::Sight;
 use vnode_cluster::driver::tend_voters;
 use vnode_handoff::{aliases, convert, hinted, ownership, refill, resize, trim};
-use vnode_rollout::{adopt, driver, schemas, services};
+use vnode_rollout::{adopt, driver, leases, schemas, services};
 use vnode_runtime::replication::state::persist;
 use vnode_runtime::replication::{anti_entropy, handover, lineage, tombstone_gc};
 use vnode_runtime::scheduler::{idle, restart};
@@ -51,6 +51,7 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     });
     supervisor.spawn("guest versions", rollouts, services::run);
     supervisor.spawn("service purge", rollouts, services::purge);
+    supervisor.spawn("lease expiry", rollouts, leases::expire);
     supervisor.spawn("schema migration", runtime, schemas::keep_up);
     supervisor.spawn("rollouts", rollouts, driver::drive);
     supervisor.spawn("strong ranges", runtime, strong::control::run);
