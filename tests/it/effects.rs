@@ -1,5 +1,6 @@
 //! Timers, messages, HTTP requests, publishing and waiting, on real nodes.
 
+mod clocks;
 mod faults;
 mod http;
 mod messages;

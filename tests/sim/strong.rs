@@ -172,9 +172,6 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     world.until("the clients to stop", RECOVER_WITHIN, |_| {
         Rc::strong_count(&calls) == 1
     });
-    // A node whose clock was ahead has set its timers for that time.
-    let by_ms = 2 * i64::from(limits.clock_step_ms_max);
-    (1..=5).for_each(|node| world.suffer(Fault::ClockStep { node, by_ms }, false));
     world.until("every timer and message", RECOVER_WITHIN, |_| settled.get());
     let verdict = calls.check();
     println!("seed {seed}: {verdict}");

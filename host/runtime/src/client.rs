@@ -144,9 +144,10 @@ struct Time {
 
 impl Time {
     fn now(runtime: &Runtime) -> Time {
+        let arrived = Instant::now();
         Time {
-            arrived: Instant::now(),
-            now_ms: runtime.clock.now_ms(),
+            arrived,
+            now_ms: runtime.clock.time_at(arrived),
         }
     }
 }

@@ -1,40 +1,157 @@
-//! The clocks of a node. The wall clock is injected, so that the simulator can move it.
+//! The clocks of a node.
+//!
+//! The node's *time* is its system clock as long as that runs steadily. If the system clock leaps,
+//! the time runs on by the monotonic clock, until `discipline` decides otherwise. The system clock
+//! is injected, so that the simulator can move it.
 
-use std::time::SystemTime;
+mod discipline;
 
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A wall clock, and a monotonic clock on the same scale.
+use self::discipline::{Discipline, Sample, TOLERANCE_MS};
+
+/// The time of a node, and a monotonic clock on the same scale.
 pub struct Clock {
-    wall: Box<dyn Fn() -> u64 + Send + Sync>,
+    system: Box<dyn Fn() -> u64 + Send + Sync>,
     started: Instant,
     started_ms: u64,
+    discipline: Mutex<Discipline>,
+    /// How far the time is ahead of [`Clock::steady_ms`]; a copy for readers that must not lock.
+    offset_ms: AtomicI64,
+    is_trusted: watch::Sender<bool>,
+}
+
+/// What a node tells others of its clocks, in milliseconds since 1970. Field order is wire format.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClockReport {
+    /// Its system clock.
+    pub system_ms: u64,
+    /// The time that it uses, if it trusts that.
+    pub time_ms: Option<u64>,
 }
 
 impl Clock {
-    pub(crate) fn new(wall: Box<dyn Fn() -> u64 + Send + Sync>) -> Clock {
+    pub(crate) fn new(system: Box<dyn Fn() -> u64 + Send + Sync>) -> Clock {
         Clock {
             started: Instant::now(),
-            started_ms: wall(),
-            wall,
+            started_ms: system(),
+            system,
+            discipline: Mutex::default(),
+            offset_ms: AtomicI64::new(0),
+            is_trusted: watch::Sender::new(false),
         }
     }
 
-    /// The wall clock, milliseconds since 1970. It may be wrong and jump.
+    /// The time, in milliseconds since 1970. It leaps only to a time that other evidence supports.
     pub fn now_ms(&self) -> u64 {
-        (self.wall)()
+        self.time_at(Instant::now())
     }
 
-    /// The wall clock at the node's start plus the time since. It never jumps.
+    /// The same for a caller that has just read the monotonic clock.
+    pub(crate) fn time_at(&self, now: Instant) -> u64 {
+        self.time_with((self.system)(), now)
+    }
+
+    fn time_with(&self, system_ms: u64, now: Instant) -> u64 {
+        let expected_ms = self.started_ms().saturating_add(self.uptime_ms(now));
+        match system_ms.abs_diff(expected_ms) <= TOLERANCE_MS {
+            true => system_ms,
+            false => expected_ms,
+        }
+    }
+
+    /// The system clock at the node's start plus the time since. It never jumps.
     pub fn steady_ms(&self) -> u64 {
-        let since = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.started_ms.saturating_add(since)
+        let uptime_ms = self.uptime_ms(Instant::now());
+        self.started_ms.saturating_add(uptime_ms)
     }
 
-    /// The wall clock at the node's start.
-    pub(crate) fn started_ms(&self) -> u64 {
-        self.started_ms
+    fn uptime_ms(&self, now: Instant) -> u64 {
+        u64::try_from((now - self.started).as_millis()).unwrap_or(u64::MAX)
     }
+
+    /// When the node started, by the time that it uses now.
+    pub(crate) fn started_ms(&self) -> u64 {
+        let offset_ms = self.offset_ms.load(Ordering::Relaxed);
+        self.started_ms.saturating_add_signed(offset_ms)
+    }
+
+    /// Waits until the time is trusted.
+    pub(crate) async fn trusted(&self) {
+        drop(self.is_trusted.subscribe().wait_for(|is| *is).await);
+    }
+}
+
+#[doc(hidden)]
+impl Clock {
+    /// Whether the time has been checked against the other members. Until then the node must not
+    /// act on it by itself: no timer fires and no row is freed.
+    pub fn is_trusted(&self) -> bool {
+        *self.is_trusted.borrow()
+    }
+
+    /// How far the system clock is ahead of the time; 0 while it is in use.
+    pub fn error_ms(&self) -> i64 {
+        let (now, system_ms) = (Instant::now(), (self.system)());
+        difference(system_ms, self.time_with(system_ms, now))
+    }
+
+    /// This node's clocks.
+    pub fn report(&self) -> ClockReport {
+        ClockReport {
+            system_ms: (self.system)(),
+            time_ms: self.is_trusted().then(|| self.now_ms()),
+        }
+    }
+
+    /// Decides on the time. `reports` has the answers of those among `others` members that gave
+    /// one, each with the moment at which it was made.
+    pub fn adjust(&self, reports: &[(ClockReport, Instant)], others: usize) {
+        let offset = |ms, at| difference(ms, self.started_ms.saturating_add(self.uptime_ms(at)));
+        let peers = reports.iter().map(|(report, at)| Sample {
+            system: offset(report.system_ms, *at),
+            time: report.time_ms.map(|ms| offset(ms, *at)),
+        });
+        let (peers, now) = (Vec::from_iter(peers), Instant::now());
+        let system = offset((self.system)(), now);
+        self.change(|discipline| discipline.update(self.uptime_ms(now), system, &peers, others));
+    }
+
+    /// Has the time checked again, because the node has joined another cluster.
+    pub fn distrust(&self) {
+        self.change(|discipline| discipline.distrust(self.uptime_ms(Instant::now())));
+    }
+
+    /// Accounts for time in which the machine has slept.
+    pub fn note_sleep(&self, slept: Duration) {
+        let slept_ms = i64::try_from(slept.as_millis()).unwrap_or(0);
+        let system = difference((self.system)(), self.steady_ms());
+        self.change(|discipline| discipline.note_sleep(slept_ms, system));
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Discipline)) {
+        let mut discipline = self.discipline.lock();
+        change(&mut discipline);
+        let (now, is_trusted) = (discipline.time(), discipline.is_trusted());
+        let before = self.offset_ms.swap(now, Ordering::Relaxed);
+        self.is_trusted.send_replace(is_trusted);
+        if !discipline::agree(before, now) {
+            let by_ms = now.saturating_sub(before);
+            tracing::warn!(by_ms, "this node has changed the time that it uses");
+        }
+    }
+}
+
+fn difference(one: u64, other: u64) -> i64 {
+    let limit = if one > other { i64::MAX } else { i64::MIN };
+    one.checked_signed_diff(other).unwrap_or(limit)
 }
 
 /// The machine's wall clock, milliseconds since 1970.

@@ -32,7 +32,6 @@ use vnode::service::{DURATION_BUCKETS_US, Ended, Service};
 use vnode_handoff::transfers::Totals;
 use vnode_rollout::swap::PAUSE_BUCKETS_US;
 use vnode_runtime::Runtime;
-use vnode_runtime::clock::now_ms;
 use vnode_runtime::replication::transfer::Kind;
 use vnode_store::{Engine, Health, MemoryBudget};
 
@@ -318,7 +317,7 @@ impl NodeCollector {
             }
         }
         let help = "Age of the transfer that waits longest";
-        let oldest = transfers.oldest_wait(now_ms()) / 1000;
+        let oldest = transfers.oldest_wait(self.coordinator.runtime.clock.steady_ms()) / 1000;
         let gauge = ConstGauge::new(i64::try_from(oldest).unwrap_or(i64::MAX));
         let unit = Some(&Unit::Seconds);
         gauge.encode(encoder.encode_descriptor(

@@ -6,6 +6,7 @@ mod golden;
 use serde::Serialize;
 use vnode_handoff::{partition_sizes, repair, restore, survey};
 use vnode_runtime::keyspace;
+use vnode_runtime::peer::rpc::extension::Extension;
 use vnode_runtime::peer::rpc::{Rpc, from_bytes, to_bytes};
 use vnode_runtime::replication::{handover, lineage};
 use vnode_runtime::router::coverage;
@@ -21,6 +22,9 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
         rollouts,
         ..
     } = node;
+    if let Some(Extension::Clocks) = Extension::decode(request) {
+        return understood(runtime.clock.report());
+    }
     let request = match from_bytes(request) {
         Ok(request) => request,
         Err(failure) => return to_bytes(&Err::<(), String>(failure.to_string())),

@@ -1,5 +1,7 @@
 //! RPCs between nodes on the control link. The server dispatches them to their handlers.
 
+#[doc(hidden)]
+pub mod extension;
 pub mod messages;
 pub mod observe;
 

@@ -1,21 +1,34 @@
-//! Measures the round-trip time to each member, and how far its wall clock is from this node's.
+//! Compares the members' clocks, has the node adjust its time, and reports clocks that are wrong.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, MissedTickBehavior};
-use vnode_ring::{NodeName, View};
+use rustix::time::{ClockId, clock_gettime};
+use tokio::time::{Instant, sleep};
+use vnode_ring::{MemberStatus, NodeName, View};
+use vnode_runtime::clock::ClockReport;
+use vnode_runtime::peer::rpc::extension::Extension;
 use vnode_runtime::peer::rpc::observe::Observe;
 use vnode_runtime::{Runtime, join_all};
 
 use super::{HealthReport, Problem};
 use crate::observe::ask;
 
-const EVERY: Duration = Duration::from_secs(2);
+/// How often the clocks are compared for operators.
+const COMPARE_EVERY: Duration = Duration::from_secs(2);
+/// How often they are compared while the system clock is not in use, or the time is not trusted.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// A slower answer says too little about a clock.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// Clocks that certainly differ by more are a problem.
 const SKEW_MS_MAX: u64 = 1000;
+/// A monotonic clock that, unlike `Instant`, runs on while the machine sleeps.
+#[cfg(target_os = "linux")]
+const SINCE_BOOT: ClockId = ClockId::Boottime;
+#[cfg(not(target_os = "linux"))]
+const SINCE_BOOT: ClockId = ClockId::Monotonic;
 
 /// One exchange with a member.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -60,36 +73,108 @@ impl PeerClocks {
         let readings = self.readings(view).into_iter();
         let skewed = readings.filter(|(_, reading)| reading.is_skewed());
         skewed.map(|(node, Reading { skew_ms, .. })| {
-            let seconds = skew_ms.unsigned_abs() as f64 / 1000.0;
-            let side = if skew_ms > 0 { "ahead of" } else { "behind" };
             Problem::new(
                 "clock_skew",
-                format!("the clock of {node} is {seconds:.1} s {side} this node's"),
-                "synchronize the clocks with NTP: expiry, timers and last-write-wins depend on them",
+                format!("the clock of {node} is {} this node's", distance(skew_ms)),
+                "synchronize the clocks with NTP; until then nodes use the time of the majority",
             )
             .about(node.as_str())
         })
     }
 }
 
-/// Reads the members' clocks for as long as the node runs.
-pub(crate) async fn compare(health: Arc<HealthReport>) {
-    let mut ticks = tokio::time::interval(EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+/// Says that this node does not use its system clock.
+pub(super) fn own_problem(runtime: &Runtime) -> Option<Problem> {
+    let error_ms = Some(runtime.clock.error_ms()).filter(|ms| *ms != 0)?;
+    let distance = distance(error_ms);
+    Some(Problem::new(
+        "clock_ignored",
+        format!("the system clock is {distance} the time in use, and is ignored"),
+        "correct it; if it is right, set most members' clocks like it and wait up to 5 minutes",
+    ))
+}
+
+fn distance(ms: i64) -> String {
+    let side = if ms > 0 { "ahead of" } else { "behind" };
+    format!("{:.1} s {side}", ms.unsigned_abs() as f64 / 1000.0)
+}
+
+/// Compares the clocks whenever the time is in doubt, for as long as the node runs.
+pub(crate) async fn keep_time(health: Arc<HealthReport>) {
+    let (clock, mut views) = (&health.runtime.clock, health.runtime.router.views());
+    let (mut cluster, mut was_ignored) = (views.borrow().map().cluster(), false);
     loop {
-        ticks.tick().await;
-        let view = health.runtime.view();
-        let others = view.nodes().iter().filter(|node| *node != view.me());
-        let readings = join_all(others.map(|node| read(&health.runtime, node)).collect()).await;
-        *health.clocks.0.lock() = readings.into_iter().flatten().collect();
+        let current = views.borrow_and_update().map().cluster();
+        if std::mem::replace(&mut cluster, current) != current {
+            clock.distrust();
+        }
+        if !clock.is_trusted() || clock.error_ms() != 0 {
+            check(&health).await;
+        }
+        let problem = own_problem(&health.runtime);
+        match (
+            std::mem::replace(&mut was_ignored, problem.is_some()),
+            problem,
+        ) {
+            (false, Some(Problem { text, hint, .. })) => tracing::warn!("{text}; {hint}"),
+            (true, None) => tracing::info!("the system clock is in use again"),
+            _ => {}
+        }
+        tokio::select! {
+            biased;
+            Ok(()) = views.changed() => {}
+            () = sleep(CHECK_EVERY) => {}
+        }
     }
 }
 
-async fn read(runtime: &Runtime, node: &NodeName) -> Option<(NodeName, Reading)> {
-    let (sent_ms, sent) = (runtime.clock.now_ms(), Instant::now());
-    let theirs_ms = ask(runtime, node, Observe::Clock).await?;
-    let reading = Reading::new(sent_ms, theirs_ms, runtime.clock.now_ms(), sent.elapsed());
-    Some((node.clone(), reading))
+/// Compares the clocks regularly, and notices when the machine has slept. Not for the simulator.
+pub(crate) async fn compare(health: Arc<HealthReport>) {
+    let since_boot = || Duration::try_from(clock_gettime(SINCE_BOOT)).unwrap_or_default();
+    loop {
+        let (awake, booted) = (Instant::now(), since_boot());
+        check(&health).await;
+        sleep(COMPARE_EVERY).await;
+        let slept = (since_boot().saturating_sub(booted)).saturating_sub(awake.elapsed());
+        health.runtime.clock.note_sleep(slept);
+    }
+}
+
+/// Reads the members' clocks once, and has the node adjust its time.
+pub(crate) async fn check(health: &HealthReport) {
+    let (runtime, view) = (&health.runtime, health.runtime.view());
+    let members = view.map().members().iter();
+    let others = members.filter(|(node, member)| {
+        *node != view.me() && (member.status != MemberStatus::Down || view.is_up(node))
+    });
+    let others: Vec<_> = others.map(|(node, _)| node).collect();
+    let up = others.iter().filter(|node| view.is_up(node));
+    let answers = join_all(up.map(|node| read(runtime, node)).collect()).await;
+    let (readings, reports): (_, Vec<_>) = answers.into_iter().flatten().unzip();
+    if runtime.view().map().cluster() == view.map().cluster() {
+        runtime.clock.adjust(&reports, others.len());
+    }
+    *health.clocks.0.lock() = readings;
+}
+
+async fn read(
+    runtime: &Runtime,
+    node: &NodeName,
+) -> Option<((NodeName, Reading), (ClockReport, Instant))> {
+    let (sent_ms, sent) = (runtime.clock.report().system_ms, Instant::now());
+    let answer = Extension::Clocks.call(runtime, node, ANSWER_WITHIN).await;
+    let report = match answer.ok()? {
+        Some(report) => report,
+        // An older release uses its system clock, and has never checked it.
+        None => ClockReport {
+            system_ms: ask(runtime, node, Observe::Clock).await?,
+            time_ms: None,
+        },
+    };
+    let round_trip = Some(sent.elapsed()).filter(|time| *time <= ANSWER_WITHIN)?;
+    let received_ms = sent_ms.saturating_add(round_trip.as_millis().try_into().ok()?);
+    let reading = Reading::new(sent_ms, report.system_ms, received_ms, round_trip);
+    Some(((node.clone(), reading), (report, sent + round_trip / 2)))
 }
 
 #[cfg(test)]

@@ -44,7 +44,15 @@ fn members(node: &Coordinator, view: &View, encoder: &mut DescriptorEncoder<'_>)
     let help = "Round-trip time of the latest probe of the member";
     let series = readings().map(|(peer, one)| (peer, one.round_trip.as_secs_f64()));
     gauges(encoder, "peer_rtt_seconds", help, series)?;
-    let help = "How far the member's clock is ahead of this node's";
+    let help = "How far the system clock is ahead of the time that this node uses";
+    let error_ms = node.runtime.clock.error_ms();
+    gauge(
+        encoder,
+        "clock_error_seconds",
+        help,
+        error_ms as f64 / 1000.0,
+    )?;
+    let help = "How far the member's system clock is ahead of this node's";
     let series = readings().map(|(peer, one)| (peer, one.skew_ms as f64 / 1000.0));
     gauges(encoder, "peer_clock_skew_seconds", help, series)
 }

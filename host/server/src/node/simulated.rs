@@ -132,6 +132,10 @@ pub async fn run_with(
     let resp = listen(addresses.resp).await.map_err(system("listen"))?;
     let greeter = Arc::new(membership.greeter());
     membership.take_part(peer, &shared)?;
+    let health = shared.health();
+    health
+        .supervisor
+        .spawn("time", health, crate::health::clocks::keep_time);
     // A simulated node has no node.toml to raise.
     let prepare = |_| std::io::Result::Ok(());
     tokio::spawn(vnode_cluster::features::track(

@@ -18,6 +18,7 @@ use super::frontends::Frontends;
 use super::joining::{self, Search};
 use super::membership::{self, Membership};
 use super::{Addresses, NodeError, Shared, services, system, tasks};
+use crate::health::clocks;
 
 pub(super) struct Startup<'a> {
     pub(super) control: &'a Runtime,
@@ -72,7 +73,10 @@ impl Startup<'_> {
             membership.take_part(peer.map_err(system("listen for other nodes"))?, node)?;
             let supervisor = &node.health().supervisor;
             supervisor.spawn("member discovery", node, joining::find_moved_members);
-            membership::check_with_others(node).await?;
+            supervisor.spawn("time", node.health(), clocks::keep_time);
+            // The first client must not get the time of a system clock that is wrong.
+            let clocks = clocks::check(node.health());
+            tokio::join!(membership::check_with_others(node), clocks).0?;
             tasks::start_adoption(node).await;
             if completes {
                 joining::complete(node).await;

@@ -1,0 +1,264 @@
+//! Decides which time a node uses, from the system clocks of all members. Reads no clock.
+//!
+//! Times are *offsets* from the node's monotonic clock, so they are constant until a clock is set.
+
+use std::iter::once;
+
+/// Clocks that differ by no more than this agree.
+pub(super) const TOLERANCE_MS: u64 = 2_000;
+/// A step of most system clocks is followed once it has lasted as long as the time before it had
+/// been in use, within these bounds.
+const PATIENCE_MIN_MS: u64 = 10_000;
+const PATIENCE_MAX_MS: u64 = 300_000;
+/// How long a new time is in doubt, as between a boot and the first answer of NTP.
+const PROBATION_MS: u64 = 60_000;
+
+/// The clocks of another member.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) system: i64,
+    /// The time that it uses, if it trusts that.
+    pub(super) time: Option<i64>,
+}
+
+/// Why a node uses its time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Basis {
+    /// Nothing is known but the system clock.
+    #[default]
+    Unchecked,
+    /// No majority agrees on a time. This one is a peer's, or the node has waited long enough.
+    Assumed,
+    /// The system clocks of a majority have shown it.
+    Confirmed,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Discipline {
+    time: i64,
+    basis: Basis,
+    /// The uptime at which the time last leapt.
+    since_ms: u64,
+    /// The confirmed time before that leap.
+    previous: Option<i64>,
+    /// Another time that a majority shows, and the uptime at which that began.
+    step: Option<(i64, u64)>,
+}
+
+pub(super) fn agree(one: i64, other: i64) -> bool {
+    one.abs_diff(other) <= TOLERANCE_MS
+}
+
+impl Discipline {
+    pub(super) fn time(&self) -> i64 {
+        self.time
+    }
+
+    pub(super) fn is_trusted(&self) -> bool {
+        self.basis != Basis::Unchecked
+    }
+
+    /// Forgets what the members of another cluster have confirmed.
+    pub(super) fn distrust(&mut self, uptime_ms: u64) {
+        *self = Discipline {
+            time: self.time,
+            since_ms: uptime_ms,
+            ..Discipline::default()
+        };
+    }
+
+    /// Follows a step that is explained by a sleep, in which the monotonic clock stood still.
+    pub(super) fn note_sleep(&mut self, slept_ms: i64, system: i64) {
+        if agree(self.time.saturating_add(slept_ms), system) {
+            self.time = system;
+        }
+    }
+
+    /// Takes in this node's system clock, and those of the `peers` among `others` that answered.
+    pub(super) fn update(&mut self, uptime_ms: u64, system: i64, peers: &[Sample], others: usize) {
+        let systems = || once(system).chain(peers.iter().map(|peer| peer.system));
+        let has_majority =
+            |one: &i64| 2 * systems().filter(|other| agree(*one, *other)).count() > others + 1;
+        let shown = systems().filter(has_majority);
+        match shown.min_by_key(|shown| shown.abs_diff(self.time)) {
+            Some(shown) => self.consider(shown, uptime_ms, peers, others),
+            None => self.assume(uptime_ms, peers),
+        }
+        if agree(system, self.time) {
+            self.time = system;
+        }
+    }
+
+    /// Follows the time that a majority shows, unless that may be a passing mistake.
+    fn consider(&mut self, shown: i64, uptime_ms: u64, peers: &[Sample], others: usize) {
+        if !agree(shown, self.time) {
+            let earlier = self.step.filter(|(step, _)| agree(*step, shown));
+            let (_, began_ms) = *self.step.insert(earlier.unwrap_or((shown, uptime_ms)));
+            let times = peers.iter().filter_map(|peer| peer.time);
+            let is_confirmed = self.basis == Basis::Confirmed;
+            let follows = !is_confirmed
+                || 2 * times.filter(|time| agree(*time, shown)).count() > others
+                || self.previous.is_some_and(|time| agree(time, shown))
+                || uptime_ms.saturating_sub(began_ms) >= self.patience_ms(shown, began_ms);
+            if !follows {
+                return;
+            }
+            (self.previous, self.since_ms) = (is_confirmed.then_some(self.time), uptime_ms);
+        }
+        (self.time, self.basis, self.step) = (shown, Basis::Confirmed, None);
+    }
+
+    fn patience_ms(&self, shown: i64, began_ms: u64) -> u64 {
+        let age_ms = began_ms.saturating_sub(self.since_ms);
+        // Going back expires nothing.
+        match shown < self.time && age_ms < PROBATION_MS {
+            true => 0,
+            false => age_ms.clamp(PATIENCE_MIN_MS, PATIENCE_MAX_MS),
+        }
+    }
+
+    /// Without a majority, a node keeps the time that it trusts, or takes that of a peer.
+    fn assume(&mut self, uptime_ms: u64, peers: &[Sample]) {
+        if self.is_trusted() {
+            return;
+        }
+        let has_waited = uptime_ms.saturating_sub(self.since_ms) >= PROBATION_MS;
+        let theirs = peers.iter().find_map(|peer| peer.time);
+        if let Some(time) = theirs.or(has_waited.then_some(self.time)) {
+            (self.time, self.basis) = (time, Basis::Assumed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const YEAR: i64 = 365 * 86_400_000;
+    const HOUR_MS: u64 = 3_600_000;
+
+    /// Nodes that all hear each other.
+    struct Cluster {
+        nodes: Vec<Discipline>,
+        uptime_ms: u64,
+    }
+
+    impl Cluster {
+        fn start(systems: &[i64]) -> Cluster {
+            let node = |&time| Discipline {
+                time,
+                ..Discipline::default()
+            };
+            Cluster {
+                nodes: systems.iter().map(node).collect(),
+                uptime_ms: 0,
+            }
+        }
+
+        /// Runs with these system clocks, and returns the times in use.
+        fn run(&mut self, systems: &[i64], for_ms: u64) -> Vec<i64> {
+            for _ in 0..for_ms / 1000 {
+                self.uptime_ms += 1000;
+                for (at, system) in systems.iter().enumerate() {
+                    let all = self
+                        .nodes
+                        .iter()
+                        .zip(systems)
+                        .map(|(node, &system)| Sample {
+                            system,
+                            time: node.is_trusted().then_some(node.time),
+                        });
+                    let mut peers = Vec::from_iter(all);
+                    peers.remove(at);
+                    self.nodes[at].update(self.uptime_ms, *system, &peers, peers.len());
+                }
+            }
+            self.nodes.iter().map(Discipline::time).collect()
+        }
+    }
+
+    #[test]
+    fn a_step_of_a_minority_is_never_followed() {
+        for step in [YEAR, -YEAR, 3000] {
+            for systems in [&[step, 0, 0][..], &[0, step], &[step, step, 0, 0, 0]] {
+                let right = vec![0; systems.len()];
+                let mut cluster = Cluster::start(&right);
+                cluster.run(&right, 1000);
+                assert_eq!(cluster.run(systems, HOUR_MS), right);
+            }
+        }
+    }
+
+    #[test]
+    fn a_node_that_starts_with_a_wrong_clock_takes_the_time_of_the_majority() {
+        for systems in [[YEAR, 0, 0], [0, 0, -YEAR]] {
+            assert_eq!(Cluster::start(&systems).run(&systems, 1000), [0; 3]);
+        }
+    }
+
+    #[test]
+    fn without_a_majority_a_new_node_takes_the_time_of_a_peer_or_waits() {
+        let mut node = Discipline::default();
+        let peer = |time| [Sample { system: YEAR, time }];
+        node.update(1000, 0, &peer(None), 2);
+        assert!(!node.is_trusted());
+        node.update(2000, 0, &peer(Some(YEAR)), 2);
+        assert_eq!((node.time(), node.is_trusted()), (YEAR, true));
+
+        node.distrust(3000);
+        node.update(PROBATION_MS, 0, &[], 2);
+        assert!(!node.is_trusted());
+        node.update(3000 + PROBATION_MS, 0, &[], 2);
+        assert!(node.is_trusted());
+    }
+
+    #[test]
+    fn a_step_of_all_clocks_is_followed_once_it_has_lasted_and_its_correction_at_once() {
+        for (count, step) in [(1, YEAR), (1, -YEAR), (3, YEAR), (3, -YEAR)] {
+            let (right, wrong) = (vec![0; count], vec![step; count]);
+            let mut cluster = Cluster::start(&right);
+            cluster.run(&right, HOUR_MS);
+            for _ in 0..2 {
+                assert_eq!(cluster.run(&wrong, PATIENCE_MAX_MS), right);
+                assert_eq!(cluster.run(&right, 1000), right);
+            }
+            assert_eq!(cluster.run(&wrong, HOUR_MS), wrong);
+            assert_eq!(cluster.run(&right, 1000), right);
+        }
+    }
+
+    #[test]
+    fn the_first_correction_after_a_start_is_followed_soon() {
+        for (first, within_ms) in [(YEAR, 1000), (-YEAR, PATIENCE_MIN_MS + 1000)] {
+            let mut cluster = Cluster::start(&[first]);
+            cluster.run(&[first], 5000);
+            assert_eq!(cluster.run(&[0], within_ms), [0]);
+        }
+    }
+
+    #[test]
+    fn a_node_whose_monotonic_clock_stood_still_catches_up_at_once() {
+        let mut cluster = Cluster::start(&[0; 3]);
+        cluster.run(&[0; 3], HOUR_MS);
+        cluster.nodes[0].time = -60_000;
+        assert_eq!(cluster.run(&[-60_000, 0, 0], 1000), [0; 3]);
+    }
+
+    #[test]
+    fn a_sleep_is_counted_once() {
+        let mut node = Discipline::default();
+        for _ in 0..2 {
+            node.note_sleep(60_000, 60_000);
+            assert_eq!(node.time(), 60_000);
+        }
+    }
+
+    #[test]
+    fn small_steps_are_followed_but_do_not_add_up() {
+        let mut cluster = Cluster::start(&[0; 3]);
+        assert_eq!(cluster.run(&[1500, 0, 0], 1000), [1500, 0, 0]);
+        for system in (3000..60_000).step_by(1500) {
+            assert!(cluster.run(&[system, 0, 0], 1000)[0] < 5000);
+        }
+    }
+}

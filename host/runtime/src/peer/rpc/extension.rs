@@ -1,0 +1,66 @@
+//! The RPCs that are newer than [`Rpc`](super::Rpc), which is released and cannot gain variants.
+
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use vnode_ring::NodeName;
+
+use super::{from_bytes, to_bytes};
+use crate::Runtime;
+
+/// The first byte of these requests. It names no variant of `Rpc`, so older hosts answer `Err`.
+const TAG: u8 = 250;
+
+/// A request. Variant order is wire format.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Extension {
+    /// For its [`ClockReport`](crate::clock::ClockReport).
+    Clocks,
+}
+
+impl Extension {
+    /// The extension in a request, if it is one.
+    pub fn decode(request: &[u8]) -> Option<Extension> {
+        from_bytes(request.strip_prefix(&[TAG])?).ok()
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        to_bytes(&(TAG, self))
+    }
+
+    /// Makes the RPC. Returns `None` if the node runs a release that does not know it.
+    pub async fn call<T: DeserializeOwned>(
+        &self,
+        runtime: &Runtime,
+        node: &NodeName,
+        within: Duration,
+    ) -> Result<Option<T>, String> {
+        let (cluster, deadline) = (&runtime.cluster, Instant::now() + within);
+        let answer = cluster.ask_vnodes(node, self.encode(), deadline).await;
+        let answer = from_bytes::<Result<T, String>>(&answer.map_err(|error| error.to_string())?);
+        Ok(answer.map_err(|failure| failure.to_string())?.ok())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::ClockReport;
+    use crate::peer::rpc::Rpc;
+
+    #[test]
+    fn the_wire_form_does_not_change_and_is_no_released_request() {
+        let request = Extension::Clocks.encode();
+        assert_eq!(request, [250, 0]);
+        assert_eq!(Extension::decode(&request), Some(Extension::Clocks));
+        assert!(from_bytes::<Rpc>(&request).is_err());
+        let report = ClockReport {
+            system_ms: 7,
+            time_ms: Some(9),
+        };
+        assert_eq!(to_bytes(&report), [7, 1, 9]);
+    }
+}
