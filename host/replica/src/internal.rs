@@ -3,7 +3,7 @@
 use vnode_ring::{Dot, Hlc, ObjectRef, VersionRef, encode_successor, is_private};
 use vnode_store::{Batch, Change, Liveness, RowKey, StoreError};
 
-use crate::{Replica, ReplicaError, Update};
+use crate::{Replica, ReplicaError};
 
 /// Their keys begin with this. The schema tells them from a guest's rows with such keys.
 pub(crate) const PREFIX: &[u8] = b"\xffhost:";
@@ -101,21 +101,28 @@ impl Replica {
     }
 
     /// Stages a new version of an internal row, which replicates in either mode. `None` deletes it.
+    ///
+    /// Its stamp is exactly `now_ms`, even after a later one: stamps order nothing here, and the
+    /// index of tasks uses them to recognise rows that were written while a clock was ahead.
     pub(crate) fn update_internal(
         &mut self,
         row: RowKey<'_>,
         value: Option<&[u8]>,
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
-        let update = Update {
-            value,
+        let version = VersionRef {
+            dot: self.next_dot()?,
+            hlc: Hlc::next(Hlc::default(), now_ms),
             schema: SCHEMA,
-            now_ms,
+            value,
         };
-        let Some((object, live)) = self.successor(row, None, update)? else {
+        let old = self.store.get(row)?.map(ObjectRef::parse).transpose()?;
+        let (is_new, mut object) = (!old.is_some_and(|old| old.is_live()), Vec::new());
+        if is_new && value.is_none() {
             return Ok(());
-        };
-        if live.after && !live.before {
+        }
+        encode_successor(old.as_ref(), version, &mut object);
+        if is_new {
             self.store.check_room(row, object.len())?;
         }
         Ok(self.staged.put(row, &object, UNCOUNTED)?)

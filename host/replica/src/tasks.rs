@@ -6,9 +6,12 @@
 //! - This file writes tasks, and `task` defines them.
 //! - `index` and `queues` find those that are due, and `agenda` tells the node's dispatcher.
 //! - `inbox` lets a receiver recognise a message that it has had.
+//! - `cause` keeps idempotency keys stable across a restore, and `census` counts tasks.
 //! - `hold` keeps messages back during a backup.
 
 mod agenda;
+mod cause;
+mod census;
 mod hold;
 mod inbox;
 mod index;
@@ -24,12 +27,16 @@ use vnode_ring::strong::{decode, encode};
 use vnode_store::{RowKey, Scan};
 
 pub use self::agenda::{Agenda, Schedule};
+pub use self::cause::Cause;
+use self::cause::Descendants;
+pub use self::census::{Call, Census};
 pub use self::hold::HoldStep;
 pub(crate) use self::hold::is_hold;
 pub use self::inbox::{Receipt, Ticket};
 pub(crate) use self::index::Index;
 pub use self::index::Listing;
 pub use self::queues::Backlog;
+use self::task::Row;
 pub use self::task::{
     Action, Deferred, HttpRequest, Invocation, Kind, Publication, Task, TaskId, digest,
 };
@@ -71,15 +78,36 @@ pub enum Settlement {
 }
 
 /// The changes of one commit to the tasks of a tag. A commit may change a row only once.
-type Changes = BTreeMap<TaskId, Option<Task>>;
+type Changes = BTreeMap<TaskId, Option<Row>>;
 
-/// Of concurrent versions, the one that was set last counts, however often another was retried.
-fn read(key: &[u8], object: &[u8]) -> Option<Task> {
-    values::<Task>(key, object).max_by_key(|task| task.set_ms)
+/// A task's row, and when it was written. Of concurrent versions, the one that was set last counts,
+/// however often another was retried.
+fn read(key: &[u8], object: &[u8]) -> Option<(Row, u64)> {
+    let versions = internal::versions(key, object);
+    let rows = versions.filter_map(|one| Some((decode::<Row>(one.value?)?, one.hlc.millis())));
+    rows.max_by_key(|(row, _)| row.task.set_ms)
+}
+
+/// A task that was read, with what only its replica needs to know.
+struct Found {
+    stored: StoredTask,
+    /// See [`Cause`].
+    identity: u64,
+    written_ms: u64,
+    bytes: usize,
 }
 
 fn values<T: Decode<()>>(key: &[u8], object: &[u8]) -> impl Iterator<Item = T> {
     internal::versions(key, object).filter_map(|version| decode(version.value?))
+}
+
+impl Found {
+    /// The next run of a repeating timer. Its identity does not depend on which runs were skipped.
+    fn succeeded(self, now_ms: u64) -> Option<Row> {
+        let (task, periods) = self.stored.task.succeeded(now_ms)?;
+        let identity = Some(self.identity.wrapping_add(periods));
+        Some(Row { task, identity })
+    }
 }
 
 impl Replica {
@@ -92,38 +120,54 @@ impl Replica {
     /// that has succeeded; the command may have replaced or cancelled it.
     pub fn stage_deferred(
         &mut self,
+        of: (u64, Option<TaskVersion>),
+        deferred: &[Deferred],
+        now_ms: u64,
+    ) -> Result<(), ReplicaError> {
+        self.stage_caused(of, None, deferred, now_ms)
+    }
+
+    /// The same for a command that may have run for a message.
+    #[doc(hidden)]
+    pub fn stage_caused(
+        &mut self,
         (hash, ran_for): (u64, Option<TaskVersion>),
+        mut cause: Option<Cause>,
         deferred: &[Deferred],
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
         let (mut changes, mut last_seq) = (Changes::new(), None);
         if let Some(version) = ran_for
-            && let Some(task) = self.task_at(version)?
+            && let Some(found) = self.task_at(version)?
         {
-            changes.insert(version.id, task.succeeded(now_ms));
+            cause = Some(Cause::Task(found.identity));
+            changes.insert(version.id, found.succeeded(now_ms));
         }
+        let mut descendants = Descendants::new(cause, self.log.is_some());
         for one in deferred {
-            let (id, action) = match one {
+            let (id, action, identity) = match one {
                 Deferred::Publish(_) => continue,
-                Deferred::Cancel(name) => (TaskId::of_timer(hash, name), None),
+                Deferred::Cancel(name) => (TaskId::of_timer(hash, name), None, None),
                 Deferred::Add(_, timer @ Action::Timer { name, .. }) => {
-                    (TaskId::of_timer(hash, name), Some(timer))
+                    let id = TaskId::of_timer(hash, name);
+                    (id, Some(timer), descendants.next(id))
                 }
                 Deferred::Add(queue, action) => {
-                    let id = TaskId {
+                    let mut id = TaskId {
                         hash,
                         kind: action.kind(),
                         queue: *queue,
                         seq: self.next_seq(hash, &mut last_seq)?,
-                        nonce: self.next_nonce()?,
+                        nonce: 0,
                     };
-                    (id, Some(action))
+                    id.nonce = descendants.next(id).map_or_else(|| self.next_nonce(), Ok)?;
+                    // Two runs may make one request, but each gets a response of its own.
+                    let identity = descendants.may_repeat().then(|| self.next_nonce());
+                    (id, Some(action), identity.transpose()?)
                 }
             };
-            changes.insert(
-                id,
-                action.map(|action| self.new_task(action.clone(), now_ms)),
-            );
+            let task = action.map(|action| self.new_task(action.clone(), now_ms));
+            changes.insert(id, task.map(|task| Row { task, identity }));
         }
         self.stage_tasks(hash, changes, last_seq, now_ms)
     }
@@ -135,7 +179,18 @@ impl Replica {
         settlement: Settlement,
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
-        let Some(task) = self.task_at(version)? else {
+        self.stage_settlement_with_delay(version, settlement, (now_ms, 0))
+    }
+
+    /// The same with the least time that a failed task has to wait.
+    #[doc(hidden)]
+    pub fn stage_settlement_with_delay(
+        &mut self,
+        version: TaskVersion,
+        settlement: Settlement,
+        (now_ms, delay_min_ms): (u64, u64),
+    ) -> Result<(), ReplicaError> {
+        let Some(found) = self.task_at(version)? else {
             return Ok(());
         };
         let is_delivery = version.id.kind == Kind::Message && settlement == Settlement::Succeeded;
@@ -144,15 +199,24 @@ impl Replica {
         }
         let (mut id, mut last_seq) = (version.id, None);
         let mut changes = Changes::from([(id, None)]);
+        let identity = Some(found.identity);
         let next = match settlement {
-            Settlement::Succeeded => task.succeeded(now_ms),
-            Settlement::Failed(error, most) => Some(task.failed(error, most, now_ms)),
+            Settlement::Succeeded => found.succeeded(now_ms),
+            Settlement::Failed(error, most) => {
+                let task = found
+                    .stored
+                    .task
+                    .failed(error, most, (now_ms, delay_min_ms));
+                Some(Row { task, identity })
+            }
             Settlement::Discarded => None,
             Settlement::Revived => {
                 if id.kind != Kind::Timer {
                     id.seq = self.next_seq(id.hash, &mut last_seq)?;
                 }
-                Some(self.new_task(task.action, now_ms))
+                let mut task = self.new_task(found.stored.task.action, now_ms);
+                task.due_ms = task.due_ms.min(Some(now_ms));
+                Some(Row { task, identity })
             }
         };
         changes.insert(id, next);
@@ -201,18 +265,29 @@ impl Replica {
 
     /// A task and the size of its row.
     pub fn stored_task(&mut self, id: TaskId) -> Result<Option<(StoredTask, usize)>, ReplicaError> {
+        Ok(self.find_task(id)?.map(|found| (found.stored, found.bytes)))
+    }
+
+    fn find_task(&mut self, id: TaskId) -> Result<Option<Found>, ReplicaError> {
         let (hash, key) = (id.hash, &id.key());
         let Some(object) = self.store.get(RowKey { hash, key })? else {
             return Ok(None);
         };
         let digest = ObjectRef::parse(object)?.digest();
         let version = TaskVersion { id, digest };
-        Ok(read(key, object).map(|task| (StoredTask { version, task }, object.len())))
+        Ok(
+            read(key, object).map(|(Row { task, identity }, written_ms)| Found {
+                stored: StoredTask { version, task },
+                identity: identity.or(id.identity()).unwrap_or(digest ^ hash),
+                written_ms,
+                bytes: object.len(),
+            }),
+        )
     }
 
-    fn task_at(&mut self, version: TaskVersion) -> Result<Option<Task>, ReplicaError> {
-        let stored = self.stored_task(version.id)?;
-        Ok(stored.and_then(|(stored, _)| (stored.version == version).then_some(stored.task)))
+    fn task_at(&mut self, version: TaskVersion) -> Result<Option<Found>, ReplicaError> {
+        let found = self.find_task(version.id)?;
+        Ok(found.filter(|found| found.stored.version == version))
     }
 
     fn new_task(&self, action: Action, now_ms: u64) -> Task {
@@ -245,8 +320,16 @@ impl Replica {
         last_seq: Option<u64>,
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
-        let tasks = changes.into_iter();
-        let tasks = tasks.map(|(id, task)| (id.key(), task.as_ref().map(encode)));
+        let stores_identities = self.tasks.agenda.stores_identities();
+        let tasks = changes.into_iter().map(|(id, row)| {
+            let value = row.map(
+                |row| match stores_identities && row.identity != id.identity() {
+                    true => encode(&row),
+                    false => encode(&row.task),
+                },
+            );
+            (id.key(), value)
+        });
         let last_seq = last_seq.map(|seq| (LAST_SEQ_KEY.to_vec(), Some(encode(&seq))));
         tasks.chain(last_seq).try_for_each(|(key, value)| {
             self.update_internal(RowKey { hash, key: &key }, value.as_deref(), now_ms)

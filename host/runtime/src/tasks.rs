@@ -6,12 +6,15 @@
 //!
 //! - `attempt` tries one task, and `http` makes requests.
 //! - [`dead_letters`] lists, retries and discards the tasks that have failed too often.
+//! - `census` counts tasks, and finds those whose command is gone.
 
 mod attempt;
+#[doc(hidden)]
+pub mod census;
 pub mod dead_letters;
 mod http;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +26,7 @@ use vnode::failure::Failure;
 use vnode::request::Work;
 use vnode::service::Service;
 use vnode::tasks::{TaskRequest, listing_of};
+use vnode_cluster::features::FeatureLevel;
 pub use vnode_replica::tasks::Kind;
 use vnode_replica::tasks::{Backlog, Listing};
 use vnode_ring::service::{Mode, ServiceEvent};
@@ -121,10 +125,13 @@ pub fn backlog(view: &View, service: &Service) -> Backlog {
 async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: Kind) {
     let (schedule, mut views) = (service.agenda.of(kind), runtime.router.views());
     let permits = Arc::new(Semaphore::new(limits_of(kind).0));
-    let (mut led, mut busy, mut polls) = (BTreeSet::new(), BTreeSet::new(), JoinSet::new());
+    // The ranges that this node leads, each with the time since when it does.
+    let mut led = BTreeMap::new();
+    let (mut busy, mut polls) = (BTreeSet::new(), JoinSet::new());
     let mut last_ms = 0;
     views.mark_changed();
     while !runtime.router.is_draining() && !service.is_retired() {
+        runtime.clock.trusted().await;
         let now_ms = runtime.clock.now_ms();
         if now_ms + SLEEP_MAX_MS < std::mem::replace(&mut last_ms, now_ms) {
             // The clock has gone back, which would prolong every lease and backoff.
@@ -133,14 +140,17 @@ async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: K
         // With a read-only disk, other replicas serve its causal ranges, and tell it nothing.
         let is_causal = service.mode() == Mode::Causal;
         if is_causal && runtime.peer_health.is_read_only() {
-            led.iter()
+            led.keys()
                 .for_each(|range| schedule.add(*range, now_ms + SLEEP_MAX_MS));
         }
         let (due, next_ms) = schedule.take_due(now_ms, |range| busy.contains(range));
-        for range in due.into_iter().filter(|range| led.contains(range)) {
+        for range in due {
+            let Some(&led_since_ms) = led.get(&range) else {
+                continue;
+            };
             busy.insert(range);
             let of = (Arc::clone(&runtime), Arc::clone(&service));
-            polls.spawn(poll(of, (range, kind), Arc::clone(&permits)));
+            polls.spawn(poll(of, (range, kind), led_since_ms, Arc::clone(&permits)));
         }
         let next_ms = next_ms.or(is_causal.then_some(u64::MAX));
         let pause_ms = next_ms.map(|next_ms| next_ms.saturating_sub(now_ms).min(SLEEP_MAX_MS));
@@ -148,8 +158,11 @@ async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: K
             biased;
             Ok(()) = views.changed() => {
                 // A range may have had another leader in a view that was skipped.
-                led = led_ranges(&views.borrow_and_update(), &service);
-                led.iter().for_each(|range| schedule.add(*range, 0));
+                let ranges = led_ranges(&views.borrow_and_update(), &service).into_iter();
+                let now_ms = runtime.clock.now_ms();
+                let since_ms = |range| led.get(&range).copied().unwrap_or(now_ms);
+                led = ranges.map(|range| (range, since_ms(range))).collect();
+                led.keys().for_each(|range| schedule.add(*range, 0));
             }
             Some(polled) = polls.join_next() => match polled {
                 Ok(range) => drop(busy.remove(&range)),
@@ -165,10 +178,16 @@ async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: K
 async fn poll(
     (runtime, service): (Arc<Runtime>, Arc<Service>),
     (range, kind): (PartitionId, Kind),
+    led_since_ms: u64,
     permits: Arc<Semaphore>,
 ) -> PartitionId {
+    service.agenda.allow_identities(has_identities(&runtime));
     let take = TaskRequest::Take(kind, limits_of(kind).1);
-    let listing = ask(&runtime, &service, range, &take).await;
+    let listing = match is_paused(&runtime, &service) {
+        // The range is indexed all the same, for the metrics and the limits of its queues.
+        true => (census::of_range(&runtime, &service, range).await).map(|_| Listing::default()),
+        false => ask(&runtime, &service, range, &take).await,
+    };
     let listing = listing.unwrap_or_else(|_| Listing {
         tasks: Vec::new(),
         more_at_ms: Some(runtime.clock.now_ms() + RETRY_AFTER_MS),
@@ -177,7 +196,9 @@ async fn poll(
         let permit = Arc::clone(&permits).acquire_owned().await;
         let (runtime, service) = (Arc::clone(&runtime), Arc::clone(&service));
         tokio::spawn(async move {
-            attempt::run(&runtime, &service, task).await;
+            // An earlier leader may have tried it without leaving a record.
+            let is_repeat = task.task.attempts > 0 || task.task.set_ms < led_since_ms;
+            attempt::run(&runtime, &service, task, is_repeat).await;
             drop(permit);
         });
     }
@@ -187,13 +208,31 @@ async fn poll(
     range
 }
 
-/// Sends a request to the vnode that runs a range's commands, on whichever node.
+fn is_paused(runtime: &Runtime, service: &Service) -> bool {
+    runtime.view().map().services().is_removed(service.name())
+}
+
+/// Whether every member can read the identities of timers and messages.
+fn has_identities(runtime: &Runtime) -> bool {
+    runtime.cluster.feature_level() >= FeatureLevel::V3
+}
+
 async fn ask(
     runtime: &Runtime,
     service: &Service,
     range: PartitionId,
-    request: &TaskRequest,
+    what: &TaskRequest,
 ) -> Result<Listing, Failure> {
+    listing_of(&request(runtime, service, range, &[&encode(what)]).await?)
+}
+
+/// Sends a request to the vnode that runs a range's commands, on whichever node.
+async fn request(
+    runtime: &Runtime,
+    service: &Service,
+    range: PartitionId,
+    words: &[&[u8]],
+) -> Result<Vec<u8>, Failure> {
     let submission = Submission {
         service: service.index.into(),
         command: 0,
@@ -201,9 +240,9 @@ async fn ask(
         id: runtime.router.next_id(),
         range,
         hash: 0,
-        words: CommandArgs::one(encode(request).into()),
+        words: CommandArgs::copy(words.iter().copied()),
         consistency: service.consistency(),
         is_traced: false,
     };
-    listing_of(&submit(runtime, submission, false).await?)
+    submit(runtime, submission, false).await
 }

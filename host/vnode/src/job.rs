@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vnode_replica::Memo;
+use vnode_replica::tasks::Cause;
 use vnode_wasm::{CoveragePage, Done, GuestError, Instance, Prepared, TypedCommand};
 
 use crate::Vnode;
@@ -24,7 +25,7 @@ pub(crate) struct Job<'a> {
     /// Where its reply is stored, in the same commit as its writes.
     pub(crate) memo: Option<Memo>,
     /// Why it runs, with the hash of its first key, unless it is an ordinary command.
-    pub(crate) origin: Option<(Origin, u64)>,
+    pub(crate) origin: Option<(Origin, Option<Cause>, u64)>,
     /// For a transaction: what runs in place of `command`, which is its lead.
     pub(crate) steps: Option<&'a [Step]>,
 }
@@ -75,10 +76,11 @@ impl<'a> Job<'a> {
             None => instance.prepare(self.command, budget, &mut items)?,
         };
         let is_final = match self.origin.filter(|_| prepared.is_ok()) {
-            Some((origin, hash)) => origin
+            Some((origin, cause, hash)) => origin
                 .conclude(
                     instance.state(),
                     (hash, self.command.scope.now_ms),
+                    cause,
                     &mut items,
                 )
                 .map_err(|error| GuestError::TooBig(format!("cannot store a receipt: {error}")))?,

@@ -7,7 +7,7 @@ use bincode::{Decode, Encode};
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_protocol::resp::write;
-use vnode_replica::tasks::{Receipt, TaskVersion, Ticket};
+use vnode_replica::tasks::{Cause, Receipt, TaskVersion, Ticket};
 use vnode_ring::strong::{decode, encode};
 use vnode_wasm::{Refusal, VnodeState};
 
@@ -35,18 +35,35 @@ pub enum Origin {
 impl Origin {
     /// The words of a command with this origin.
     pub fn words<'a>(self, args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
-        let name = [&[MARK], &*encode(&self)].concat();
-        let mut words = vec![name.as_slice()];
-        for arg in args {
-            words.push(arg);
-        }
-        CommandArgs::copy(words)
+        marked(&encode(&self), args)
+    }
+
+    /// The words of a message without a ticket that has this identity. Needs feature level 3.
+    #[doc(hidden)]
+    pub fn of_identity<'a>(identity: u64, args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
+        marked(&encode(&(Origin::Message(None), identity)), args)
     }
 
     /// The origin of a command; `None` for an ordinary one.
     #[inline]
     pub(crate) fn of(request: &Request) -> Option<Origin> {
-        decode(request.words.get(0).strip_prefix(&[MARK])?)
+        Origin::with_cause(request).map(|(origin, _)| origin)
+    }
+
+    /// The same with the cause of its effects, if it is a message.
+    #[inline]
+    pub(crate) fn with_cause(request: &Request) -> Option<(Origin, Option<Cause>)> {
+        Origin::parse(request.words.get(0).strip_prefix(&[MARK])?)
+    }
+
+    fn parse(bytes: &[u8]) -> Option<(Origin, Option<Cause>)> {
+        match decode(bytes) {
+            Some(origin @ Origin::Message(Some(Ticket { stream, nonce, .. }))) => {
+                Some((origin, Some(Cause::Task(Cause::identity(stream, nonce)))))
+            }
+            Some(origin) => Some((origin, None)),
+            None => decode(bytes).map(|(origin, id)| (origin, Some(Cause::Repeatable(id)))),
+        }
     }
 
     /// Adds what this origin needs to the commit of a command that has succeeded, and replaces its
@@ -55,8 +72,12 @@ impl Origin {
         self,
         state: &mut VnodeState,
         (hash, now_ms): (u64, u64),
+        cause: Option<Cause>,
         reply: &mut Vec<u8>,
     ) -> Result<bool, Refusal> {
+        if let Some(cause) = cause {
+            state.set_cause(cause);
+        }
         match self {
             Origin::Waiter => {
                 let timeout_ms = state.begin_wait();
@@ -75,6 +96,15 @@ impl Origin {
         *reply = encode_receipt(&Ok(()));
         Ok(true)
     }
+}
+
+fn marked<'a>(origin: &[u8], args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
+    let name = [&[MARK], origin].concat();
+    let mut words = vec![name.as_slice()];
+    for arg in args {
+        words.push(arg);
+    }
+    CommandArgs::copy(words)
 }
 
 /// The timeout of a command, if its reply says that it waits.
@@ -141,5 +171,22 @@ impl Vnode {
             Err(failure) => replies.fail(request.reply_to, &failure),
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_identity_of_a_message_follows_the_released_form() {
+        let (origin, words) = (
+            Origin::Message(None),
+            Origin::of_identity(7, [].into_iter()),
+        );
+        assert_eq!(words.get(0), [MARK, 2, 0, 7]);
+        assert_eq!(Origin::parse(&[2, 0]), Some((origin, None)));
+        let cause = Some(Cause::Repeatable(7));
+        assert_eq!(Origin::parse(&[2, 0, 7]), Some((origin, cause)));
     }
 }

@@ -5,7 +5,7 @@
 
 use bincode::{Decode, Encode};
 use vnode_replica::Replica;
-use vnode_replica::tasks::{Kind, Listing, Settlement, TaskId, TaskVersion};
+use vnode_replica::tasks::{Census, Kind, Listing, Settlement, TaskId, TaskVersion};
 use vnode_ring::strong::{decode, encode};
 use vnode_store::Commit;
 use vnode_wasm::Refusal;
@@ -26,9 +26,14 @@ pub enum TaskRequest {
     DeadLetters(Option<TaskId>),
     /// For one task, if it exists.
     Get(TaskId),
-    /// To record what became of a task, unless it has changed.
+    /// To record what became of a task, unless it has changed. A second word, which older hosts
+    /// ignore, may give the least milliseconds until its next attempt.
     Settle(TaskVersion, Settlement),
 }
+
+/// In place of a [`TaskRequest`], asks for the [`Census`] of a range. Older hosts refuse it.
+#[doc(hidden)]
+pub const CENSUS: &[u8] = b"\xffcensus";
 
 impl Vnode {
     /// Whether its rows include a task or a private row, or cannot be read.
@@ -38,12 +43,14 @@ impl Vnode {
     }
 
     pub(crate) fn serve_tasks(&mut self, request: Request, replies: &mut Replies) {
-        let (terms, mut listing) = (Terms::of(&request, replies), Listing::default());
+        let (terms, mut answer) = (Terms::of(&request, replies), DONE.to_vec());
         let committed = self.commit_staged(|replica| {
-            listing = serve(replica, &request)?;
+            answer.extend(match request.words.get(0) {
+                CENSUS => encode(&replica.census(request.range)?),
+                _ => encode(&serve(replica, &request)?),
+            });
             Ok(())
         });
-        let answer = [DONE, &encode(&listing)].concat();
         self.answer_committed(request, committed, &answer, replies);
         self.hold(terms, replies);
     }
@@ -84,7 +91,8 @@ fn serve(replica: &mut Replica, request: &Request) -> Result<Listing, Refusal> {
             .tasks
             .extend(replica.stored_task(id)?.map(|(task, _)| task)),
         TaskRequest::Settle(task, settlement) => {
-            replica.stage_settlement(task, settlement, now_ms)?
+            let delay_min_ms = decode(request.words.get(1)).unwrap_or(0);
+            replica.stage_settlement_with_delay(task, settlement, (now_ms, delay_min_ms))?;
         }
     }
     Ok(listing)
@@ -94,4 +102,11 @@ fn serve(replica: &mut Replica, request: &Request) -> Result<Listing, Refusal> {
 pub fn listing_of(answer: &[u8]) -> Result<Listing, Failure> {
     let listing = answer.strip_prefix(DONE).and_then(decode);
     listing.ok_or_else(|| Failure::of_answer(answer))
+}
+
+/// The census in an answer; `None` while the range is being indexed.
+#[doc(hidden)]
+pub fn census_of(answer: &[u8]) -> Result<Option<Census>, Failure> {
+    let census = answer.strip_prefix(DONE).and_then(decode);
+    census.ok_or_else(|| Failure::of_answer(answer))
 }

@@ -62,7 +62,7 @@ impl Vnode {
         let Some(spec) = self.guest_version.command(request.command) else {
             return Some(Err(self.lacks()));
         };
-        let (command, origin) = (typed_command(spec, request), Origin::of(request));
+        let (command, origin) = (typed_command(spec, request), Origin::with_cause(request));
         let (partition, full) = (self.partition, self.budget());
         // A shadow would know neither of the origin nor of the steps.
         let dry_run = match (&self.shadow, origin, &steps) {
@@ -76,7 +76,7 @@ impl Vnode {
             caller: request.words.caller(),
             page: None,
             memo: strong::memo_of(request),
-            origin: origin.map(|origin| (origin, request.hash)),
+            origin: origin.map(|(origin, cause)| (origin, cause, request.hash)),
             steps: steps.as_deref(),
         };
         let ending = match self.execute(&job, budget) {

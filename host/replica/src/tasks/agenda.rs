@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use vnode_ring::PartitionId;
 
-use super::{Backlog, Kind};
+use super::census::Tally;
+use super::{Backlog, Census, Kind};
 
 /// Shared by the replicas of one service on one node.
 #[derive(Default)]
@@ -17,6 +19,8 @@ pub struct Agenda {
     messages: Schedule,
     calls: Schedule,
     backlogs: Mutex<BTreeMap<PartitionId, Backlog>>,
+    tallies: Mutex<BTreeMap<PartitionId, Tally>>,
+    stores_identities: AtomicBool,
     changed: Mutex<Vec<u64>>,
     has_changed: Notify,
 }
@@ -39,6 +43,32 @@ impl Agenda {
 
     pub(super) fn set_backlog(&self, range: PartitionId, backlog: Backlog) {
         self.backlogs.lock().insert(range, backlog);
+    }
+
+    /// The same with the commands that the tasks will run.
+    #[doc(hidden)]
+    pub fn census(&self, range: PartitionId) -> Census {
+        let Backlog { pending, dead } = self.backlog(range);
+        let calls = self.tallies.lock().get(&range).map(Tally::counts);
+        Census {
+            pending,
+            dead,
+            calls: calls.unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn set_tally(&self, range: PartitionId, tally: Tally) {
+        self.tallies.lock().insert(range, tally);
+    }
+
+    /// Lets tasks store their identities, which hosts below feature level 3 cannot read.
+    #[doc(hidden)]
+    pub fn allow_identities(&self, allowed: bool) {
+        self.stores_identities.store(allowed, Ordering::Relaxed);
+    }
+
+    pub(super) fn stores_identities(&self) -> bool {
+        self.stores_identities.load(Ordering::Relaxed)
     }
 
     pub(crate) fn note_changed(&self, hash: u64) {

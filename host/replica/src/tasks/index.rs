@@ -11,8 +11,9 @@ use bincode::{Decode, Encode};
 use vnode_ring::{PartitionId, RingSize};
 use vnode_store::{Batch, Page, Scan};
 
-use super::queues::{Queues, Turn};
-use super::{Agenda, Kind, StoredTask, TaskId, read};
+use super::queues::{Due, Queues, Turn};
+use super::task::Row;
+use super::{Agenda, Call, Census, Kind, StoredTask, TaskId, read};
 use crate::{Replica, ReplicaError, cursor};
 
 /// The limits of one step of a scan.
@@ -21,9 +22,6 @@ const STEP_BYTES: usize = 1024 * 1024;
 /// The limits of one [`Listing`].
 const LISTED_MAX: usize = 64;
 const LISTED_BYTES_MAX: usize = 1024 * 1024;
-
-/// No backoff is so long. A message that is due even later was delayed by a clock that was ahead.
-const DELAY_MAX_MS: u64 = 61_000;
 
 /// How often a range whose messages are held back is asked again.
 const HELD_POLL_MS: u64 = 250;
@@ -55,9 +53,12 @@ struct RangeIndex {
 }
 
 fn turn_of(key: &[u8], object: Option<&[u8]>) -> Turn {
-    match object.and_then(|object| read(key, object)) {
-        Some(task) => task.due_ms.map_or(Turn::Dead, Turn::At),
-        None => Turn::Gone,
+    let Some((Row { task, .. }, since_ms)) = object.and_then(|object| read(key, object)) else {
+        return Turn::Gone;
+    };
+    match task.due_ms {
+        Some(at_ms) => Turn::At(Due { at_ms, since_ms }, Call::of(task.action)),
+        None => Turn::Dead,
     }
 }
 
@@ -73,12 +74,14 @@ impl Index {
                 turn_of(change.row.key, change.object),
             );
             let due_ms = match (self.ranges.get_mut(&range), turn) {
-                (Some(RangeIndex { queues, .. }), _) => {
+                (Some(RangeIndex { queues, .. }), turn) => {
+                    let is_leap = matches!(&turn, Turn::At(due, _) if queues.is_leap(due.since_ms));
                     queues.set(id, turn);
                     self.agenda.set_backlog(range, queues.backlog());
-                    queues.next(id.kind).map(|(due_ms, _)| due_ms)
+                    let next = queues.next(id.kind);
+                    next.map(|(due_ms, _)| if is_leap { 0 } else { due_ms })
                 }
-                (None, Turn::At(_)) => Some(0),
+                (None, Turn::At(..)) => Some(0),
                 (None, Turn::Dead | Turn::Gone) => None,
             };
             if let Some(due_ms) = due_ms {
@@ -142,16 +145,29 @@ impl Replica {
                 });
             }
         }
-        let leased = Turn::At(now_ms.saturating_add(lease_ms));
-        let lease = |queues: &mut Queues, id| queues.set(id, leased);
-        let horizon_ms = now_ms.saturating_add(DELAY_MAX_MS.max(lease_ms + 1));
-        let next = |queues: &Queues| {
-            let skewed = queues
-                .next_from(kind, horizon_ms)
-                .filter(|_| kind != Kind::Timer);
-            skewed.map(|(_, id)| (0, id)).or_else(|| queues.next(kind))
+        let Some(queues) = self.complete_index(range)? else {
+            return Ok(Listing {
+                tasks: Vec::new(),
+                more_at_ms: Some(0),
+            });
         };
-        self.list(range, now_ms, next, lease)
+        if queues.correct(now_ms) {
+            for kind in Kind::ALL {
+                self.tasks.agenda.of(kind).add(range, 0);
+            }
+        }
+        let leased = Due {
+            at_ms: now_ms.saturating_add(lease_ms),
+            since_ms: now_ms,
+        };
+        let lease = |queues: &mut Queues, id| queues.reschedule(id, leased);
+        self.list(range, now_ms, |queues| queues.next(kind), lease)
+    }
+
+    /// Counts the tasks of a range, if one more step of its scan completes the index.
+    #[doc(hidden)]
+    pub fn census(&mut self, range: PartitionId) -> Result<Option<Census>, ReplicaError> {
+        Ok(self.complete_index(range)?.map(|queues| queues.census()))
     }
 
     /// The next dead letters, in the order of their ids.
@@ -184,9 +200,21 @@ impl Replica {
                 later => break later.map(|(due_ms, _)| due_ms),
             };
             pass(queues, id);
-            if let Some((task, size)) = self.stored_task(id)? {
-                tasks.push(task);
-                bytes += size;
+            let Some(found) = self.find_task(id)? else {
+                continue;
+            };
+            let (due_ms, since_ms) = (found.stored.task.due_ms, found.written_ms);
+            let due = due_ms.map(|at_ms| Due { at_ms, since_ms });
+            match due.filter(|due| due.at_ms > now_ms && due.corrected(now_ms).is_none()) {
+                // Its turn was corrected by a clock that was behind, so its row is right after all.
+                Some(due) => {
+                    let index = self.tasks.ranges.entry(range).or_default();
+                    index.queues.reschedule(id, due);
+                }
+                None => {
+                    bytes += found.bytes;
+                    tasks.push(found.stored);
+                }
             }
         };
         Ok(Listing { tasks, more_at_ms })
@@ -212,7 +240,9 @@ impl Replica {
                 ControlFlow::Continue(())
             })?;
             index.is_complete = page == Page::Last;
-            self.tasks.agenda.set_backlog(range, index.queues.backlog());
+            let agenda = &self.tasks.agenda;
+            agenda.set_backlog(range, index.queues.backlog());
+            agenda.set_tally(range, index.queues.tally.clone());
         }
         Ok(index.is_complete.then_some(&mut index.queues))
     }

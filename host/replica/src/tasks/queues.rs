@@ -2,15 +2,41 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
-use super::{Kind, TaskId};
+use super::census::Tally;
+use super::task::SKEW_MAX_MS;
+use super::{Call, Census, Kind, TaskId};
 
 /// What a task's row says about its turn.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Turn {
-    At(u64),
+    At(Due, Option<Call>),
     Dead,
     Gone,
+}
+
+/// When a task is due, and when that was decided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Due {
+    pub(super) at_ms: u64,
+    pub(super) since_ms: u64,
+}
+
+impl Due {
+    /// If it was decided by a clock that was ahead: the same delay, counted from now.
+    pub(super) fn corrected(self, now_ms: u64) -> Option<Due> {
+        // A time that this clock had long passed was not computed from it.
+        let is_delay = self.at_ms.saturating_add(SKEW_MAX_MS) >= self.since_ms;
+        (is_delay && is_ahead(self.since_ms, now_ms)).then(|| Due {
+            at_ms: now_ms.saturating_add(self.at_ms.saturating_sub(self.since_ms)),
+            since_ms: now_ms,
+        })
+    }
+}
+
+fn is_ahead(time_ms: u64, now_ms: u64) -> bool {
+    time_ms > now_ms.saturating_add(SKEW_MAX_MS)
 }
 
 /// How many tasks a range has.
@@ -35,45 +61,84 @@ impl std::iter::Sum for Backlog {
 
 #[derive(Default)]
 pub(super) struct Queues {
-    /// When each task is due.
-    pending: BTreeMap<TaskId, u64>,
+    pending: BTreeMap<TaskId, (Due, Option<Arc<Call>>)>,
     /// The first task of each queue. Only these may run.
     heads: BTreeSet<(Kind, u64, TaskId)>,
     dead: BTreeSet<TaskId>,
     counts: [u64; 3],
+    pub(super) tally: Tally,
+    /// No pending task's turn was decided later.
+    latest_ms: u64,
 }
 
 impl Queues {
     pub(super) fn set(&mut self, id: TaskId, turn: Turn) {
+        match turn {
+            Turn::Dead => self.dead.insert(id),
+            Turn::At(..) | Turn::Gone => self.dead.remove(&id),
+        };
+        let is_pending = matches!(turn, Turn::At(..));
+        let before = self.in_queue(id, |queues| match turn {
+            Turn::At(due, call) => {
+                queues.latest_ms = queues.latest_ms.max(due.since_ms);
+                let call = call.map(|call| queues.tally.add(call));
+                queues.pending.insert(id, (due, call))
+            }
+            Turn::Dead | Turn::Gone => queues.pending.remove(&id),
+        });
+        if let Some(count) = self.counts.get_mut(id.kind as usize) {
+            *count = *count + u64::from(is_pending) - u64::from(before.is_some());
+        }
+        if let Some((_, Some(call))) = before {
+            self.tally.remove(&call);
+        }
+    }
+
+    /// Gives a pending task another turn than its row does.
+    pub(super) fn reschedule(&mut self, id: TaskId, due: Due) {
+        self.latest_ms = self.latest_ms.max(due.since_ms);
+        self.in_queue(id, |queues| {
+            queues.pending.entry(id).and_modify(|task| task.0 = due);
+        });
+    }
+
+    /// Whether a turn that was decided at this time may need a correction.
+    pub(super) fn is_leap(&self, since_ms: u64) -> bool {
+        is_ahead(since_ms, self.latest_ms)
+    }
+
+    /// Corrects the turns that were decided by a clock that was ahead. Returns whether there may
+    /// have been any.
+    pub(super) fn correct(&mut self, now_ms: u64) -> bool {
+        if !is_ahead(self.latest_ms, now_ms) {
+            return false;
+        }
+        let pending = self.pending.iter();
+        let corrected = pending.filter_map(|(id, (due, _))| Some((*id, due.corrected(now_ms)?)));
+        for (id, due) in Vec::from_iter(corrected) {
+            self.reschedule(id, due);
+        }
+        self.latest_ms = now_ms;
+        true
+    }
+
+    /// Changes the queue of `id`, and keeps its head up to date.
+    fn in_queue<T>(&mut self, id: TaskId, change: impl FnOnce(&mut Queues) -> T) -> T {
         if let Some(head) = self.head_of(id) {
             self.heads.remove(&head);
         }
-        let (was_pending, is_pending) = match turn {
-            Turn::At(due_ms) => (self.pending.insert(id, due_ms), true),
-            Turn::Dead | Turn::Gone => (self.pending.remove(&id), false),
-        };
-        if let Some(count) = self.counts.get_mut(id.kind as usize) {
-            *count = *count + u64::from(is_pending) - u64::from(was_pending.is_some());
-        }
-        match turn {
-            Turn::Dead => self.dead.insert(id),
-            Turn::At(_) | Turn::Gone => self.dead.remove(&id),
-        };
+        let result = change(self);
         self.heads.extend(self.head_of(id));
+        result
     }
 
     fn head_of(&self, id: TaskId) -> Option<(Kind, u64, TaskId)> {
-        let (head, due_ms) = self.pending.range(id.queue_bounds()).next()?;
-        Some((head.kind, *due_ms, *head))
+        let (head, (due, _)) = self.pending.range(id.queue_bounds()).next()?;
+        Some((head.kind, due.at_ms, *head))
     }
 
     /// The task of a kind that may run first, and when.
     pub(super) fn next(&self, kind: Kind) -> Option<(u64, TaskId)> {
-        self.next_from(kind, 0)
-    }
-
-    /// The same among those that are due at `from_ms` or later.
-    pub(super) fn next_from(&self, kind: Kind, from_ms: u64) -> Option<(u64, TaskId)> {
         let lowest = TaskId {
             hash: 0,
             kind: Kind::Timer,
@@ -81,7 +146,7 @@ impl Queues {
             seq: 0,
             nonce: 0,
         };
-        let (found, due_ms, id) = self.heads.range((kind, from_ms, lowest)..).next()?;
+        let (found, due_ms, id) = self.heads.range((kind, 0, lowest)..).next()?;
         (*found == kind).then_some((*due_ms, *id))
     }
 
@@ -93,6 +158,14 @@ impl Queues {
     pub(super) fn dead_after(&self, after: Option<TaskId>) -> impl Iterator<Item = TaskId> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.dead.range((from, Bound::Unbounded)).copied()
+    }
+
+    pub(super) fn census(&self) -> Census {
+        Census {
+            pending: self.counts,
+            dead: self.dead.len() as u64,
+            calls: self.tally.counts(),
+        }
     }
 
     pub(super) fn backlog(&self) -> Backlog {
@@ -118,8 +191,16 @@ mod tests {
             seq,
             nonce: 7,
         });
+        let at = |(at_ms, words)| {
+            let call = Call {
+                service: None,
+                command: "RUN".into(),
+                words,
+            };
+            Turn::At(Due { at_ms, since_ms: 0 }, Some(call))
+        };
         let turn = prop_oneof![
-            (0..9_u64).prop_map(Turn::At),
+            (0..9_u64, 1..3_usize).prop_map(at),
             Just(Turn::Dead),
             Just(Turn::Gone)
         ];
@@ -133,12 +214,14 @@ mod tests {
         ) {
             let (mut queues, mut model) = (Queues::default(), BTreeMap::new());
             for (id, turn) in changes {
-                queues.set(id, turn);
+                queues.set(id, turn.clone());
                 model.insert(id, turn);
                 let pending = model.iter().filter_map(|(id, turn)| match turn {
-                    Turn::At(due_ms) => Some((*due_ms, *id)),
+                    Turn::At(due, _) => Some((due.at_ms, *id)),
                     _ => None,
                 });
+                let calls: u64 = queues.census().calls.values().sum();
+                prop_assert_eq!(calls, pending.clone().count() as u64);
                 let of_kind = pending.filter(|(_, one)| one.kind == id.kind);
                 let is_head = |(_, one): &(u64, TaskId)| {
                     let mut earlier = of_kind.clone().filter(|(_, other)| other.seq < one.seq);

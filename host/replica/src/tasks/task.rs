@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use vnode_ring::HashId;
 use vnode_store::RowKey;
@@ -14,6 +17,8 @@ const BACKOFF_FIRST_MS: u64 = 100;
 const BACKOFF_MAX_MS: u64 = 60_000;
 /// The longest delay while the cluster, and not the task, is at fault.
 const OUTAGE_BACKOFF_MAX_MS: u64 = 2_000;
+/// The members' times differ by less. Whatever happened further ahead was timed by a wrong clock.
+pub(super) const SKEW_MAX_MS: u64 = 5_000;
 
 /// The kinds of tasks. Each is dispatched on its own, so that a backlog of one delays no other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -65,6 +70,12 @@ impl TaskId {
             seq: 0,
             nonce: digest(b"nonce", name),
         }
+    }
+
+    /// The identity of a message or request, unless its row has another. A timer's id is no
+    /// identity, because later timers of its name have the same.
+    pub(super) fn identity(self) -> Option<u64> {
+        (self.kind != Kind::Timer).then_some(self.hash ^ self.nonce)
     }
 
     /// The lowest and the highest id in its queue.
@@ -224,9 +235,9 @@ impl Task {
         }
     }
 
-    /// What is left of it after a success: the next run of a repeating timer. Runs that were missed
-    /// are skipped.
-    pub(super) fn succeeded(mut self, now_ms: u64) -> Option<Task> {
+    /// What is left of it after a success: the next run of a repeating timer, and how many periods
+    /// later that is. Runs that were missed are skipped.
+    pub(super) fn succeeded(mut self, now_ms: u64) -> Option<(Task, u64)> {
         let Action::Timer {
             at_ms,
             every_ms: Some(every_ms),
@@ -235,18 +246,22 @@ impl Task {
         else {
             return None;
         };
+        if *at_ms > now_ms.saturating_add(SKEW_MAX_MS) {
+            *at_ms = now_ms;
+        }
         let periods = now_ms.saturating_sub(*at_ms).checked_div(*every_ms)? + 1;
         *at_ms = at_ms.saturating_add(periods.saturating_mul(*every_ms));
-        Some(Task::new(self.action, self.set_ms, self.is_sequenced))
+        let next = Task::new(self.action, self.set_ms, self.is_sequenced);
+        Some((next, periods))
     }
 
     /// The task after a failed attempt. With `rejections_max` the task was at fault, and becomes a
-    /// dead letter at that count.
+    /// dead letter at that count. It waits for at least `delay_min_ms`.
     pub(super) fn failed(
         mut self,
         error: String,
         rejections_max: Option<u32>,
-        now_ms: u64,
+        (now_ms, delay_min_ms): (u64, u64),
     ) -> Task {
         let backoff = |earlier: u32, most: u64| (BACKOFF_FIRST_MS << earlier.min(16)).min(most);
         let delay_ms = match rejections_max {
@@ -257,8 +272,32 @@ impl Task {
             }
         };
         self.attempts = self.attempts.saturating_add(1);
-        self.due_ms = delay_ms.map(|delay_ms| now_ms.saturating_add(delay_ms));
+        self.due_ms = delay_ms.map(|delay_ms| now_ms.saturating_add(delay_ms.max(delay_min_ms)));
         Task { error, ..self }
+    }
+}
+
+/// A task as its row holds it.
+pub(super) struct Row {
+    pub(super) task: Task,
+    /// The identity of its next run; see [`Cause`](super::Cause). It follows the task, from feature
+    /// level 3 on. Without it, the task's id or the version of its row serves as the identity.
+    pub(super) identity: Option<u64>,
+}
+
+impl Encode for Row {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        self.task.encode(encoder)?;
+        self.identity.map_or(Ok(()), |one| one.encode(encoder))
+    }
+}
+
+impl Decode<()> for Row {
+    fn decode<D: Decoder<Context = ()>>(decoder: &mut D) -> Result<Row, DecodeError> {
+        Ok(Row {
+            task: Task::decode(decoder)?,
+            identity: u64::decode(decoder).ok(),
+        })
     }
 }
 

@@ -1,16 +1,20 @@
 //! Timers and messages as rows: their order, leases, merges and stored form.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use vnode_protocol::descriptor::MergePolicy::LastWrite;
-use vnode_ring::strong::encode;
+use vnode_ring::strong::{decode, encode};
 
 use super::strong::primary;
 use super::{NOW_MS, merge, range, replica, row, write};
-use crate::tasks::{Action, Deferred, HoldStep, Invocation, Kind, Settlement, StoredTask, Ticket};
+use crate::tasks::{
+    Action, Deferred, HoldStep, Invocation, Kind, Settlement, StoredTask, Task, Ticket,
+};
 use crate::{MEMO_RETENTION, Memo, Replica};
 
 const LEASE_MS: u64 = 50;
+const YEAR_MS: u64 = 365 * 86_400_000;
 
 fn run(arg: &str) -> Invocation {
     Invocation {
@@ -88,7 +92,134 @@ fn a_retry_is_not_held_back_by_a_clock_that_was_ahead() {
         Settlement::Failed("no".into(), None),
         NOW_MS + 3_600_000,
     );
-    assert_eq!(args(&take(&mut replica, Kind::Message, NOW_MS)), [b"a"]);
+    assert_eq!(take(&mut replica, Kind::Message, NOW_MS), []);
+    let retried = take(&mut replica, Kind::Message, NOW_MS + 100);
+    assert_eq!(args(&retried), [b"a"]);
+}
+
+#[test]
+fn a_timer_that_was_set_or_repeated_by_a_clock_that_was_ahead_keeps_its_delay() {
+    let mut replica = primary();
+    defer(&mut replica, &[timer(NOW_MS, Some(100))]);
+    let mut now_ms = NOW_MS;
+    for ahead_ms in [YEAR_MS, 3_600_000] {
+        let early = take(&mut replica, Kind::Timer, now_ms + ahead_ms).remove(0);
+        settle(
+            &mut replica,
+            &early,
+            Settlement::Succeeded,
+            now_ms + ahead_ms,
+        );
+        for _ in 0..3 {
+            assert_eq!(take(&mut replica, Kind::Timer, now_ms), []);
+            now_ms += 100;
+            let due = take(&mut replica, Kind::Timer, now_ms).remove(0);
+            settle(&mut replica, &due, Settlement::Succeeded, now_ms);
+        }
+    }
+
+    let (once, of) = ([timer(now_ms + YEAR_MS + 500, None)], (row(1).hash, None));
+    replica.stage_deferred(of, &once, now_ms + YEAR_MS).unwrap();
+    replica.commit().unwrap();
+    assert_eq!(take(&mut replica, Kind::Timer, now_ms), []);
+    assert_eq!(take(&mut replica, Kind::Timer, now_ms + 499), []);
+    assert_eq!(take(&mut replica, Kind::Timer, now_ms + 500).len(), 1);
+}
+
+#[test]
+fn a_clock_that_was_behind_fires_no_timer_early() {
+    let mut replica = primary();
+    defer(&mut replica, &[timer(NOW_MS + 1000, None)]);
+    assert_eq!(take(&mut replica, Kind::Timer, 0), []);
+    assert_eq!(take(&mut replica, Kind::Timer, NOW_MS + 999), []);
+    assert_eq!(take(&mut replica, Kind::Timer, NOW_MS + 1000).len(), 1);
+}
+
+#[test]
+fn a_failed_task_waits_as_long_as_its_endpoint_has_asked() {
+    let mut replica = primary();
+    defer(&mut replica, &[message(1, "a")]);
+    let first = take(&mut replica, Kind::Message, NOW_MS).remove(0);
+    let failed = Settlement::Failed("later".into(), Some(3));
+    replica
+        .stage_settlement_with_delay(first.version, failed, (NOW_MS, 600_000))
+        .unwrap();
+    replica.commit().unwrap();
+    assert_eq!(take(&mut replica, Kind::Message, NOW_MS), []);
+    assert_eq!(take(&mut replica, Kind::Message, NOW_MS + 599_999), []);
+    assert_eq!(take(&mut replica, Kind::Message, NOW_MS + 600_000).len(), 1);
+}
+
+/// A replica with a timer, and another one that has restored its rows.
+fn original_and_restored(timer: Deferred) -> [Replica; 2] {
+    let (mut original, mut restored) = (primary(), primary());
+    defer(&mut original, &[timer]);
+    for change in original.committed().changes() {
+        restored
+            .stage_restored(change.row, change.object, LastWrite)
+            .unwrap();
+    }
+    restored.commit().unwrap();
+    // Its own writes get other dots.
+    write(&mut restored, row(2), Some("x"));
+    for replica in [&original, &restored] {
+        replica.tasks.agenda.allow_identities(true);
+    }
+    [original, restored]
+}
+
+/// Runs the timer that is due, and returns the nonces of the messages that its command leaves.
+fn fire(replica: &mut Replica, deferred: &[Deferred], now_ms: u64) -> Vec<u64> {
+    let due = take(replica, Kind::Timer, now_ms).remove(0);
+    let of = (row(1).hash, Some(due.version));
+    replica.stage_deferred(of, deferred, now_ms).unwrap();
+    replica.commit().unwrap();
+    let mut nonces = Vec::new();
+    while let Some(sent) = take(replica, Kind::Message, now_ms).pop() {
+        nonces.push(sent.version.id.nonce);
+        settle(replica, &sent, Settlement::Succeeded, now_ms);
+    }
+    nonces
+}
+
+#[test]
+fn what_a_chain_of_restored_timers_sends_keeps_its_identity() {
+    let [mut original, mut restored] = original_and_restored(timer(NOW_MS, None));
+    let failing = take(&mut restored, Kind::Timer, NOW_MS).remove(0);
+    let failed = Settlement::Failed("no".into(), None);
+    settle(&mut restored, &failing, failed, NOW_MS);
+    let run = |replica: &mut Replica, now_ms| {
+        let step = [timer(now_ms, None), message(1, "a"), message(1, "a")];
+        [(); 2].map(|()| fire(replica, &step, now_ms)).concat()
+    };
+    let nonces = run(&mut original, NOW_MS);
+    assert_eq!(BTreeSet::from_iter(&nonces).len(), 4);
+    assert_eq!(run(&mut restored, NOW_MS + 777), nonces);
+}
+
+#[test]
+fn each_run_of_a_repeating_timer_has_its_own_identity_whichever_were_skipped() {
+    let [mut original, mut restored] = original_and_restored(timer(NOW_MS, Some(100)));
+    let send = [message(1, "a")];
+    let all = [0, 100, 200, 300].map(|ms| fire(&mut original, &send, NOW_MS + ms));
+    assert_eq!(BTreeSet::from_iter(&all).len(), 4);
+    assert_eq!(fire(&mut restored, &send, NOW_MS + 250), all[0]);
+    assert_eq!(fire(&mut restored, &send, NOW_MS + 300), all[3]);
+}
+
+#[test]
+fn a_timer_stores_its_identity_after_the_released_form_and_only_if_allowed() {
+    for allowed in [false, true] {
+        let mut replica = primary();
+        replica.tasks.agenda.allow_identities(allowed);
+        defer(&mut replica, &[timer(NOW_MS, Some(100))]);
+        fire(&mut replica, &[], NOW_MS);
+        let change = replica.committed().changes().next().unwrap();
+        let version = crate::internal::version(change.row.key, change.object.unwrap());
+        let value = version.unwrap().value.unwrap();
+        assert_eq!(decode::<Task>(value).is_some(), !allowed);
+        assert_eq!(decode::<(Task, u64)>(value).is_some(), allowed);
+    }
 }
 
 #[test]

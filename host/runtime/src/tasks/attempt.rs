@@ -1,5 +1,6 @@
 //! One attempt to run a task, and the record of how it went.
 
+use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::origin::{Origin, receipt_of};
 use vnode::request::Work;
@@ -7,10 +8,13 @@ use vnode::service::{Service, TaskOutcome};
 use vnode::tasks::TaskRequest;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_protocol::resp::catalog::Target;
-use vnode_replica::tasks::{Action, Invocation, Settlement, StoredTask, TaskId, Ticket, digest};
+use vnode_replica::tasks::{
+    Action, Cause, Invocation, Settlement, StoredTask, TaskId, Ticket, digest,
+};
 use vnode_ring::service::storage_name;
+use vnode_ring::strong::encode;
 
-use super::{ask, http};
+use super::{has_identities, http, is_paused, request};
 use crate::Runtime;
 use crate::router::route::{self, Route};
 use crate::router::submit::{Submission, submit};
@@ -25,6 +29,8 @@ const ERROR_CHARS_MAX: usize = 512;
 enum Failed {
     /// The task, its command or its endpoint is at fault.
     Rejected(String),
+    /// The endpoint is, and has asked for so many milliseconds until the next attempt.
+    Postponed(String, u64),
     /// The cluster is, so the attempt does not count.
     Deferred(Failure),
 }
@@ -35,34 +41,38 @@ impl From<Failure> for Failed {
     }
 }
 
-pub(super) async fn run(runtime: &Runtime, service: &Service, stored: StoredTask) {
+/// Tries a task. `is_repeat` says that an earlier attempt may have been made.
+pub(super) async fn run(runtime: &Runtime, service: &Service, stored: StoredTask, is_repeat: bool) {
     let StoredTask { version, task } = &stored;
-    let (outcome, settlement) = match attempt(runtime, service, &stored).await {
-        Ok(settlement) => (TaskOutcome::Done, settlement),
+    let most = service.settings().limits.delivery_attempts;
+    let most = most.map_or(ATTEMPTS_DEFAULT, |most| most.try_into().unwrap_or(u32::MAX));
+    let is_last = task.rejections + 1 >= most;
+    let reject = |why: String, delay_ms| {
+        let why: String = why.chars().take(ERROR_CHARS_MAX).collect();
+        if is_last {
+            let (service, id, kind) = (service.name(), version.id, version.id.kind.name());
+            tracing::warn!(service, kind, %id, why, "a task has become a dead letter");
+        }
+        let failed = Settlement::Failed(why, Some(most));
+        (TaskOutcome::Rejected, Some(failed), delay_ms)
+    };
+    // A 409 may say that an earlier attempt is still running. One that lasts is the answer.
+    let attempted = attempt(runtime, service, &stored, is_repeat && !is_last).await;
+    let (outcome, settlement, delay_ms) = match attempted {
+        Ok(settlement) => (TaskOutcome::Done, settlement, 0),
         Err(Failed::Deferred(failure)) => {
             let failed = Settlement::Failed(failure.to_string(), None);
-            (TaskOutcome::Deferred, Some(failed))
+            (TaskOutcome::Deferred, Some(failed), 0)
         }
-        Err(Failed::Rejected(why)) => {
-            let most = service.settings().limits.delivery_attempts;
-            let most = most.map_or(ATTEMPTS_DEFAULT, |most| most.try_into().unwrap_or(u32::MAX));
-            let why: String = why.chars().take(ERROR_CHARS_MAX).collect();
-            if task.rejections + 1 >= most {
-                let (service, id, kind) = (service.name(), version.id, version.id.kind.name());
-                tracing::warn!(service, kind, %id, why, "a task has become a dead letter");
-            }
-            (
-                TaskOutcome::Rejected,
-                Some(Settlement::Failed(why, Some(most))),
-            )
-        }
+        Err(Failed::Rejected(why)) => reject(why, 0),
+        Err(Failed::Postponed(why, delay_ms)) => reject(why, delay_ms),
     };
     service.tasks.count(version.id.kind, outcome);
     if let Some(settlement) = settlement {
         let range = runtime.ring_size().range_of(version.id.hash);
+        let settle = encode(&TaskRequest::Settle(*version, settlement));
         // If this is lost, the task is tried again when its lease ends.
-        let settle = TaskRequest::Settle(*version, settlement);
-        drop(ask(runtime, service, range, &settle).await);
+        drop(request(runtime, service, range, &[&settle, &encode(&delay_ms)]).await);
     }
 }
 
@@ -71,20 +81,34 @@ async fn attempt(
     runtime: &Runtime,
     service: &Service,
     StoredTask { version, task }: &StoredTask,
+    retries_conflict: bool,
 ) -> Result<Option<Settlement>, Failed> {
-    let (id, own) = (version.id, (Origin::Task(*version), version.id.hash));
+    if is_paused(runtime, service) {
+        return Err(Failure::NotActive("the service's effects are paused".into()).into());
+    }
+    let id = version.id;
+    let complete = async |run: &Invocation| {
+        let words = Origin::Task(*version).words(args_of(run));
+        let invoked = invoke(runtime, service, run, (words, id.hash)).await;
+        invoked.map(|()| None)
+    };
     match &task.action {
-        Action::Timer { run, .. } => invoke(runtime, service, run, own).await.map(|()| None),
+        Action::Timer { run, .. } => complete(run).await,
         Action::Message { service: to, run } => {
             let receiver = receiver(runtime, to)?;
-            let ticket = task.is_sequenced.then(|| Ticket {
-                stream: stream_of(runtime, service, id),
+            let stream = stream_of(runtime, service, id);
+            let ticket = task.is_sequenced.then_some(Ticket {
+                stream,
                 seq: id.seq,
                 nonce: id.nonce,
                 attempt: task.attempts,
             });
             let key = run.args.first().map_or(&[][..], Vec::as_slice);
-            let to = (Origin::Message(ticket), receiver.placement.hash_of(key));
+            let words = match ticket.is_none() && has_identities(runtime) {
+                true => Origin::of_identity(Cause::identity(stream, id.nonce), args_of(run)),
+                false => Origin::Message(ticket).words(args_of(run)),
+            };
+            let to = (words, receiver.placement.hash_of(key));
             invoke(runtime, receiver, run, to).await?;
             Ok(Some(Settlement::Succeeded))
         }
@@ -96,19 +120,29 @@ async fn attempt(
                 return Err(Failed::Rejected("the endpoint is no longer allowed".into()));
             }
             let key = format!("{:016x}{:016x}", stream_of(runtime, service, id), id.nonce);
-            let response = http::send(request.clone(), key).await;
-            let http::Response { status, body } = response.map_err(Failed::Rejected)?;
+            let response = http::send(request.clone(), key, runtime.clock.now_ms()).await;
+            let response = response.map_err(Failed::Rejected)?;
+            let status = response.status;
+            let is_final = !(http::is_transient(status) || status == 409 && retries_conflict);
             match on_response {
-                Some(run) if !http::is_transient(status) => {
+                Some(run) if is_final => {
                     let mut run = run.clone();
-                    run.args.extend([status.to_string().into_bytes(), body]);
-                    invoke(runtime, service, &run, own).await.map(|()| None)
+                    run.args
+                        .extend([status.to_string().into_bytes(), response.body]);
+                    complete(&run).await
                 }
                 None if (200..300).contains(&status) => Ok(Some(Settlement::Succeeded)),
-                _ => Err(Failed::Rejected(format!("the endpoint answered {status}"))),
+                _ => Err(Failed::Postponed(
+                    format!("the endpoint answered {status}"),
+                    response.retry_after_ms,
+                )),
             }
         }
     }
+}
+
+fn args_of(run: &Invocation) -> impl Iterator<Item = &[u8]> {
+    run.args.iter().map(Vec::as_slice)
 }
 
 /// Names a queue in the whole cluster. A service that is purged and deployed again has other ones.
@@ -144,7 +178,7 @@ async fn invoke(
     runtime: &Runtime,
     service: &Service,
     run: &Invocation,
-    (origin, hash): (Origin, u64),
+    (words, hash): (CommandArgs, u64),
 ) -> Result<(), Failed> {
     let name = format!("{}.{}", service.name(), run.command);
     let reject = |why: &str| Failed::Rejected(format!("{name:.80} {why}"));
@@ -152,7 +186,6 @@ async fn invoke(
     let Some(Target::Guest(target)) = commands.catalog().find(name.as_bytes()) else {
         return Err(reject("does not exist"));
     };
-    let words = origin.words(run.args.iter().map(Vec::as_slice));
     let spec = commands.spec(target);
     if !spec.is_some_and(|spec| spec.kind == CommandKind::Write && spec.takes(words.len())) {
         return Err(reject("is not a write with that number of arguments"));

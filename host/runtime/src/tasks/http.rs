@@ -1,9 +1,10 @@
 //! Makes the HTTP request of a task.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use ureq::Agent;
-use ureq::http::Request;
+use ureq::http::header::{DATE, RETRY_AFTER};
+use ureq::http::{HeaderMap, Request};
 use ureq::tls::TlsConfig;
 use vnode_replica::tasks::HttpRequest;
 
@@ -12,10 +13,14 @@ use crate::blocking::run_blocking;
 /// The time for a request and its whole response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const BODY_BYTES_MAX: u64 = 1024 * 1024;
+/// The longest wait that an endpoint can ask for.
+const RETRY_AFTER_MAX_MS: u64 = 3_600_000;
 
 pub(super) struct Response {
     pub(super) status: u16,
     pub(super) body: Vec<u8>,
+    /// The wait that it asks for; 0 if none.
+    pub(super) retry_after_ms: u64,
 }
 
 /// Whether a status asks for another attempt.
@@ -26,14 +31,19 @@ pub(super) fn is_transient(status: u16) -> bool {
 pub(super) async fn send(
     request: HttpRequest,
     idempotency_key: String,
+    now_ms: u64,
 ) -> Result<Response, String> {
-    let sent = run_blocking(move || exchange(request, &idempotency_key)).await;
+    let sent = run_blocking(move || exchange(request, &idempotency_key, now_ms)).await;
     let response = sent.map_err(|error| error.to_string())?;
     response.map_err(|error| format!("the request failed: {error}"))
 }
 
 /// Blocks.
-fn exchange(request: HttpRequest, idempotency_key: &str) -> Result<Response, ureq::Error> {
+fn exchange(
+    request: HttpRequest,
+    idempotency_key: &str,
+    now_ms: u64,
+) -> Result<Response, ureq::Error> {
     // A redirect or a proxy would take the request to an endpoint that nobody has allowed.
     let ring = rustls::crypto::ring::default_provider().into();
     let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(ring);
@@ -61,5 +71,47 @@ fn exchange(request: HttpRequest, idempotency_key: &str) -> Result<Response, ure
     Ok(Response {
         body: body.read_to_vec()?,
         status: response.status().as_u16(),
+        retry_after_ms: retry_after_ms(response.headers(), now_ms).unwrap_or(0),
     })
+}
+
+/// Reads `Retry-After`: seconds, or a date by the endpoint's clock (RFC 9110, 10.2.3).
+fn retry_after_ms(headers: &HeaderMap, now_ms: u64) -> Option<u64> {
+    let text = |name| Some(headers.get(name)?.to_str().ok()?.trim());
+    let date_ms = |text| {
+        let since = httpdate::parse_http_date(text)
+            .ok()?
+            .duration_since(UNIX_EPOCH);
+        u64::try_from(since.ok()?.as_millis()).ok()
+    };
+    let wait = text(RETRY_AFTER).filter(|wait| !wait.is_empty())?;
+    let wait_ms = match wait.bytes().all(|byte| byte.is_ascii_digit()) {
+        true => wait.parse().unwrap_or(u64::MAX).saturating_mul(1000),
+        false => date_ms(wait)?.saturating_sub(text(DATE).and_then(date_ms).unwrap_or(now_ms)),
+    };
+    Some(wait_ms.min(RETRY_AFTER_MAX_MS))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date_and_has_a_limit() {
+        let date = "Thu, 01 Jan 1970 00:01:00 GMT";
+        for (wait, sent, wait_ms) in [
+            ("30", None, Some(30_000)),
+            ("99999999999999999999999", None, Some(RETRY_AFTER_MAX_MS)),
+            (date, None, Some(50_000)),
+            (date, Some("Thu, 01 Jan 1970 00:00:58 GMT"), Some(2000)),
+            (date, Some("Thu, 01 Jan 1970 00:02:00 GMT"), Some(0)),
+            ("-1", None, None),
+            ("", None, None),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(RETRY_AFTER, wait.parse().unwrap());
+            headers.extend(sent.map(|sent| (DATE, sent.parse().unwrap())));
+            assert_eq!(retry_after_ms(&headers, 10_000), wait_ms, "{wait}");
+        }
+    }
 }

@@ -8,7 +8,7 @@ use std::mem;
 use vnode_protocol::descriptor::CommandKind;
 use vnode_replica::ReplicaError;
 use vnode_replica::tasks::{
-    Action, Deferred, HttpRequest, Invocation, Publication, TaskVersion, digest,
+    Action, Cause, Deferred, HttpRequest, Invocation, Publication, TaskVersion, digest,
 };
 use vnode_store::StoreError;
 
@@ -74,6 +74,8 @@ pub(super) struct Deferrals {
     awaitable: Vec<u64>,
     wait_ms: Option<u64>,
     ran_for: Option<TaskVersion>,
+    /// The message that it runs for.
+    cause: Option<Cause>,
     /// Each with its owner, which may differ among commands that share a commit.
     pub(super) pending: Vec<(u64, Deferred)>,
     /// Those of the last commit.
@@ -85,7 +87,7 @@ impl Deferrals {
     pub(super) fn clear(&mut self) {
         self.owner = None;
         self.awaitable.clear();
-        (self.wait_ms, self.ran_for) = (None, None);
+        (self.wait_ms, self.ran_for, self.cause) = (None, None, None);
         self.pending.clear();
         self.committed.clear();
     }
@@ -100,6 +102,20 @@ fn check_size(what: &'static str, size: usize, max: usize) -> Result<(), EffectE
         true => Ok(()),
         false => Err(EffectError::TooBig(what, max)),
     }
+}
+
+/// Parses a URL as the HTTP client will, so that no request is stored that can never be made.
+fn check_url(url: &str) -> Result<(), EffectError> {
+    let why = match url.parse::<http::Uri>() {
+        _ if !url.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            "a URL must be ASCII without spaces".into()
+        }
+        Err(error) => format!("the URL {url:.200} is malformed ({error})"),
+        Ok(_) => return Ok(()),
+    };
+    Err(EffectError::Invalid(format!(
+        "{why}; percent-encode other characters"
+    )))
 }
 
 fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
@@ -197,10 +213,7 @@ impl VnodeState {
         request: HttpRequest,
         on_response: Option<Invocation>,
     ) -> Result<(), Refusal> {
-        if !request.url.bytes().all(|byte| byte.is_ascii_graphic()) {
-            let why = "a URL must be ASCII without spaces; percent-encode the rest";
-            return Err(EffectError::Invalid(why.into()).into());
-        }
+        check_url(&request.url)?;
         if !self.guest().endpoints().allows(&request.url) {
             return Err(EffectError::Endpoint(request.url).into());
         }
@@ -252,6 +265,12 @@ impl VnodeState {
         self.deferrals.ran_for = Some(task);
     }
 
+    /// Notes the message for which the running command makes its effects.
+    #[doc(hidden)]
+    pub fn set_cause(&mut self, cause: Cause) {
+        self.deferrals.cause = Some(cause);
+    }
+
     /// What the last command has deferred, whether or not it is committed yet.
     pub fn deferred(&self) -> Vec<Deferred> {
         let pending = self.deferrals.pending.iter().map(|(_, effect)| effect);
@@ -262,7 +281,7 @@ impl VnodeState {
     pub(super) fn commit_with_deferred(
         &mut self,
     ) -> Result<Option<vnode_store::Commit>, StoreError> {
-        let ran_for = self.deferrals.ran_for.take();
+        let (ran_for, cause) = (self.deferrals.ran_for.take(), self.deferrals.cause.take());
         if ran_for.is_none() && self.deferrals.pending.is_empty() {
             return self.replica.commit();
         }
@@ -274,7 +293,10 @@ impl VnodeState {
         }
         for (owner, effects) in by_owner {
             let of = (owner, ran_for.filter(|task| task.id.hash == owner));
-            match self.replica.stage_deferred(of, &effects, self.scope.now_ms) {
+            match self
+                .replica
+                .stage_caused(of, cause, &effects, self.scope.now_ms)
+            {
                 Ok(()) => {}
                 Err(ReplicaError::Store(error)) => return Err(error),
                 Err(ReplicaError::Object(_)) => return Err(StoreError::Closed),

@@ -1,0 +1,95 @@
+//! Counts pending tasks by the command that they will run, so that an operation which takes a
+//! command away can tell which tasks it strands.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bincode::{Decode, Encode};
+use parking_lot::Mutex;
+
+use super::Action;
+
+/// A command that a task will run. Field order is wire format.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Call {
+    /// The receiver of a message; `None` for the task's own service.
+    pub service: Option<String>,
+    /// The command's name.
+    pub command: String,
+    /// The number of its words, the name included.
+    pub words: usize,
+}
+
+impl Call {
+    pub(super) fn of(action: Action) -> Option<Call> {
+        let (service, run, more) = match action {
+            Action::Timer { run, .. } => (None, run, 0),
+            Action::Message { service, run } => (Some(service), run, 0),
+            // The status and the body.
+            Action::Http { on_response, .. } => (None, on_response?, 2),
+        };
+        Some(Call {
+            service,
+            words: 1 + run.args.len() + more,
+            command: run.command,
+        })
+    }
+}
+
+/// The tasks of some ranges. Field order is wire format.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Census {
+    /// Those that will be tried, by [`Kind`](super::Kind).
+    pub pending: [u64; 3],
+    /// Dead letters.
+    pub dead: u64,
+    /// How many of the pending ones will run each command.
+    pub calls: BTreeMap<Call, u64>,
+}
+
+impl std::iter::Sum for Census {
+    fn sum<I: Iterator<Item = Census>>(all: I) -> Census {
+        all.fold(Census::default(), |mut sum, one| {
+            let pending = sum.pending.iter_mut().zip(one.pending);
+            pending.for_each(|(sum, count)| *sum += count);
+            sum.dead += one.dead;
+            for (call, count) in one.calls {
+                *sum.calls.entry(call).or_default() += count;
+            }
+            sum
+        })
+    }
+}
+
+/// The calls of one range. Its index keeps the counts, and the node's agenda reads them.
+#[derive(Clone, Default)]
+pub(super) struct Tally(Arc<Mutex<BTreeMap<Arc<Call>, u64>>>);
+
+impl Tally {
+    /// Counts a task, and returns the copy of its call that all such tasks share.
+    pub(super) fn add(&self, call: Call) -> Arc<Call> {
+        let mut counts = self.0.lock();
+        let known = counts
+            .get_key_value(&call)
+            .map(|(call, _)| Arc::clone(call));
+        let call = known.unwrap_or_else(|| Arc::new(call));
+        *counts.entry(Arc::clone(&call)).or_default() += 1;
+        call
+    }
+
+    pub(super) fn remove(&self, call: &Call) {
+        let mut counts = self.0.lock();
+        match counts.get_mut(call) {
+            Some(count @ 2..) => *count -= 1,
+            _ => drop(counts.remove(call)),
+        }
+    }
+
+    pub(super) fn counts(&self) -> BTreeMap<Call, u64> {
+        let counts = self.0.lock();
+        let owned = counts.iter().map(|(call, n)| (Call::clone(call), *n));
+        owned.collect()
+    }
+}

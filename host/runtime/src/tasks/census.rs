@@ -1,0 +1,134 @@
+//! Counts the pending tasks of a service, and finds those whose command is gone or about to go.
+//!
+//! Every operation that changes code or data uses this to say what it does to pending effects.
+
+use std::fmt;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use vnode::failure::Failure;
+use vnode::service::Service;
+use vnode::tasks::{CENSUS, census_of};
+use vnode_protocol::descriptor::{CommandKind, Descriptor};
+pub use vnode_replica::tasks::{Call, Census};
+use vnode_ring::{PartitionId, View};
+
+use super::{led_ranges, request};
+use crate::{Runtime, join_all};
+
+/// The time for all ranges to answer. A count is only advice, so it must not hold an operation up.
+const COUNT_WITHIN: Duration = Duration::from_secs(2);
+
+/// The tasks in the ranges that this node leads.
+pub fn local(view: &View, service: &Service) -> Census {
+    let ranges = led_ranges(view, service).into_iter();
+    ranges.map(|range| service.agenda.census(range)).sum()
+}
+
+/// The tasks in the whole cluster, and whether every range has answered.
+pub async fn total(runtime: &Runtime, service: &Service) -> (Census, bool) {
+    let view = runtime.view();
+    let entry = view.map().services().get(service.name());
+    if !entry.is_some_and(|entry| entry.has_tasks) {
+        return (Census::default(), true);
+    }
+    let count = async |range| {
+        let counted = timeout(COUNT_WITHIN, of_range(runtime, service, range)).await;
+        counted.ok()?.ok()
+    };
+    let counts = join_all(view.ring().size().partitions().map(count).collect()).await;
+    let is_complete = counts.iter().all(Option::is_some);
+    (counts.into_iter().flatten().sum(), is_complete)
+}
+
+/// Has the leader of a range index its tasks, step by step, and count them.
+pub(super) async fn of_range(
+    runtime: &Runtime,
+    service: &Service,
+    range: PartitionId,
+) -> Result<Census, Failure> {
+    loop {
+        if let Some(census) = census_of(&request(runtime, service, range, &[CENSUS]).await?)? {
+            return Ok(census);
+        }
+    }
+}
+
+/// Pending tasks that will become dead letters, because their command cannot run.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Stranded {
+    /// How many there are.
+    pub count: u64,
+    /// Their command, as `service.COMMAND`.
+    pub command: String,
+    /// Why it cannot run.
+    pub why: &'static str,
+}
+
+impl fmt::Display for Stranded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (count, command, why) = (self.count, self.command.escape_debug(), self.why);
+        write!(
+            f,
+            "{count} pending timers, messages or requests call {command}, which {why}"
+        )
+    }
+}
+
+/// The tasks of `owner` whose command cannot run once the rollouts under way have ended.
+pub fn stranded(runtime: &Runtime, owner: &Service, census: &Census) -> Vec<Stranded> {
+    let view = runtime.view();
+    judge(owner, census, |name, call| {
+        let service = runtime.registry.service(name);
+        let Some(service) = service.filter(|one| !view.map().services().is_removed(one.name()))
+        else {
+            return Some("belongs to no service that is deployed");
+        };
+        let versions = view.map().versions().get(service.name())?;
+        let rollout = versions.under_way();
+        let release = rollout.map_or(versions.current(), |rollout| &rollout.to);
+        let version = service.guest_version(&release.digest)?;
+        obstacle(version.guest.descriptor(), call)
+    })
+}
+
+/// The tasks of all services that could not run if `service` had this guest.
+pub async fn stranded_by(
+    runtime: &Runtime,
+    service: &Service,
+    guest: &Descriptor,
+) -> Vec<Stranded> {
+    let mut all = Vec::new();
+    for owner in runtime.services() {
+        let (census, _) = total(runtime, owner).await;
+        all.extend(judge(owner, &census, |name, call| {
+            obstacle(guest, call).filter(|_| name.eq_ignore_ascii_case(service.name()))
+        }));
+    }
+    all
+}
+
+fn judge(
+    owner: &Service,
+    census: &Census,
+    obstacle: impl Fn(&str, &Call) -> Option<&'static str>,
+) -> Vec<Stranded> {
+    let stranded = census.calls.iter().filter_map(|(call, count)| {
+        let service = call.service.as_deref().unwrap_or(owner.name());
+        Some(Stranded {
+            why: obstacle(service, call)?,
+            count: *count,
+            command: format!("{service}.{:.64}", call.command),
+        })
+    });
+    stranded.collect()
+}
+
+fn obstacle(guest: &Descriptor, call: &Call) -> Option<&'static str> {
+    match guest.command(&call.command).map(|(_, spec)| spec) {
+        None => Some("the guest does not have"),
+        Some(spec) if spec.kind != CommandKind::Write => Some("is not a write"),
+        Some(spec) if !spec.takes(call.words) => Some("takes another number of arguments"),
+        Some(_) => None,
+    }
+}
