@@ -15,6 +15,7 @@ pub mod changes;
 pub mod cluster;
 pub mod command;
 pub mod differences;
+pub mod effects;
 pub mod node;
 pub mod observe;
 pub mod plan;

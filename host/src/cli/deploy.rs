@@ -5,7 +5,8 @@ use std::path::Path;
 use serde_json::Value;
 use vnode_api::service::{Consistency, Removed, Service, ServiceChange, Services};
 
-use super::output::Session;
+use super::effects;
+use super::output::{Session, warn};
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
 use super::rollout::{UPLOADING, component, patient_client};
@@ -34,7 +35,13 @@ pub(super) fn run(
             purge: true,
             yes: false,
         } => {
-            let failure = Failure::usage(format!("--purge deletes every row of {name} for good"));
+            let pending = session.client().ok();
+            let pending = pending.and_then(|client| effects::pending(&client, name));
+            let pending = pending.map(|pending| format!(", with {pending} that are pending"));
+            let failure = Failure::usage(format!(
+                "--purge deletes every row of {name} for good{}",
+                pending.unwrap_or_default()
+            ));
             Err(failure
                 .next("add --yes to confirm, or leave --purge out to keep the rows")
                 .into())
@@ -54,6 +61,7 @@ fn deploy(
         Some(name) => client.put_bytes(&format!("/v1/services/{name}"), change, &bytes),
         None => client.post_bytes("/v1/services", change, &bytes),
     })?;
+    effects::check(&client);
     let service: Service = client.view(&body)?;
     let Service { name, version, .. } = &service;
     let text = format!(
@@ -123,7 +131,14 @@ fn set(session: &mut Session<'_>, name: &str, change: &ServiceChange) -> anyhow:
 
 fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<Exit> {
     let client = patient_client(session)?;
+    let pending = effects::pending(&client, name);
     let body = client.delete(&format!("/v1/services/{name}?purge={purge}"))?;
+    match (pending, purge) {
+        (Some(pending), true) => warn(&format!("{pending} were pending, and are deleted")),
+        (Some(pending), false) => warn(&format!("{pending} wait until {name} is deployed again")),
+        (None, _) => {}
+    }
+    effects::check(&client);
     let text = match client.view(&body)? {
         Removed { name, purged: true } => format!("{name} is removed and its rows are deleted\n"),
         Removed { name, .. } => format!(

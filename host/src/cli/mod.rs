@@ -16,6 +16,7 @@ mod cluster;
 mod dead_letters;
 mod deploy;
 mod dev;
+mod effects;
 mod export;
 pub mod guest;
 mod import;
@@ -75,6 +76,8 @@ pub struct Invocation {
     /// The name that the program was started with.
     program: String,
     ca_file: Option<PathBuf>,
+    /// In place of the command of `cli`.
+    effects: Option<effects::Command>,
 }
 
 /// Reads a command line, the program's name first.
@@ -97,7 +100,10 @@ where
     }
     let program = command.get_bin_name().unwrap_or("host").to_owned();
     let ca_file = trust::ca_file(&matches);
+    let effects = matches.subcommand_matches(effects::NAME);
+    let effects = effects.map(effects::Command::from_arg_matches);
     Ok(Invocation {
+        effects: effects.transpose()?,
         cli,
         program,
         ca_file,
@@ -111,6 +117,7 @@ impl Invocation {
     /// When a setting is wrong or no guest is named; nothing has been touched then.
     pub fn node(&self) -> anyhow::Result<Option<Box<Config>>> {
         let run = match &self.cli.command {
+            None if self.effects.is_some() => return Ok(None),
             None => &self.cli.run,
             Some(Command::Run(run)) => run,
             Some(_) => return Ok(None),
@@ -162,6 +169,9 @@ impl Invocation {
     }
 
     fn run(&self, session: &mut Session<'_>) -> anyhow::Result<Exit> {
+        if let Some(command) = &self.effects {
+            return effects::run(session, command);
+        }
         match &self.cli.command {
             None | Some(Command::Run(_)) => Ok(Exit::Ok),
             Some(Command::Call(args)) => call::call(session, args),

@@ -1,0 +1,140 @@
+//! `host effects`, and what other commands say about pending timers, messages and requests.
+
+use clap::Subcommand;
+use serde_json::json;
+use vnode_api::effects::{AllEffects, Effects};
+
+use super::client::Client;
+use super::output::{Session, warn};
+use super::report::Exit;
+use super::rollout::patient_client;
+use super::service_args::name;
+use super::table::Table;
+
+pub(super) const NAME: &str = "effects";
+const PATH: &str = "/v1/effects";
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Count the pending effects of each service
+    Status,
+    /// Hold back a service's timers, messages and HTTP requests; it still answers commands
+    Pause {
+        /// Name of the service
+        #[arg(value_parser = name)]
+        service: String,
+    },
+    /// Let them run again; those that became due meanwhile run at once
+    Resume {
+        /// Name of the service
+        #[arg(value_parser = name)]
+        service: String,
+    },
+}
+
+/// The subcommand. It is no variant of [`super::Command`], which is released and cannot gain one.
+pub(super) fn command() -> clap::Command {
+    Command::augment_subcommands(clap::Command::new(NAME))
+        .about("Count, pause and resume timers, messages and HTTP requests")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+}
+
+pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Result<Exit> {
+    let client = patient_client(session)?;
+    let (service, action) = match command {
+        Command::Status => return status(session, &client),
+        Command::Pause { service } => (service, "pause"),
+        Command::Resume { service } => (service, "resume"),
+    };
+    let path = format!("/v1/services/{service}/effects/{action}");
+    let body = client.post(&path, &json!({}))?;
+    let effects: Effects = client.view(&body)?;
+    warn_of_stranded(&effects);
+    match session.wants_json() {
+        true => session.print_json(&body)?,
+        false => session.print(&format!("{}\n", summary(&effects)))?,
+    }
+    Ok(Exit::Ok)
+}
+
+fn status(session: &mut Session<'_>, client: &Client) -> anyhow::Result<Exit> {
+    let body = client.get(PATH)?;
+    let all: AllEffects = client.view(&body)?;
+    let mut table = Table::new(&[
+        "SERVICE",
+        "STATE",
+        ">TIMERS",
+        ">MESSAGES",
+        ">REQUESTS",
+        ">DEAD",
+    ]);
+    for one in &all.services {
+        let count = |count: u64| format!("{count}{}", if one.complete { "" } else { "+" });
+        table.row([
+            one.service.clone(),
+            state(one).to_owned(),
+            count(one.timers),
+            count(one.messages),
+            count(one.requests),
+            count(one.dead_letters),
+        ]);
+    }
+    match (session.wants_json(), all.services.is_empty()) {
+        (true, _) => session.print_json(&body)?,
+        (false, true) => session.print("no service uses timers, messages or requests\n")?,
+        (false, false) => session.print(&table.to_string())?,
+    }
+    all.services.iter().for_each(warn_of_stranded);
+    Ok(Exit::Ok)
+}
+
+fn state(effects: &Effects) -> &'static str {
+    match (effects.paused, effects.removed) {
+        (true, _) => "paused",
+        (false, true) => "waiting for a deploy",
+        (false, false) => "running",
+    }
+}
+
+/// One line with the state and the counts.
+pub(super) fn summary(effects: &Effects) -> String {
+    let (service, state, pending) = (&effects.service, state(effects), counts(effects));
+    format!("the effects of {service} are {state}: {pending}")
+}
+
+fn counts(effects: &Effects) -> String {
+    let least = if effects.complete { "" } else { "at least " };
+    format!(
+        "{least}{} timers, {} messages and {} requests",
+        effects.timers, effects.messages, effects.requests
+    )
+}
+
+/// The effects of all services; none if the node cannot tell, which must not fail an operation.
+pub(super) fn all(client: &Client) -> Vec<Effects> {
+    let all = client.fetch::<AllEffects>(PATH);
+    all.unwrap_or_default().services
+}
+
+/// Counts the pending effects of a service in words, if it has any.
+pub(super) fn pending(client: &Client, service: &str) -> Option<String> {
+    let mut all = all(client).into_iter();
+    let effects = all.find(|one| one.service.eq_ignore_ascii_case(service))?;
+    (effects.timers + effects.messages + effects.requests > 0).then(|| counts(&effects))
+}
+
+/// To be called after a change of code: warns of the pending effects that cannot run any more.
+pub(super) fn check(client: &Client) {
+    all(client).iter().for_each(warn_of_stranded);
+}
+
+pub(super) fn warn_of_stranded(effects: &Effects) {
+    for stranded in &effects.stranded {
+        warn(&format!(
+            "{stranded}; they will become dead letters of {0} unless the command comes back, and \
+             `host effects pause {0}` holds them",
+            effects.service
+        ));
+    }
+}
