@@ -242,6 +242,7 @@ fn run(served: &Served, seed: u64, (place, during): (&'static str, Goal)) {
 }
 
 pub(crate) fn components() -> Vec<Component> {
+    crate::init();
     let folder = tempfile::tempdir().unwrap();
     let load = |(name, section): (&str, &[u8])| {
         let bytes = [&std::fs::read(tests::guest(name)).unwrap(), section].concat();

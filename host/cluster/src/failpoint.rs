@@ -68,7 +68,7 @@ mod simulated {
 
     /// Has somebody told of each place that a node on this thread comes to; with `None`, nobody. The node goes on after it: it is
     /// for the simulator to see that nothing which it does from then on reaches anybody.
-    pub fn tell_this_thread(told: Option<Rc<dyn Fn(&str)>>) {
+    pub fn tell_this_thread(told: Option<Told>) {
         TOLD.set(told);
     }
 
