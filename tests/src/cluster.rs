@@ -156,6 +156,19 @@ impl Cluster {
         std::fs::remove_dir_all(&self.node(number).data).expect("a data directory");
     }
 
+    /// The file beside a node's data directory which says that it is a member.
+    pub fn member_file(&self, number: usize) -> PathBuf {
+        self.node(number).data.with_added_extension("member")
+    }
+
+    /// Kills a node and deletes all that its machine knows of the cluster.
+    pub fn replace_machine(&mut self, number: usize) {
+        let file = self.member_file(number);
+        eventually("the member file", || file.exists().then_some(()));
+        self.wipe(number);
+        std::fs::remove_file(file).expect("a member file");
+    }
+
     fn starter(&self, number: usize, more: &[&str]) -> Starter {
         let name = format!("node{number}@test");
         let data = self.folder.path().join(&name);

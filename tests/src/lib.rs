@@ -242,3 +242,15 @@ pub fn copy(from: &Path, to: &Path) {
         }
     }
 }
+
+/// Copies a data directory so that its node cannot tell the copy from the original, as with a
+/// snapshot of the disk.
+pub fn snapshot(from: &Path, to: &Path) {
+    copy(from, to);
+    // The directory of a simulated node is what a real one has in `cluster`.
+    for marks in ["cluster/marks", "marks"] {
+        if std::fs::remove_file(to.join(marks)).is_ok() {
+            std::fs::hard_link(from.join(marks), to.join(marks)).expect("a link");
+        }
+    }
+}

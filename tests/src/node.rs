@@ -56,7 +56,9 @@ impl Starter {
             args: args.iter().map(|arg| (*arg).to_owned()).collect(),
             env: PATIENT
                 .map(|(name, value)| (name.into(), value.into()))
-                .into(),
+                .into_iter()
+                .chain([("VNODE_FOUNDING_DELAY".into(), "0".into())])
+                .collect(),
             data: None,
             wrapper: Vec::new(),
             fresh: false,

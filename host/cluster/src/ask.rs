@@ -11,6 +11,7 @@ use super::join::{Introduction, JoinCredentials, Replacement};
 use super::raft::Proposal;
 use super::raft::encoding::{EncodingError, decode, encode};
 use super::raft::era::Era;
+use super::raft::memory;
 
 /// A request. New kinds are added at the end; a node refuses kinds that it does not know.
 #[derive(Debug, Serialize, Deserialize)]
@@ -33,6 +34,8 @@ pub(crate) enum Ask {
     Replace(Replacement),
     /// An encoded request to join a cluster that has users.
     WithCredentials(JoinCredentials, Vec<u8>),
+    /// To compare marks, by which a node notices a restore. Hosts before 0.1.2 answer `Failed`.
+    Marks(Box<memory::Report>),
 }
 
 /// An answer.
@@ -60,6 +63,8 @@ pub(crate) enum Answer {
     NotYet(String),
     /// The credentials do not admit the node, and why.
     Denied(String),
+    /// The marks before the caller's were noted.
+    Marks(Box<memory::Report>),
 }
 
 /// A cluster, for nodes outside of it.

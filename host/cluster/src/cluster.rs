@@ -2,6 +2,7 @@
 
 mod incarnations;
 mod proposing;
+mod restores;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -10,8 +11,8 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use tokio::sync::{RwLock, mpsc, watch};
 use tokio::time::Instant;
 use vnode_ring::{
@@ -27,6 +28,8 @@ use crate::hello::{self, DialError, Me};
 use crate::join::{JoinCredentials, NotAdmitted};
 use crate::join::{LostVoter, OtherReplicas, Relocations};
 use crate::peers::{PeerError, Peers};
+use crate::raft::memory::{self, Memory};
+use crate::raft::network::MAY_BE_RESTORED;
 use crate::raft::{Consensus, ConsensusError};
 use crate::standing::{Standing, StandingError, StandingFile};
 use crate::stream::PeerStream;
@@ -147,6 +150,13 @@ pub struct Cluster {
     pub(crate) gives_up: AtomicBool,
     /// See [`Cluster::is_orphaned`].
     pub(crate) orphaned: AtomicBool,
+    /// The cluster whose call made it one.
+    pub(crate) orphaned_by: watch::Sender<Option<ClusterId>>,
+    /// The same, according to the [`MemberFile`](crate::join::MemberFile).
+    pub(crate) lost_membership: AtomicBool,
+    memory: Arc<Mutex<Memory>>,
+    /// See [`Cluster::is_restored_and_alone`].
+    restored_and_alone: AtomicBool,
     pub(crate) relocations: Arc<Relocations>,
     pub(crate) lost_voter: LostVoter,
     /// When the claimant last said something to this node.
@@ -195,8 +205,10 @@ impl Cluster {
         let me = Me::new(founding.name.clone(), Some(cluster), founding.tls);
         let me = Arc::new(me.with_features(Arc::clone(&features)));
         let (peers, gone) = Peers::new(Arc::clone(&me), SmallRng::from_rng(&mut rng));
-        let consensus =
-            Consensus::start(&now, &directory, &founding.addresses.peer, &peers).await?;
+        let record = memory::file::read(&directory, number);
+        let memory = Arc::new(Mutex::new(Memory::resumed(record, rng.random())));
+        let address = &founding.addresses.peer;
+        let consensus = Consensus::start(&now, &directory, address, &peers, &memory).await?;
         let card = Card {
             number,
             addresses: founding.addresses,
@@ -220,6 +232,10 @@ impl Cluster {
             rng: Mutex::new(rng),
             gives_up: AtomicBool::new(false),
             orphaned: AtomicBool::new(false),
+            orphaned_by: watch::Sender::new(None),
+            lost_membership: AtomicBool::new(false),
+            memory,
+            restored_and_alone: AtomicBool::new(false),
             relocations: Arc::default(),
             lost_voter: LostVoter::default(),
             heard: Mutex::new(Instant::now()),
@@ -235,6 +251,7 @@ impl Cluster {
             this.ask_for_map(&now.contacts).await?;
         }
         this.check_is_no_copy().await?;
+        this.update_memory(|_| ());
         Ok((this, gone))
     }
 
@@ -365,7 +382,14 @@ impl Cluster {
     pub(crate) async fn start_consensus(self: &Arc<Self>) -> Result<(), ConsensusError> {
         let standing = self.standing().now().clone();
         let address = &self.card.addresses.peer;
-        let new = Consensus::start(&standing, &self.directory, address, &self.peers).await?;
+        let new = Consensus::start(
+            &standing,
+            &self.directory,
+            address,
+            &self.peers,
+            &self.memory,
+        )
+        .await?;
         *self.consensus.lock() = Arc::new(new);
         self.follow();
         Ok(())
@@ -468,8 +492,11 @@ impl Cluster {
                 consensus.fence().hear_of(era);
                 Answer::OtherEra(consensus.fence().own.clone())
             }
+            Ask::Raft { .. } if !self.may_answer_raft(from).await => {
+                Answer::Failed(MAY_BE_RESTORED.into())
+            }
             Ask::Raft { request, .. } => {
-                if self.claimant().as_ref() == Some(from) {
+                if self.claimant().as_ref() == Some(from) && !self.awaits_voters() {
                     *self.heard.lock() = Instant::now();
                 }
                 Answer::Raft(consensus.answer(&request).await)
@@ -484,6 +511,7 @@ impl Cluster {
                 self.answer_replacement(from, replacement, &view).await
             }
             Ask::Version => Answer::Version(self.version_report()),
+            Ask::Marks(report) => self.answer_marks(from, *report),
             Ask::WithCredentials(..) => Answer::Failed("credentials cannot be nested".into()),
         }
     }

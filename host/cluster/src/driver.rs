@@ -196,7 +196,12 @@ pub fn tend<V: Vnodes>(
     sight: watch::Receiver<Sight>,
 ) -> impl Future<Output = ()> + use<V> {
     cluster.freeze_offered(&*vnodes);
-    tend_on(cluster, vnodes, sight)
+    async move {
+        tokio::select! { biased;
+            () = cluster.keep_marks() => {}
+            () = tend_on(Arc::clone(&cluster), vnodes, sight) => {}
+        }
+    }
 }
 
 async fn tend_on(

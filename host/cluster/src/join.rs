@@ -10,6 +10,7 @@
 mod admission;
 mod discovery;
 mod door;
+mod member_file;
 mod orphan;
 mod probe;
 mod relocation;
@@ -28,6 +29,8 @@ use vnode_ring::{
 pub use self::admission::{JoinCredentials, NotAdmitted};
 pub use self::discovery::{Decision, Discovery, Target};
 use self::door::Door;
+#[doc(hidden)]
+pub use self::member_file::MemberFile;
 pub(crate) use self::probe::Introduction;
 pub use self::probe::{Prober, Reply, Survey};
 pub(crate) use self::relocation::Relocations;
@@ -484,6 +487,7 @@ impl Cluster {
         self.consensus().stop().await;
         self.me.set_cluster(Some(id));
         self.orphaned.store(false, Ordering::Relaxed);
+        self.lost_membership.store(false, Ordering::Relaxed);
         for (node, member) in about.map.members() {
             self.peers.set_address(node, &member.card.addresses.peer);
         }

@@ -13,6 +13,7 @@ mod floor;
 pub(crate) mod frames;
 pub mod log;
 pub mod machine;
+pub(crate) mod memory;
 pub mod network;
 pub mod recover;
 pub mod runtime;
@@ -23,6 +24,7 @@ pub mod voters;
 
 use self::era::{Era, Fence};
 use self::machine::OpenError;
+use self::memory::{Memory, RaftState};
 use self::network::Network;
 use self::runtime::Runtime;
 use self::state::Outcomes;
@@ -33,6 +35,7 @@ use crate::standing::Standing;
 use openraft::error::{ClientWriteError, Fatal, RaftError};
 use openraft::raft::ClientWriteResponse;
 use openraft::{ChangeMembers, Config, ConfigError, RaftMetrics, SnapshotPolicy};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -172,6 +175,7 @@ pub struct Consensus {
     number: u64,
     fence: Arc<Fence>,
     raft: Raft,
+    log: log::Log,
     supervisor: Supervisor,
     maps: watch::Receiver<Option<Arc<ClusterMap>>>,
     outcomes: watch::Receiver<Outcomes>,
@@ -188,9 +192,11 @@ impl Consensus {
         directory: &'a Path,
         address: &str,
         peers: &Arc<Peers>,
+        memory: &Arc<Mutex<Memory>>,
     ) -> Boxed<'a, Result<Consensus, ConsensusError>> {
         let (number, epoch, address) = (standing.number, standing.era, address.to_owned());
-        let fence = Arc::new(Fence::new(Era { epoch, address }));
+        memory.lock().begin(number);
+        let fence = Arc::new(Fence::new(Era { epoch, address }, Arc::clone(memory)));
         let network = Network::new(Arc::clone(peers), Arc::clone(&fence));
         Box::pin(async move {
             let (log, machine) = machine::open(&standing.log_in(directory))?;
@@ -199,20 +205,20 @@ impl Consensus {
             let outcomes = machine.outcomes();
             let config = config(&standing.cluster.to_string())?;
             let supervisor = Supervisor::default();
-            let start = Raft::new(number, config, network, log, machine);
+            let start = Raft::new(number, config, network, log.clone(), machine);
             let raft = supervisor.watch(start).await?;
-            if standing.era > 0 {
-                stand_back_until(standing.era, raft.clone(), maps.clone());
-            }
-            Ok(Consensus {
+            let consensus = Consensus {
                 number,
                 fence,
                 raft,
+                log,
                 supervisor,
                 maps,
                 outcomes,
                 agreed_voters,
-            })
+            };
+            consensus.allow_elections(false);
+            Ok(consensus)
         })
     }
 
@@ -265,11 +271,7 @@ impl Consensus {
 
     /// What the consensus of this node answers to that of another one.
     pub(crate) fn answer<'a>(&'a self, request: &'a [u8]) -> Boxed<'a, Vec<u8>> {
-        Box::pin(network::answer_above(
-            &self.raft,
-            &self.fence.floor,
-            request,
-        ))
+        Box::pin(network::answer_behind(&self.raft, &self.fence, request))
     }
 
     /// Notes a committed map, which may be ahead of this node's log; see [`floor`].
@@ -356,6 +358,40 @@ impl Consensus {
         nodes.map(|(_, peer)| peer.clone()).collect()
     }
 
+    /// Lets this node stand in elections, unless it `must_wait` or its log has not reached the last
+    /// recovery: the voters that the log names before that are none any more.
+    pub(crate) fn allow_elections(&self, must_wait: bool) {
+        let has_arrived = self.epoch() >= self.fence.own.epoch;
+        self.raft.runtime_config().elect(has_arrived && !must_wait);
+    }
+
+    /// The same nodes' names by their numbers.
+    pub(crate) fn names(&self) -> BTreeMap<u64, NodeName> {
+        let metrics = self.raft.metrics();
+        let now = metrics.borrow();
+        let named = |(number, peer): (&u64, &Peer)| Some((*number, peer.name.parse().ok()?));
+        now.membership_config.nodes().filter_map(named).collect()
+    }
+
+    /// What this node has promised, and who votes according to its log.
+    pub(crate) fn state(&self) -> RaftState {
+        let (progress, voters) = self.log.progress();
+        let metrics = self.raft.metrics();
+        let applied = || {
+            metrics
+                .borrow()
+                .membership_config
+                .membership()
+                .get_joint_config()
+                .clone()
+        };
+        RaftState {
+            era: self.fence.own.epoch,
+            progress,
+            voters: voters.unwrap_or_else(applied),
+        }
+    }
+
     /// Whether this node is a voter, as far as it knows.
     pub fn votes(&self) -> bool {
         self.voters().contains(&self.number)
@@ -384,16 +420,6 @@ impl Consensus {
     pub(crate) fn metrics(&self) -> RaftMetrics<u64, Peer> {
         self.raft.metrics().borrow().clone()
     }
-}
-
-/// Has a node stand in no election until its log has come to a recovery: the voters that the log names before it are none any more.
-fn stand_back_until(era: u64, raft: Raft, mut maps: watch::Receiver<Option<Arc<ClusterMap>>>) {
-    raft.runtime_config().elect(false);
-    tokio::spawn(async move {
-        let arrived = maps.wait_for(|map| map.as_ref().is_some_and(|map| map.epoch() >= era));
-        let has_arrived = arrived.await.is_ok();
-        raft.runtime_config().elect(has_arrived);
-    });
 }
 
 #[cfg(test)]

@@ -59,6 +59,10 @@ pub struct Config {
     pub join: Option<String>,
     /// Whether a join is committed at once.
     pub auto_commit: bool,
+    /// How long a node that may be an emptied member waits for its former peers. Default 3 s.
+    pub founding_delay: Duration,
+    /// Whether the data directory counts as an older copy at start. Default false.
+    pub assume_restored: bool,
     /// Whether HTTP clients on loopback may manage users without credentials.
     pub recover_users: bool,
     /// Certificates for TLS with other nodes, as `vnode_cluster::tls` says; `None` is no TLS.
@@ -629,6 +633,8 @@ impl Default for Config {
             advertise: None,
             join: None,
             auto_commit: false,
+            founding_delay: Duration::from_secs(3),
+            assume_restored: false,
             recover_users: false,
             tls_dir: None,
             client_tls_dir: None,

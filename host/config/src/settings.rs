@@ -152,6 +152,11 @@ pub const SETTINGS: &[Setting] = &[
         "Peer or HTTP addresses of the cluster's nodes, or a DNS name for them; may include this node"),
     setting!("auto_commit", "auto-commit", "VNODE_AUTO_COMMIT", Switch, "BOOL", auto_commit,
         "With --join: also plan and commit the join, so that the node receives partitions at once"),
+    setting!("founding_delay", "founding-delay", "VNODE_FOUNDING_DELAY", Time<0, HOUR>, "TIME", founding_delay,
+        "How long a named node with a new data directory and no --join waits before it serves, in \
+         case it was a member and its former peers call"),
+    setting!("assume_restored", "assume-restored", "VNODE_ASSUME_RESTORED", Switch, "BOOL", assume_restored,
+        "Treat the data directory as an older copy, as after a rollback to a disk snapshot"),
     setting!("recover_users", "recover-users", "VNODE_RECOVER_USERS", Switch, "BOOL", recover_users,
         "After a lost admin password: let HTTP clients on loopback manage users without credentials"),
     setting!("tls_dir", "tls-dir", "VNODE_TLS_DIR", Directory, "DIR", tls_dir,

@@ -94,6 +94,8 @@ enum Rule {
     Furthest,
     /// Rule 6: one restarted copy cannot stand for members that are silent.
     Evidence,
+    /// Rule 6: neither can two that are known to be restored.
+    KnownRestore,
     /// Rule 7.
     AwaitNewcomer,
     /// Rule 8.

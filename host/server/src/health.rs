@@ -122,6 +122,7 @@ impl HealthReport {
         let view = self.runtime.view();
         let mut problems: Vec<Problem> = self.draining_now().into_iter().collect();
         problems.extend(self.runtime.cluster.is_orphaned().then(membership_lost));
+        problems.extend(awaiting_voters(&self.runtime));
         problems.extend(self.ailments(&view));
         problems.extend(self.reported_by_peers());
         problems.extend(unreachable(&view));
@@ -285,9 +286,24 @@ fn membership_lost() -> Problem {
         "membership_lost",
         "another cluster counts this node as a member, but its data directory has no record of \
          that: it was emptied or is not mounted",
-        "restart the node on its old directory, or with --join to take its old place and refill",
+        "restart the node on its old directory, or with --join to take its old place and refill; \
+         if that cluster is gone for good, delete the file `<data directory>.member`",
     )
     .stopping(true)
+}
+
+fn awaiting_voters(runtime: &Runtime) -> Option<Problem> {
+    let problem = Problem::new(
+        "restored_voter",
+        "the data directory is an older copy, so this node takes no part in cluster changes or \
+         strong services until enough of the other voters have answered",
+        "start the other voters; if they are lost for good, stop the survivor with the highest \
+         epoch and run `host recover --data DIR --force` on it",
+    );
+    let cluster = &runtime.cluster;
+    cluster
+        .awaits_voters()
+        .then(|| problem.stopping(cluster.is_restored_and_alone()))
 }
 
 /// What has become of the partitions of a member that is not up.

@@ -274,6 +274,11 @@ impl Node {
             &greeter,
         )?;
         startup.enter_cluster(membership, &shared, &data_dir)?;
+        control.block_on(membership::guard_against_emptying(
+            &shared,
+            &path,
+            new_directory,
+        ));
         control.block_on(async { tasks::start_statistics(&shared) });
         control.block_on(async { tasks::start_monitoring(&shared) });
         frontends.serve(Arc::clone(&shared), about);

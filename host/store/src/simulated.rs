@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use super::{Durable, Store};
 
 /// What a node keeps on a simulated disk.
+#[allow(clippy::type_complexity, reason = "each field is a plain callback")]
 pub struct Simulated {
     /// The store of a partition of the service of that name.
     pub open: Box<dyn Fn(&str, u16) -> Box<dyn Store> + Send + Sync>,

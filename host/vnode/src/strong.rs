@@ -185,8 +185,12 @@ impl Vnode {
                 self.strong = next.and_then(|(layout, context)| {
                     let position = self.replica()?.open_log(layout.identity.cluster).ok()?;
                     self.has_log = true;
+                    let mut machine = Machine::new(context, position);
+                    if self.service.coordination.is_restored() {
+                        machine.note_restored();
+                    }
                     Some(Box::new(Strong {
-                        machine: Machine::new(context, position),
+                        machine,
                         layout,
                         has_led: false,
                         is_discarding: false,

@@ -133,7 +133,7 @@ fn a_member_is_replaced_at_another_address_only_once_it_has_stopped() {
 fn without_join_an_emptied_node_stops_serving_and_keeps_what_it_acknowledged() {
     let (mut cluster, seeds) = formed(3);
     set_and_get_everywhere(&cluster, "old", KEYS);
-    cluster.wipe(3);
+    cluster.replace_machine(3);
     cluster.kill(1);
     cluster.kill(2);
     // While the others are down, nothing tells it from a new node.
@@ -150,6 +150,63 @@ fn without_join_an_emptied_node_stops_serving_and_keeps_what_it_acknowledged() {
     settle(&mut cluster);
     get_everywhere(&cluster, "old", KEYS);
     get_everywhere(&cluster, "new", KEYS);
+}
+
+/// Three stopped nodes, each with a member file.
+fn stopped_members() -> Cluster {
+    let (mut cluster, _) = formed(3);
+    for number in 1..=3 {
+        eventually("a member file with both peers", || {
+            let text = std::fs::read_to_string(cluster.member_file(number)).ok()?;
+            (text.matches("@test").count() == 3).then_some(())
+        });
+    }
+    (1..=3).for_each(|number| cluster.kill(number));
+    cluster
+}
+
+#[test]
+fn an_emptied_node_refuses_commands_while_its_peers_are_down() {
+    let mut cluster = stopped_members();
+    cluster.wipe(3);
+    for _ in 0..2 {
+        cluster.restart(3);
+        assert!(matches!(
+            cluster.node(3).client().run("SET k v"),
+            Reply::Error(_)
+        ));
+        assert_loading(cluster.node(3), "membership_lost", "emptied");
+    }
+    std::fs::remove_file(cluster.member_file(3)).unwrap();
+    cluster.node_mut(3).await_ready();
+    assert_eq!(cluster.node(3).client().run("SET k v"), Reply::ok());
+}
+
+#[test]
+fn a_cluster_on_one_machine_starts_over_when_all_its_directories_are_deleted() {
+    let mut cluster = stopped_members();
+    (1..=3).for_each(|number| cluster.wipe(number));
+    for number in 1..=3 {
+        cluster.restart(number);
+        assert_eq!(cluster.node(number).client().run("SET k v"), Reply::ok());
+    }
+}
+
+#[test]
+fn a_replaced_machine_waits_for_its_peers_and_remembers_their_call() {
+    let (mut cluster, _) = formed(3);
+    cluster.replace_machine(3);
+    cluster.restart_with(3, &["--founding-delay", "1h"]);
+    assert!(matches!(
+        cluster.node(3).client().run("SET k v"),
+        Reply::Error(_)
+    ));
+    eventually("the member file", || {
+        cluster.member_file(3).exists().then_some(())
+    });
+    (1..=3).for_each(|number| cluster.kill(number));
+    cluster.restart(3);
+    assert_loading(cluster.node(3), "membership_lost", "emptied");
 }
 
 #[test]
@@ -170,7 +227,7 @@ fn an_emptied_node_at_a_new_address_is_found_through_the_seeds() {
     let (mut cluster, _) = formed(3);
     let (before, port) = (placement(&cluster, 1), Starter::reserve_ports());
     let seed = format!("127.0.0.1:{}", port + 2);
-    cluster.wipe(1);
+    cluster.replace_machine(1);
     cluster.restart_with(2, &["--join", &seed]);
     cluster.spawn(1, port, &[]).await_banner();
     assert_loading(cluster.node(1), "membership_lost", "emptied");

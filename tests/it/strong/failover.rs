@@ -110,6 +110,38 @@ fn a_restored_disk_brings_back_no_old_state() {
 }
 
 #[test]
+fn a_restored_voter_and_a_stale_one_wait_for_the_third() {
+    let mut cluster = vaults(3);
+    let mut load = Load::start(cluster.nodes(), true);
+    let (data, backup) = (
+        cluster.node(2).data.clone(),
+        cluster.folder().join("backup"),
+    );
+    eventually("its first mark", || {
+        data.join("cluster/marks").exists().then_some(())
+    });
+    cluster.kill(2);
+    tests::copy(&data, &backup);
+    cluster.restart(2);
+    await_in_sync(&cluster);
+    cluster.kill(3);
+    load.await_progress();
+    cluster.kill(1);
+    cluster.wipe(2);
+    tests::copy(&backup, &data);
+
+    cluster.restart(2);
+    let reply = cluster.node(2).client().run("PEEK {a}");
+    assert!(format!("{reply:?}").contains("older copy"), "{reply:?}");
+    cluster.restart(3);
+    let problems = cluster.node(2).json("/v1/status")["problems"].to_string();
+    assert!(problems.contains("restored_voter"), "{problems}");
+    cluster.restart(1);
+    await_in_sync(&cluster);
+    load.verdict().require();
+}
+
+#[test]
 fn a_wiped_node_refills_and_then_stands_in_for_another() {
     let mut cluster = vaults(3);
     let mut load = Load::start([cluster.node(1)], true);

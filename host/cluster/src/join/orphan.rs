@@ -2,20 +2,34 @@
 //!
 //! Started on an empty directory without seeds, a node founds a cluster of one. If members of
 //! another cluster then dial it by name, it is an *orphan*: clients take it for part of that
-//! cluster, but it has none of their data and nobody would see what they write to it.
+//! cluster, but it has none of their data and nobody would see what they write to it. Its
+//! [member file](super::member_file) tells it the same before anybody calls.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
 use vnode_ring::ClusterId;
 
 use crate::cluster::Cluster;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Cluster {
     /// Whether another cluster counts this node as a member and the node has no record of that.
     /// It stays so until the node joins a cluster or restarts.
     #[inline]
     pub fn is_orphaned(&self) -> bool {
-        self.orphaned.load(Ordering::Relaxed)
+        self.orphaned.load(Ordering::Relaxed) || self.lost_membership.load(Ordering::Relaxed)
+    }
+
+    /// Waits up to `period` for members of another cluster to call, which makes this node an orphan.
+    #[doc(hidden)]
+    pub async fn await_former_peers(&self, period: Duration) {
+        let end = Instant::now() + period;
+        while !self.is_orphaned() && (Instant::now() < end || self.me.missed_by().is_some()) {
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// A member of `caller`, which this node never asked to join, has dialled it by name.
@@ -25,6 +39,7 @@ impl Cluster {
         };
         let was_removed = self.standing().now().rows_from.contains(&caller);
         if self.is_standalone() && !was_removed && !self.orphaned.swap(true, Ordering::Relaxed) {
+            self.orphaned_by.send_replace(Some(caller));
             tracing::error!(
                 cluster = %caller,
                 "another cluster counts this node as a member, but its data directory has no record \

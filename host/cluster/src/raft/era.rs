@@ -4,10 +4,13 @@
 //! they come back they are a majority again. So each request names its *era*, the epoch to which the last recovery has led (0 before
 //! any), and is heard in no other one.
 
+use std::sync::Arc;
+
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::floor::Floor;
+use super::memory::Memory;
 
 /// The era of a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -24,13 +27,15 @@ pub struct Fence {
     pub(crate) own: Era,
     /// Of this era's log.
     pub(super) floor: Floor,
+    pub(super) memory: Arc<Mutex<Memory>>,
     later: Mutex<Option<Era>>,
 }
 
 impl Fence {
-    pub(super) fn new(own: Era) -> Fence {
+    pub(super) fn new(own: Era, memory: Arc<Mutex<Memory>>) -> Fence {
         Fence {
             own,
+            memory,
             ..Fence::default()
         }
     }

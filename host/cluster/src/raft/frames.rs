@@ -79,11 +79,20 @@ impl Frames {
     /// Replaces the file at `path`, or makes it. A crash leaves the old file or the new one.
     /// It starts with one frame, `payload`, which is not empty.
     pub(crate) fn replace(path: &Path, payload: &[u8]) -> Result<Self, FrameError> {
-        let mut bytes = FILE_HEADER.to_vec();
-        bytes.extend(frame(path, bytes.len(), payload)?);
-        bytes.extend(frame(path, bytes.len(), &[])?);
+        Self::replace_with(path, |_| payload)
+    }
+
+    /// The same with a payload that depends on the new file.
+    pub(crate) fn replace_with<P: AsRef<[u8]>>(
+        path: &Path,
+        payload: impl FnOnce(&fs::Metadata) -> P,
+    ) -> Result<Self, FrameError> {
         let temporary = path.with_extension("tmp");
         let mut file = File::create(&temporary).map_err(io_error("create", &temporary))?;
+        let payload = payload(&file.metadata().map_err(io_error("inspect", &temporary))?);
+        let mut bytes = FILE_HEADER.to_vec();
+        bytes.extend(frame(path, bytes.len(), payload.as_ref())?);
+        bytes.extend(frame(path, bytes.len(), &[])?);
         file.write_all(&bytes)
             .map_err(io_error("write", &temporary))?;
         file.sync_all().map_err(io_error("sync", &temporary))?;

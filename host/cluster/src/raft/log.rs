@@ -22,6 +22,7 @@ use thiserror::Error;
 
 use super::encoding::{EncodingError, decode, encode};
 use super::frames::{FrameError, Frames};
+use super::memory::{Progress, rank};
 use super::{Entry, LogId, StorageError, TypeConfig, Vote};
 
 /// The file's name in the directory of the consensus.
@@ -170,6 +171,24 @@ impl Log {
     #[must_use]
     pub fn purged(&self) -> Option<LogId> {
         self.lock().content.purged
+    }
+
+    /// Its vote and its end, with the voter sets of its last change of membership, if it has one.
+    pub(crate) fn progress(&self) -> (Progress, Option<Vec<BTreeSet<u64>>>) {
+        let content = &self.lock().content;
+        let progress = Progress {
+            vote: content.vote.as_ref().map(rank).unwrap_or_default(),
+            last: content.last(),
+        };
+        let membership = content
+            .entries
+            .values()
+            .rev()
+            .find_map(RaftPayload::get_membership);
+        (
+            progress,
+            membership.map(|one| one.get_joint_config().clone()),
+        )
     }
 
     pub(crate) fn content(&self) -> Content {

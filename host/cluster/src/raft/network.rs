@@ -2,7 +2,6 @@
 
 use super::encoding::{EncodingError, decode, encode};
 use super::era::Fence;
-use super::floor::Floor;
 use super::{HEARTBEAT_MS, Peer, RPC_TIMEOUT_MIN, Raft, TypeConfig};
 use crate::ask::{self, Ask};
 use crate::peers::{PeerError, Peers};
@@ -31,6 +30,27 @@ pub(super) enum Request {
     AppendEntries(AppendEntriesRequest<TypeConfig>),
     Vote(VoteRequest<u64>),
     InstallSnapshot(InstallSnapshotRequest<TypeConfig>),
+}
+
+/// Why a node neither votes nor follows.
+pub(crate) const MAY_BE_RESTORED: &str = "the node's log may be an older copy";
+
+impl Request {
+    /// The request as this node may act on it, if at all.
+    fn screen(self, fence: &Fence) -> Option<Request> {
+        let memory = fence.memory.lock();
+        let (vote, request) = match self {
+            Request::AppendEntries(ref request) => (request.vote, self),
+            Request::InstallSnapshot(ref request) => (request.vote, self),
+            Request::Vote(mut request) => {
+                request
+                    .last_log_id
+                    .take_if(|last| !memory.is_long_enough(Some(*last)));
+                (request.vote, Request::Vote(fence.floor.screen(request)))
+            }
+        };
+        memory.admits(&vote).then_some(request)
+    }
 }
 
 /// What comes back.
@@ -96,7 +116,6 @@ pub struct Link {
 
 impl Link {
     async fn call(&self, request: Request, option: &RPCOption) -> Result<Answer, CallError> {
-        let request = encode("request", &request)?;
         let deadline = Instant::now() + option.hard_ttl().max(RPC_TIMEOUT_MIN);
         let name = &self.peer.name;
         let failed = |reason| CallError::Failed {
@@ -104,6 +123,15 @@ impl Link {
             reason,
         };
         let node = NodeName::new(name).map_err(|error| failed(error.to_string()))?;
+        let request = match request {
+            Request::Vote(_) if !self.fence.memory.lock().has_compared_with(&node) => None,
+            Request::Vote(_) => request.screen(&self.fence),
+            _ => Some(request),
+        };
+        let request = encode(
+            "request",
+            &request.ok_or_else(|| failed(MAY_BE_RESTORED.into()))?,
+        )?;
         let (to, era) = (self.id, self.fence.own.clone());
         let request = Ask::Raft { to, era, request }.encode();
         let answer = self.peers.call(&node, request, deadline).await?;
@@ -171,7 +199,6 @@ impl RaftNetwork<TypeConfig> for Link {
         request: VoteRequest<u64>,
         option: RPCOption,
     ) -> CallResult<VoteResponse<u64>, RaftError<u64>> {
-        let request = self.fence.floor.screen(request);
         match self.call(Request::Vote(request), &option).await {
             Ok(Answer::Vote(answer)) => Ok(answer),
             Ok(_) => Err(unreachable(&self.unexpected())),
@@ -186,14 +213,14 @@ impl RaftNetwork<TypeConfig> for Link {
 
 /// Answers a request of another node. Bytes that are no request are answered with a refusal.
 pub async fn answer(raft: &Raft, request: &[u8]) -> Vec<u8> {
-    answer_above(raft, &Floor::default(), request).await
+    answer_behind(raft, &Fence::default(), request).await
 }
 
-/// The same without votes for a candidate below `floor`.
-pub(super) async fn answer_above(raft: &Raft, floor: &Floor, request: &[u8]) -> Vec<u8> {
-    let answer = match decode("request", request) {
-        Ok(Request::Vote(vote)) => perform(raft, Request::Vote(floor.screen(vote))).await,
-        Ok(request) => perform(raft, request).await,
+/// The same for the requests that `fence` lets through.
+pub(super) async fn answer_behind(raft: &Raft, fence: &Fence, request: &[u8]) -> Vec<u8> {
+    let answer = match decode::<Request>("request", request).map(|request| request.screen(fence)) {
+        Ok(Some(request)) => perform(raft, request).await,
+        Ok(None) => Answer::Failed(MAY_BE_RESTORED.into()),
         Err(error) => Answer::Failed(reason(&error)),
     };
     // No bytes are no answer: the other side reports that it cannot decode them.

@@ -11,11 +11,13 @@
 )]
 
 mod board;
+mod disks;
 mod features;
 mod latency;
 mod moments;
 mod node;
 mod recoveries;
+mod restores;
 mod same;
 mod scenarios;
 mod storm;

@@ -32,6 +32,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 pub(crate) enum Action {
     /// Joins the cluster of that node.
     Join(&'static str),
+    /// Takes its old place in the cluster of that node.
+    Rejoin(&'static str),
     Stage(&'static str, Change),
     /// Looks at the plan and commits it.
     Commit,
@@ -189,6 +191,10 @@ async fn act(
             if let Err(error @ JoinError::Cluster(_)) = &joined {
                 panic!("{}: {error}", setup.name);
             }
+            return joined.map_err(|error| error.to_string());
+        }
+        Action::Rejoin(node) => {
+            let joined = cluster.join_at_start(&address(node), false).await;
             return joined.map_err(|error| error.to_string());
         }
         Action::Command(partition, rows) => {

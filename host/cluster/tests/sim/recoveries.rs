@@ -12,7 +12,7 @@ use crate::world::World;
 const LOST: [&str; 2] = ["n2", "n3"];
 
 /// Has a node stage its location, and waits until it knows of that.
-fn change_at(world: &mut World, node: &'static str, place: &str) {
+pub(crate) fn change_at(world: &mut World, node: &'static str, place: &str) {
     let change = Change::Location(Some(place.to_owned()));
     world.act(node, Action::Stage(node, change.clone()));
     world.until("a change is made", Duration::from_secs(5), |world| {

@@ -1,11 +1,11 @@
 //! Things that happen to clusters, one at a time.
 
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use vnode_ring::{Change, PartitionId};
 
+use crate::disks::copy;
 use crate::node::{Action, RING, name};
 use crate::world::World;
 
@@ -181,17 +181,6 @@ fn nodes_that_join_each_other_at_once_are_not_left_behind() {
         world.run_for(Duration::from_secs(5));
         for (node, live) in &world.board().live {
             assert!(live.cluster.claimant().is_some(), "{node} at {moment}");
-        }
-    }
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap().flatten() {
-        let to = to.join(entry.file_name());
-        match entry.path().is_dir() {
-            true => copy(&entry.path(), &to),
-            false => drop(fs::copy(entry.path(), to).unwrap()),
         }
     }
 }

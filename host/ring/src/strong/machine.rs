@@ -82,6 +82,8 @@ pub struct Machine<R> {
     window: Window,
     /// See [`Report::trusted`].
     trusted: bool,
+    /// The rows are known to come from an older copy of the disk.
+    is_restored: bool,
     primary: Option<Primary>,
     session: Session,
     /// Replies by rising ticket. A request confirms all tickets that were issued before it was
@@ -112,6 +114,7 @@ impl<R> Machine<R> {
             context,
             window: Window::at(position),
             trusted: false,
+            is_restored: false,
             primary: None,
             session: Session::default(),
             held: VecDeque::new(),
@@ -120,6 +123,12 @@ impl<R> Machine<R> {
             proposal: None,
             is_draining: false,
         }
+    }
+
+    /// Notes that the rows may lack writes which this node has acknowledged.
+    #[doc(hidden)]
+    pub fn note_restored(&mut self) {
+        self.is_restored = true;
     }
 
     /// What the machine knows about its range.
@@ -295,6 +304,7 @@ impl<R> Machine<R> {
 
         let primary = self.primary.get_or_insert_with(|| {
             let mut primary = Primary::default();
+            primary.is_restored = self.is_restored;
             primary.follow(context);
             primary
         });

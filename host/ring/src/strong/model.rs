@@ -108,7 +108,10 @@ struct State {
     writes: u8,
     reads: u8,
     faults: u8,
-    is_restored: bool,
+    /// The nodes whose disks were restored or emptied, one bit each.
+    forgetful: u8,
+    /// Those of them that know it.
+    aware: u8,
     is_violated: bool,
     has_failed_over: bool,
 }
@@ -139,8 +142,12 @@ enum Fault {
     Suspect(MemberId),
     Resign,
     Crash,
-    /// The node restarts with the disk that it had in the beginning.
-    Restore,
+    /// The node restarts with the disk that it had in the beginning, and may know that.
+    Restore {
+        is_noticed: bool,
+    },
+    /// The node restarts without rows.
+    Empty,
 }
 
 impl Fault {
@@ -152,7 +159,8 @@ impl Fault {
             Fault::Tick => 13,
             Fault::Resign => 14,
             Fault::Crash => 15,
-            Fault::Restore => 16,
+            Fault::Restore { .. } => 16,
+            Fault::Empty => 20,
             Fault::Suspect(other) => 17 + other,
         }
     }
@@ -187,7 +195,8 @@ impl State {
             writes: 0,
             reads: 0,
             faults: 0,
-            is_restored: false,
+            forgetful: 0,
+            aware: 0,
             is_violated: false,
             has_failed_over: false,
         };
@@ -312,7 +321,10 @@ impl State {
     }
 
     fn restart(&mut self, id: MemberId, disk: Store, group: Group, started: u64) {
-        let machine = Machine::new(context(id, &group, started, Vec::new()), disk.position);
+        let mut machine = Machine::new(context(id, &group, started, Vec::new()), disk.position);
+        if self.aware & 1 << id != 0 {
+            machine.note_restored();
+        }
         *self.node(id) = Node {
             machine,
             store: disk,
@@ -396,8 +408,13 @@ impl State {
                 let disk = self.node(id).disk;
                 self.restart(id, disk, self.group.clone(), self.group.term);
             }
-            Fault::Restore => {
-                self.is_restored = true;
+            Fault::Empty => {
+                self.forgetful |= 1 << id;
+                self.restart(id, Store::default(), self.group.clone(), self.group.term);
+            }
+            Fault::Restore { is_noticed } => {
+                self.forgetful |= 1 << id;
+                self.aware |= u8::from(is_noticed) << id;
                 let (old_map, disk) = self.first.clone();
                 self.restart(id, disk, old_map, self.group.term);
             }
@@ -466,7 +483,15 @@ impl Model for Bounds {
                 continue;
             }
             let mut faults = vec![Fault::Crash];
-            faults.extend((!state.is_restored).then_some(Fault::Restore));
+            if state.forgetful == 0 {
+                faults.extend([Fault::Empty, Fault::Restore { is_noticed: false }]);
+            }
+            // Any number of noticed restores is safe while one member keeps its rows.
+            let forgetful = state.forgetful | 1 << id;
+            let members = &state.group.members;
+            if state.forgetful == state.aware && members.iter().any(|id| forgetful & 1 << id == 0) {
+                faults.push(Fault::Restore { is_noticed: true });
+            }
             faults.extend((!machine.context().is_resigning).then_some(Fault::Resign));
             faults.extend((!machine.is_idle()).then_some(Fault::Tick));
             faults.extend(proposes.then_some(Fault::DelayProposal));
@@ -603,6 +628,7 @@ fn every_rule_is_needed() {
         ConfirmReads,
         Furthest,
         Evidence,
+        KnownRestore,
         AwaitNewcomer,
         Overwrite,
     ];

@@ -15,6 +15,8 @@ pub(super) struct Primary {
     pub(super) is_sealing: bool,
     /// It has proposed another primary, which may be committed until the term ends.
     pub(super) is_handing_over: bool,
+    /// Its own rows are known to come from an older copy of the disk.
+    pub(super) is_restored: bool,
     /// Ticks since the term began, counted up to the patience.
     pub(super) age: u16,
     pub(super) disk: Disk,
@@ -96,7 +98,8 @@ impl Primary {
     /// Whether the primary's rows are known to include every acknowledged write.
     ///
     /// Any member's would, but a restarted node may have been restored from an old copy. While
-    /// members are silent it therefore takes a trusted copy, or two restarted ones.
+    /// members are silent it therefore takes a trusted copy, or two restarted ones of which
+    /// its own is not known to be restored.
     pub(super) fn is_complete(&self, context: &Context, own: Report) -> bool {
         if self.is_open {
             return true;
@@ -110,7 +113,7 @@ impl Primary {
         };
         let has_evidence = reports().all(|report| report.is_some())
             || copies().any(|copy| copy.trusted || !applies(Rule::Evidence))
-            || copies().count() >= 2;
+            || copies().count() >= 2 && !(self.is_restored && applies(Rule::KnownRestore));
         has_evidence && self.further(context, own.position).is_none()
     }
 

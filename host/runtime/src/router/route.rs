@@ -46,13 +46,19 @@ pub fn locate(
     Ok(route)
 }
 
-/// Refuses commands on a node that has lost its membership.
+/// Refuses commands on a node that has lost its membership, or may have only old rows.
 #[inline]
 pub(crate) fn check_membership(runtime: &Runtime) -> Result<(), Failure> {
     if runtime.cluster.is_orphaned() {
         return Err(Failure::Refused {
             code: "LOADING".into(),
             message: "this node has lost its cluster membership; see `host status`".into(),
+        });
+    }
+    if runtime.cluster.is_restored_and_alone() {
+        return Err(Failure::Refused {
+            code: "LOADING".into(),
+            message: "this node's data directory is an older copy; see `host status`".into(),
         });
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! The node's place in its cluster, as it starts: which ring, which map, and the door for other nodes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use vnode_cluster::join::MemberFile;
 use vnode_cluster::liveness::Liveness;
 use vnode_cluster::peers::Doors;
 use vnode_cluster::task::essential;
@@ -89,6 +90,9 @@ pub(super) async fn open(
     };
     let opening = SmallRng::from_rng(&mut rng);
     let (cluster, gone) = Cluster::open(path, founding, opening).await?;
+    if config.assume_restored {
+        cluster.assume_restored();
+    }
     let Some(first_view) = cluster.first_view() else {
         // An open cluster knows its map.
         let contacts = Vec::new();
@@ -195,6 +199,19 @@ pub(super) async fn check_with_others(shared: &Shared) -> Result<(), ClusterErro
         shared.runtime().router.drain();
     }
     replicas.unwrap_or(Ok(()))
+}
+
+/// Keeps a member whose data directory was emptied from serving as a cluster of its own.
+pub(super) async fn guard_against_emptying(shared: &Shared, path: &Path, is_new: bool) {
+    let (config, cluster) = (&shared.config, &shared.cluster);
+    let file = MemberFile::open(path, Arc::clone(cluster), config.join.is_some());
+    tokio::spawn(essential("member file", file.keep()));
+    // The file is lost with the machine. Peers can call only a node whose address they know.
+    let is_named = config.name.is_some() || config.advertise.is_some();
+    let is_addressed = config.peer.port() != 0 && (is_named || !config.peer.ip().is_loopback());
+    if is_new && is_addressed && config.join.is_none() {
+        cluster.await_former_peers(config.founding_delay).await;
+    }
 }
 
 /// Size and hash of the ring: what the data directory says, else the cluster that is to be joined, else the settings. The data

@@ -125,6 +125,7 @@ impl Fleet {
             .args(["run", "--storage", "memory", "--color", "never"])
             .args(["--log", LOG, "--log-format", "text"])
             .args(["--name", &format!("{name}@127.0.0.1")])
+            .args(["--founding-delay", "0"])
             .args(["--port", &port.to_string()])
             .arg("--data")
             .arg(data.path().join(&name))

@@ -119,6 +119,7 @@ pub struct Coordination {
     layout: RwLock<Option<Arc<Layout>>>,
     proposals: Mutex<BTreeMap<PartitionId, Reconfiguration>>,
     wants_ticks: AtomicBool,
+    is_restored: AtomicBool,
     /// The last commit that an answer has waited for.
     awaited: AtomicU64,
     wake: OnceLock<Arc<Notify>>,
@@ -128,6 +129,16 @@ impl Coordination {
     /// `None` until the service is in the map and the node has registered its start.
     pub fn layout(&self) -> Option<Arc<Layout>> {
         self.layout.read().clone()
+    }
+
+    /// Sets whether copies that are opened from now on come from an older copy of the disk.
+    #[doc(hidden)]
+    pub fn set_restored(&self, is_restored: bool) {
+        self.is_restored.store(is_restored, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_restored(&self) -> bool {
+        self.is_restored.load(Ordering::Relaxed)
     }
 
     pub(super) fn is_current(&self, layout: &Arc<Layout>) -> bool {

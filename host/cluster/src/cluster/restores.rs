@@ -1,0 +1,156 @@
+//! Exchanges and stores the marks by which a node notices that its data directory was restored.
+//! [`Memory`](crate::raft::memory::Memory) makes the decisions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+use vnode_ring::NodeName;
+
+use super::Cluster;
+use crate::ask::{Answer, Ask};
+use crate::raft::memory::{Memory, Record, Report, file};
+use crate::simulation;
+
+/// The interval between a voter's marks. Peers recognise any copy that is older than two.
+const MARK_INTERVAL: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const RPC_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Cluster {
+    /// Treats the data directory as an older copy. Call it before the node takes part.
+    #[doc(hidden)]
+    pub fn assume_restored(&self) {
+        self.update_memory(Memory::assume_restored);
+    }
+
+    /// Whether the directory is an older copy and the node has reached no member since.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_restored_and_alone(&self) -> bool {
+        self.restored_and_alone.load(Ordering::Relaxed)
+    }
+
+    /// Whether the directory is an older copy and too few voters have answered for Raft to be safe.
+    #[doc(hidden)]
+    pub fn awaits_voters(&self) -> bool {
+        self.memory.lock().awaits_voters()
+    }
+
+    /// Whether rows may be older than writes that this node has acknowledged.
+    #[doc(hidden)]
+    pub fn rows_are_restored(&self) -> bool {
+        self.memory.lock().rows_are_restored()
+    }
+
+    /// Notes that every restored row has been brought up to date.
+    #[doc(hidden)]
+    pub fn note_rows_current(&self) {
+        self.memory.lock().note_rows_current();
+    }
+
+    pub(super) fn update_memory<T>(&self, change: impl FnOnce(&mut Memory) -> T) -> T {
+        let (own, mut memory) = (self.consensus().state(), self.memory.lock());
+        let result = change(&mut memory);
+        memory.settle(&own);
+        let is_alone = memory.is_restored_and_alone();
+        self.restored_and_alone.store(is_alone, Ordering::Relaxed);
+        result
+    }
+
+    pub(super) fn answer_marks(&self, from: &NodeName, report: Report) -> Answer {
+        let own = self.memory_report();
+        self.hear_marks(from, report);
+        Answer::Marks(Box::new(own))
+    }
+
+    /// Whether Raft requests of `peer` may be answered. A peer that this node cannot dial has joined
+    /// since its map, and sends its marks unasked.
+    pub(super) async fn may_answer_raft(&self, peer: &NodeName) -> bool {
+        let has_compared = || self.memory.lock().has_compared_with(peer);
+        if has_compared() || self.number_of(peer).is_none() {
+            return true;
+        }
+        self.exchange_marks(peer).await;
+        has_compared()
+    }
+
+    /// Runs for as long as the node is a member.
+    pub(crate) async fn keep_marks(&self) {
+        let mut next_mark = Instant::now();
+        loop {
+            let consensus = self.consensus();
+            let voters = consensus.voters();
+            // Without a leader, a restored node could count past what its peers remember.
+            let advance = next_mark <= Instant::now()
+                && consensus.leader().is_some()
+                && voters.len() > 1
+                && consensus.votes();
+            let members = consensus.names();
+            let numbers: BTreeSet<u64> = members.keys().copied().collect();
+            if let Some(record) = self.update_memory(|memory| memory.take_due(advance, &numbers)) {
+                self.store_marks(record).await;
+            }
+            // Its term would only rise, and depose the leader later.
+            consensus.allow_elections(self.awaits_voters());
+            let mut peers = BTreeSet::new();
+            if self.awaits_voters() {
+                // The voters may have changed since the copy was made.
+                peers.extend(self.peers.nodes());
+            } else if advance {
+                next_mark = Instant::now() + MARK_INTERVAL;
+            }
+            let is_due = |peer: &&NodeName| advance || !self.memory.lock().has_compared_with(peer);
+            let voters = voters.iter().filter_map(|number| members.get(number));
+            peers.extend(voters.filter(is_due).cloned());
+            peers.remove(&self.name);
+            join_all(peers.iter().map(|peer| self.exchange_marks(peer))).await;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// A slow disk must not hold up the control runtime, which would make the node seem dead.
+    #[allow(clippy::disallowed_methods, reason = "not in the simulator")]
+    async fn store_marks(&self, record: Record) {
+        let (directory, memory) = (self.directory.clone(), Arc::clone(&self.memory));
+        let store = move || match file::write(&directory, &record) {
+            Ok(()) => memory.lock().note_stored(&record),
+            Err(error) => tracing::debug!(%error, "cannot store this node's mark"),
+        };
+        match simulation::is_active() {
+            true => store(),
+            false => drop(tokio::task::spawn_blocking(store).await),
+        }
+    }
+
+    async fn exchange_marks(&self, peer: &NodeName) {
+        let request = Ask::Marks(Box::new(self.memory_report()));
+        match self.ask(peer, &request, Instant::now() + RPC_TIMEOUT).await {
+            Ok(Answer::Marks(report)) => self.hear_marks(peer, *report),
+            Ok(Answer::Failed(_)) if self.feature_level() < crate::FeatureLevel::V3 => {
+                let number = self.number_of(peer).unwrap_or_default();
+                self.update_memory(|memory| memory.hear_nothing(peer, number));
+            }
+            Ok(_) | Err(_) => {}
+        }
+    }
+
+    fn hear_marks(&self, peer: &NodeName, report: Report) {
+        let own = self.consensus().state();
+        if self.update_memory(|memory| memory.hear(peer, report, &own)) {
+            tracing::warn!(%peer, "a peer remembers a later state of this node: it was restored");
+        }
+    }
+
+    fn memory_report(&self) -> Report {
+        let own = self.consensus().state();
+        self.memory.lock().report(own)
+    }
+
+    fn number_of(&self, peer: &NodeName) -> Option<u64> {
+        Some(self.map()?.members().get(peer)?.card.number)
+    }
+}

@@ -1,0 +1,245 @@
+//! A file beside the data directory which says that the directory belongs to a member.
+//!
+//! It outlives an emptied or unmounted directory. A node that finds it beside a directory with no
+//! record of that cluster is an [orphan](super::orphan) from its start, whenever its peers call.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use std::{fs, io};
+
+use vnode_ring::{ClusterId, ClusterMap, NodeName};
+
+use super::door::Door;
+use crate::cluster::Cluster;
+use crate::standing::StandingFile;
+
+const SUFFIX: &str = ".member";
+const HEADER: &str = "# The data directory of this name belongs to a member of a cluster. If it is \
+                      emptied, the node\n# refuses commands until it rejoins or this file is deleted.\n";
+/// Room for the most members that a cluster can have.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+/// How often an orphan checks whether it may serve after all.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// What the file says.
+#[derive(Debug, PartialEq, Eq)]
+struct Content {
+    cluster: ClusterId,
+    node: NodeName,
+    /// The peer addresses of the other members.
+    others: BTreeMap<NodeName, String>,
+}
+
+impl Content {
+    /// `None` unless `node` is one of several members.
+    fn of(map: &ClusterMap, node: &NodeName) -> Option<Content> {
+        let members = map.members().iter();
+        let mut others: BTreeMap<_, _> = members
+            .map(|(name, member)| (name.clone(), member.card.addresses.peer.clone()))
+            .collect();
+        others.remove(node)?;
+        (!others.is_empty()).then(|| Content {
+            cluster: map.cluster(),
+            node: node.clone(),
+            others,
+        })
+    }
+
+    fn read(path: &Path) -> Option<Content> {
+        let file = path.metadata().ok()?;
+        (file.is_file() && file.len() <= FILE_BYTES_MAX).then_some(())?;
+        let text = fs::read_to_string(path).ok()?;
+        let lines = text.lines().filter(|line| !line.starts_with('#'));
+        let mut pairs = lines.filter_map(|line| line.split_once(' '));
+        let (node, cluster) = pairs.next()?;
+        let other = |(name, address): (&str, &str)| Some((name.parse().ok()?, address.to_owned()));
+        Some(Content {
+            cluster: cluster.parse().ok()?,
+            node: node.parse().ok()?,
+            others: pairs.filter_map(other).collect(),
+        })
+    }
+
+    fn write(&self, path: &Path) -> io::Result<()> {
+        let mut text = format!("{HEADER}{} {}\n", self.node, self.cluster);
+        for (name, address) in &self.others {
+            _ = writeln!(text, "{name} {address}");
+        }
+        let temporary = path.with_extension("member-new");
+        fs::write(&temporary, text)?;
+        fs::File::open(&temporary)?.sync_all()?;
+        fs::rename(temporary, path)?;
+        path.parent().map_or(Ok(()), crate::directory::sync)
+    }
+}
+
+/// The member file of one node.
+#[derive(Clone)]
+pub struct MemberFile {
+    path: PathBuf,
+    cluster: Arc<Cluster>,
+}
+
+impl MemberFile {
+    /// Makes the node an orphan if the file names a cluster that `data_directory` knows nothing of.
+    /// A node that `has_searched` through its seeds has found that cluster gone.
+    pub fn open(data_directory: &Path, cluster: Arc<Cluster>, has_searched: bool) -> MemberFile {
+        let directory = std::path::absolute(data_directory).unwrap_or_default();
+        let mut path = PathBuf::from_iter(directory.components()).into_os_string();
+        path.push(SUFFIX);
+        let file = MemberFile {
+            path: path.into(),
+            cluster,
+        };
+        if has_searched && file.cluster.is_standalone() {
+            file.remove();
+        }
+        if file.check().is_some() {
+            tracing::error!(
+                file = %file.path.display(),
+                "this node was a member of a cluster, but its data directory has no record of \
+                 that; refusing commands, see `host status`"
+            );
+        }
+        file
+    }
+
+    /// Keeps the file up to date, for as long as the node runs.
+    pub async fn keep(self) {
+        while let Some(lost) = self.check() {
+            if self.was_removed(&lost).await {
+                self.remove();
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let (mut maps, mut callers) = (self.cluster.maps(), self.cluster.orphaned_by.subscribe());
+        let mut stored = Content::read(&self.path);
+        loop {
+            let (map, caller) = (
+                maps.borrow_and_update().clone(),
+                *callers.borrow_and_update(),
+            );
+            let node = &self.cluster.name;
+            let now = match caller.filter(|_| self.cluster.is_orphaned()) {
+                // So that it is an orphan after a restart too.
+                Some(cluster) => Some(Content {
+                    cluster,
+                    node: node.clone(),
+                    others: BTreeMap::new(),
+                }),
+                None => map.and_then(|map| Content::of(&map, node)),
+            };
+            if now != stored {
+                stored = self.store(now).await;
+            }
+            // Both senders live as long as the cluster.
+            tokio::select! {
+                _ = maps.changed() => {}
+                _ = callers.changed() => {}
+            }
+        }
+    }
+
+    fn remove(&self) {
+        drop(fs::remove_file(&self.path));
+    }
+
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "simulated nodes have no such file"
+    )]
+    async fn store(&self, content: Option<Content>) -> Option<Content> {
+        let file = self.clone();
+        let store = move || {
+            match content.as_ref().map(|content| content.write(&file.path)) {
+                None => file.remove(),
+                Some(Ok(())) => {}
+                Some(Err(error)) => tracing::info!(
+                    file = %file.path.display(), %error,
+                    "cannot note the membership beside the data directory; always start this node \
+                     with --join"
+                ),
+            }
+            content
+        };
+        tokio::task::spawn_blocking(store).await.ok().flatten()
+    }
+
+    /// Returns the membership that the node has lost, and lets it serve only if there is none.
+    fn check(&self) -> Option<Content> {
+        let cluster = &self.cluster;
+        let is_lost = |content: &Content| {
+            let standing = cluster.standing().now().clone();
+            let has_left = standing
+                .asked
+                .is_some_and(|asked| asked.cluster == content.cluster);
+            content.node == cluster.name
+                && cluster.is_standalone()
+                && !has_left
+                && !standing.rows_from.contains(&content.cluster)
+                && standing.cluster != content.cluster
+                && !self.remove_if_all_emptied(content)
+        };
+        let lost = Content::read(&self.path).filter(is_lost);
+        cluster
+            .lost_membership
+            .store(lost.is_some(), Ordering::Relaxed);
+        lost
+    }
+
+    /// Forgets a cluster whose members all had their directories beside this one, and have all lost
+    /// them. That is how a cluster on one machine is started over.
+    fn remove_if_all_emptied(&self, lost: &Content) -> bool {
+        let entries = self
+            .path
+            .parent()
+            .and_then(|parent| fs::read_dir(parent).ok());
+        let mut emptied = BTreeMap::new();
+        for path in entries
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+        {
+            let directory = path.to_str().and_then(|path| path.strip_suffix(SUFFIX));
+            if let Some(directory) = directory.map(|data| Path::new(data).join("cluster"))
+                && let Some(content) = Content::read(&path)
+                && content.cluster == lost.cluster
+                && StandingFile::read_in(&directory)
+                    .is_ok_and(|standing| standing.is_none_or(|now| now.cluster != lost.cluster))
+            {
+                emptied.insert(content.node, path);
+            }
+        }
+        let is_gone =
+            !lost.others.is_empty() && lost.others.keys().all(|node| emptied.contains_key(node));
+        if is_gone {
+            emptied
+                .values()
+                .for_each(|path| drop(fs::remove_file(path)));
+        }
+        is_gone
+    }
+
+    /// Whether a member says that the cluster no longer lists this node.
+    async fn was_removed(&self, lost: &Content) -> bool {
+        let cluster = &self.cluster;
+        let mut is_unlisted = false;
+        for address in lost.others.values() {
+            if let Ok(door) = Door::open(address, &cluster.name, cluster.me.tls()).await
+                && let Ok(about) = door.about().await
+                && about.map.cluster() == lost.cluster
+            {
+                if about.map.members().contains_key(&lost.node) {
+                    return false;
+                }
+                is_unlisted = true;
+            }
+        }
+        is_unlisted
+    }
+}

@@ -1,0 +1,119 @@
+use openraft::CommittedLeaderId;
+use proptest::prelude::*;
+
+use super::*;
+
+fn name(number: u64) -> NodeName {
+    format!("n{number}").parse().unwrap()
+}
+
+fn log(term: u64, index: u64) -> Option<LogId> {
+    Some(LogId::new(CommittedLeaderId::new(term, 1), index))
+}
+
+fn state(voters: u64, term: u64, index: u64) -> RaftState {
+    RaftState {
+        era: 0,
+        progress: Progress {
+            vote: (term, 1),
+            last: log(term, index),
+        },
+        voters: vec![(1..=voters).collect()],
+    }
+}
+
+fn member(number: u64, is_restored: bool) -> Memory {
+    let mut memory = Memory::resumed(Record::new(number), 1);
+    if is_restored {
+        memory.assume_restored();
+    }
+    memory
+}
+
+fn advance(memory: &mut Memory) -> Record {
+    let record = memory.take_due(true, &(1..=5).collect()).unwrap();
+    memory.note_stored(&record);
+    record
+}
+
+#[test]
+fn a_peer_that_has_seen_a_later_mark_reveals_a_restore() {
+    let (raft, mut node, mut peer) = (state(3, 1, 1), member(2, false), member(3, false));
+    let (copy, latest) = (advance(&mut node), advance(&mut node));
+    peer.hear(&name(2), node.report(raft.clone()), &raft);
+    assert!(!node.hear(&name(3), peer.report(raft.clone()), &raft));
+
+    for (record, is_restored) in [(latest, false), (copy, true)] {
+        let mut node = Memory::resumed(record, 2);
+        assert!(!node.has_compared_with(&name(3)));
+        peer.hear(&name(2), node.report(raft.clone()), &raft);
+        node.hear(&name(3), peer.report(raft.clone()), &raft);
+        assert_eq!(node.admits(&Vote::new(9, 3)), !is_restored);
+    }
+}
+
+#[test]
+fn a_restored_voter_keeps_the_promises_that_the_others_remember() {
+    let (own, mut node) = (state(3, 1, 5), member(2, true));
+    node.hear(&name(3), member(3, false).report(state(3, 1, 6)), &own);
+    node.settle(&own);
+    assert!(node.awaits_voters());
+
+    node.hear(&name(1), member(1, false).report(state(3, 2, 9)), &own);
+    node.settle(&own);
+    assert!(!node.admits(&Vote::new(1, 3)) && node.admits(&Vote::new(2, 1)));
+    assert!(!node.is_long_enough(log(1, 6)) && node.is_long_enough(log(2, 9)));
+    assert!(advance(&mut node).log_is_restored);
+
+    node.settle(&state(3, 2, 9));
+    let record = advance(&mut node);
+    assert!(!record.log_is_restored && record.rows_are_restored);
+}
+
+#[test]
+fn the_voters_of_the_furthest_log_count() {
+    let (own, mut node) = (state(2, 1, 5), member(2, true));
+    node.hear(&name(1), member(1, false).report(state(3, 1, 8)), &own);
+    node.settle(&own);
+    assert!(node.awaits_voters());
+}
+
+#[test]
+fn a_copied_or_damaged_file_is_a_restore_and_a_moved_one_is_not() {
+    let [original, copy, moved] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let marks = |directory: &tempfile::TempDir| directory.path().join("marks");
+    assert!(!file::read(original.path(), 2).log_is_restored);
+    file::write(original.path(), &Record::new(2)).unwrap();
+    std::fs::copy(marks(&original), marks(&copy)).unwrap();
+    std::fs::rename(marks(&original), marks(&moved)).unwrap();
+    std::fs::write(marks(&original), "damaged").unwrap();
+    for (directory, is_restored) in [(original, true), (copy, true), (moved, false)] {
+        assert_eq!(file::read(directory.path(), 2).log_is_restored, is_restored);
+    }
+}
+
+proptest! {
+    /// A majority has committed entry 9. Some of it is restored to entry 5, and some voters answer.
+    #[test]
+    fn the_floor_has_every_committed_entry_that_an_intact_voter_has(
+        voters in prop::collection::vec(any::<(bool, bool, bool)>(), 1..5),
+    ) {
+        let count = voters.len() as u64 + 1;
+        let committed = 1 + voters.iter().filter(|(has_entry, ..)| *has_entry).count() as u64;
+        let survives = voters.iter().any(|(has_entry, is_restored, _)| *has_entry && !is_restored);
+        let (own, mut node) = (state(count, 1, 5), member(1, true));
+        for (number, &(has_entry, is_restored, answers)) in (2..).zip(&voters) {
+            let raft = state(count, 1, if has_entry && !is_restored { 9 } else { 5 });
+            if answers {
+                node.hear(&name(number), member(number, is_restored).report(raft), &own);
+            }
+        }
+        node.settle(&own);
+        if committed > count / 2 && survives {
+            prop_assert!(node.awaits_voters() || !node.is_long_enough(log(1, 8)));
+        }
+        if voters.iter().all(|(.., answers)| *answers) {
+            prop_assert!(!node.awaits_voters());
+        }
+    }
+}

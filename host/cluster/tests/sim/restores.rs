@@ -1,0 +1,121 @@
+//! A voter loses part or all of its disk, and the nodes start again in every order.
+//!
+//! The board checks at each step that equal epochs have equal maps, so a leader without the
+//! committed changes fails a run.
+
+use std::fs;
+use std::time::Duration;
+
+use vnode_cluster::recovery::recover;
+use vnode_ring::Change;
+
+use crate::disks::{copy, snapshot};
+use crate::node::{Action, name};
+use crate::recoveries::change_at;
+use crate::world::World;
+
+const ORDERS: [[&str; 3]; 6] = [
+    ["n1", "n2", "n3"],
+    ["n1", "n3", "n2"],
+    ["n2", "n1", "n3"],
+    ["n2", "n3", "n1"],
+    ["n3", "n1", "n2"],
+    ["n3", "n2", "n1"],
+];
+/// Enough for an election and a change, if the nodes that run may make one.
+const BETWEEN_STARTS: Duration = Duration::from_secs(4);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Loss {
+    /// A copy of the files, of which no running peer has seen anything later.
+    Copied,
+    /// A snapshot of the disk, which only the peers can recognise.
+    RolledBack,
+    Emptied,
+}
+
+/// Three stopped nodes. Only n1 and n2 committed the last change, and n2 has lost it.
+fn after(loss: Loss, seed: u64) -> World {
+    let mut world = World::formed(seed, 3);
+    let (now, old) = (world.directory("n2"), world.directory("old"));
+    match loss {
+        Loss::Copied => copy(&now, &old),
+        Loss::RolledBack => {
+            snapshot(&now, &old);
+            world.run_for(Duration::from_secs(12));
+        }
+        Loss::Emptied => fs::create_dir(&old).unwrap(),
+    }
+    world.crash("n3");
+    world.run_for(Duration::from_secs(3));
+    change_at(&mut world, "n1", "committed");
+    world.crash("n1");
+    world.crash("n2");
+    fs::remove_dir_all(&now).unwrap();
+    fs::rename(&old, &now).unwrap();
+    world.board().may_go_back("n2");
+    world
+}
+
+/// Starts a node, and has it try a change.
+fn start(world: &mut World, node: &'static str) {
+    world.start(node);
+    world.run_for(BETWEEN_STARTS);
+    world.act(
+        node,
+        Action::Stage("n3", Change::Location(Some(node.into()))),
+    );
+    world.run_for(BETWEEN_STARTS);
+}
+
+fn has_committed_change(world: &World, node: &str) -> bool {
+    let staged = world.map(node).unwrap().staged();
+    let is_committed = |change: &Change| *change == Change::Location(Some("committed".into()));
+    staged
+        .iter()
+        .any(|one| one.node == name("n1") && is_committed(&one.change))
+}
+
+#[test]
+fn a_committed_change_survives_a_forgetful_voter_in_every_order_of_starts() {
+    for loss in [Loss::Copied, Loss::RolledBack, Loss::Emptied] {
+        for (seed, order) in (1..).zip(ORDERS) {
+            let mut world = after(loss, seed);
+            order.into_iter().for_each(|node| start(&mut world, node));
+            if loss == Loss::Emptied {
+                world.act("n2", Action::Rejoin("n1"));
+            }
+            world.until("all have the change", Duration::from_secs(30), |world| {
+                order.iter().all(|node| has_committed_change(world, node))
+            });
+            world.crash("n1");
+            world.run_for(BETWEEN_STARTS);
+            change_at(&mut world, "n2", "n2 votes again");
+        }
+    }
+}
+
+#[test]
+fn recovery_releases_a_restored_voter_whose_peer_is_lost() {
+    let mut world = after(Loss::Copied, 1);
+    start(&mut world, "n2");
+    start(&mut world, "n3");
+    assert!(world.board().live["n2"].cluster.awaits_voters());
+    world.crash("n3");
+    recover(&world.directory("n3"), &name("n3"), 1_700_000_100_000).unwrap();
+    start(&mut world, "n3");
+    world.until("n2 follows", Duration::from_secs(30), |world| {
+        !world.board().live["n2"].cluster.awaits_voters()
+    });
+    change_at(&mut world, "n2", "after the recovery");
+}
+
+#[test]
+fn a_majority_resumes_after_a_power_failure() {
+    let mut world = World::formed(1, 3);
+    world.run_for(Duration::from_secs(12));
+    ORDERS[0].into_iter().for_each(|node| world.crash(node));
+    start(&mut world, "n2");
+    start(&mut world, "n3");
+    change_at(&mut world, "n2", "without n1");
+}
