@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use tests::resp::{Reply, encode};
-use tests::{Cluster, Node, copy, eventually};
+use tests::{Cluster, Node, eventually, snapshot};
 
 /// Stops a node with SIGTERM.
 pub(super) fn stop(cluster: &mut Cluster, number: usize) {
@@ -34,12 +34,12 @@ pub(super) fn back_up(node: &Node) -> PathBuf {
     backup
 }
 
-/// Makes `directory` a copy of `source`.
+/// Makes `directory` a snapshot of `source`.
 pub(super) fn replace(directory: &Path, source: &Path) {
     if directory.exists() {
         std::fs::remove_dir_all(directory).unwrap();
     }
-    copy(source, directory);
+    snapshot(source, directory);
 }
 
 /// The hint of the problem with this code in a node's status.

@@ -88,6 +88,12 @@ fn a_committed_change_survives_a_forgetful_voter_in_every_order_of_starts() {
             world.until("all have the change", Duration::from_secs(30), |world| {
                 order.iter().all(|node| has_committed_change(world, node))
             });
+            world.until("n2 votes", Duration::from_secs(30), |world| {
+                world.board().live["n3"]
+                    .cluster
+                    .voters()
+                    .contains(&name("n2"))
+            });
             world.crash("n1");
             world.run_for(BETWEEN_STARTS);
             change_at(&mut world, "n2", "n2 votes again");

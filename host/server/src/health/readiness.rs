@@ -19,7 +19,10 @@ pub(crate) fn checks(runtime: &Runtime) -> Vec<(&'static str, bool)> {
     let lacks_links = has_caught_up && !runtime.handover.is_linked();
     vec![
         ("draining", !runtime.router.is_draining()),
-        ("cluster", !runtime.cluster.is_orphaned()),
+        (
+            "cluster",
+            !runtime.cluster.is_orphaned() && !runtime.cluster.is_restored_and_alone(),
+        ),
         ("storage", matches!(runtime.engine.health(), Health::Good)),
         // Until then commands for the vnodes of a dead peer fail, which other nodes know better.
         ("peers", view.unheard().is_empty() && !lacks_links),
