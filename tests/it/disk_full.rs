@@ -1,34 +1,68 @@
-//! A full disk: writes are refused and say why, reads go on, and writes too once there is room.
+//! A full disk: new data is refused with a reason, while reads and deletes go on and make room.
 
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::PathBuf;
+use std::process::{Child, Stdio};
 
 use serde_json::Value;
 use tests::resp::{Client, Reply};
-use tests::{Cluster, Node, Starter, arg, eventually, text, tool};
+use tests::{Cluster, Node, Starter, arg, eventually, tool};
 
-/// A node with these flags whose directory is a file system of 20 MiB, most of it ballast, and whose log can be written nowhere; and where
-/// the ballast is seen from here.
-fn on_a_small_disk(mount: &tempfile::TempDir, args: &[&str]) -> Option<(Node, PathBuf)> {
-    let script = format!(
-        "mount -t tmpfs -o size=20m none {0} && head -c 13M /dev/zero > {0}/ballast && exec \"$@\" 2>/dev/full",
-        mount.path().display()
-    );
-    let mut trial = tool("unshare")?;
-    let trial = trial
-        .args(["-rm", "sh", "-c", &script, "sh", "true"])
-        .output()
-        .unwrap();
-    if !trial.status.success() {
-        tests::skip(&format!("cannot mount a file system: {}", text(&trial)));
-        return None;
+use crate::strong::retry;
+
+/// A file system of 20 MiB, mounted in the namespace of a process that lasts as long as this.
+struct SmallDisk {
+    holder: Child,
+    root: PathBuf,
+    _mount: tempfile::TempDir,
+}
+
+impl SmallDisk {
+    /// `None` after skipping the test.
+    fn mount() -> Option<SmallDisk> {
+        let mount = tempfile::tempdir().unwrap();
+        let script = "mount -t tmpfs -o size=20m none $0 && echo && exec cat";
+        let mut holder = tool("unshare")?
+            .args(["-rm", "sh", "-c", script, arg(&mount.path())])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let line = BufReader::new(holder.stdout.take().unwrap()).lines().next();
+        let root = format!("/proc/{}/root{}", holder.id(), arg(&mount.path())).into();
+        let disk = SmallDisk {
+            holder,
+            root,
+            _mount: mount,
+        };
+        if line.is_none() {
+            tests::skip("cannot mount a file system");
+        }
+        line.map(|_| disk)
     }
-    let data = mount.path().join("data");
-    let node = Starter::new(args)
-        .data(&data)
-        .wrapped(&["unshare", "-rm", "sh", "-c", &script, "sh"])
-        .start();
-    let inside = format!("/proc/{}/root{}/ballast", node.pid(), arg(&mount.path()));
-    Some((node, inside.into()))
+
+    /// A node on this disk, whose log cannot be written either.
+    fn node(&self, args: &[&str]) -> Starter {
+        Starter::new(&[args, &["--ring-size", "8"]].concat())
+            .data(&self.root.join("data"))
+            .wrapped(&["sh", "-c", "exec \"$@\" 2>/dev/full", "sh"])
+    }
+
+    /// Writes a file of so many bytes, or as many as fit.
+    fn add_ballast(&self, name: &str, bytes: u64) -> PathBuf {
+        let path = self.root.join(name);
+        let mut file = File::create(&path).unwrap();
+        drop(io::copy(&mut io::repeat(0).take(bytes), &mut file));
+        path
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        drop(self.holder.stdin.take());
+        drop(self.holder.wait());
+    }
 }
 
 /// Text that does not get smaller when it is compressed.
@@ -52,32 +86,42 @@ fn fill(client: &mut Client, value: &str) -> (usize, Reply) {
     panic!("the disk is never full")
 }
 
+/// Waits until so many more keys can be written.
+fn await_room(node: &Node, keys: usize) {
+    let (mut client, value) = (node.client(), noise());
+    for n in 0..keys {
+        eventually("room for new data", || {
+            let reply = client.call(&["SET", &format!("again{n}"), &value]);
+            (reply == Reply::ok()).then_some(())
+        });
+    }
+}
+
+fn is_full(node: &Node) -> bool {
+    node.metric("vnode_storage_writable") == Some(0.0)
+}
+
 #[test]
 fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
-    let mount = tempfile::tempdir().unwrap();
-    let flags = ["--vnode", "kv", "--sync", "always"];
-    let Some((node, ballast)) = on_a_small_disk(&mount, &flags) else {
+    let Some(disk) = SmallDisk::mount() else {
         return;
     };
+    let ballast = disk.add_ballast("ballast", 8 << 20);
+    let node = disk.node(&["--vnode", "kv", "--sync", "always"]).start();
     let value = noise();
     let mut client = node.client();
     // From now on the rows are counted as they come.
     assert_eq!(client.run("DBSIZE"), 0.into());
     let (acknowledged, refusal) = fill(&mut client, &value);
     assert!(acknowledged > 5, "{acknowledged}");
-    // Written and not on disk: too few replicas have it for good, and it may yet be there. Where the journal failed between
-    // two commands, with what it writes on its own, nothing was tried.
-    let tried = refusal.is_error("TIMEOUT");
     assert!(
-        tried || refusal.is_error("ERR") && refusal.text().contains("No space left"),
+        refusal.is_error("ERR") && refusal.text().contains("No space left"),
         "{refusal:?}"
     );
-    // Those after it are not even tried.
-    let next = client.run("SET next v");
-    assert!(
-        next.is_error("ERR") && next.text().contains("No space left"),
-        "{next:?}"
-    );
+    // The end of a flush could make a little room again.
+    let more = disk.add_ballast("more", 2 << 20);
+    eventually("the node to notice", || is_full(&node).then_some(()));
+    assert!(client.run("SET next v").is_error("ERR"));
     assert_eq!(client.run("EXISTS next"), 0.into());
     for n in 0..20 {
         let refused = client.run(&format!("SET refused{n} v"));
@@ -91,7 +135,7 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
         );
     }
     assert_eq!(node.get("/healthz").0, 200);
-    assert_eq!(node.get("/readyz").0, 503);
+    assert_eq!(node.get("/readyz").0, 200, "deletes must reach the node");
     let info = client.run("INFO persistence").text();
     assert!(info.contains("aof_last_write_status:err\r\n"), "{info}");
     assert_eq!(node.metric("vnode_storage_writable"), Some(0.0));
@@ -99,13 +143,9 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
     assert_eq!(status["verdict"], "degraded");
     assert_eq!(status["problems"][0]["code"], "storage_read_only");
     assert_eq!(node.cli(&["status"]).status.code(), Some(3));
-    std::fs::remove_file(ballast).unwrap();
-    eventually("writes to go on", || {
-        (client.run("SET more v") == Reply::ok()).then_some(())
-    });
-    eventually("the node to be ready", || {
-        (node.get("/readyz").0 == 200).then_some(())
-    });
+    fs::remove_file(ballast).unwrap();
+    fs::remove_file(more).unwrap();
+    await_room(&node, 1);
     for n in 0..acknowledged {
         assert_eq!(client.run(&format!("GET k{n}")), value.as_str().into());
     }
@@ -116,16 +156,98 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
 }
 
 #[test]
+fn deleting_or_expiring_some_keys_makes_room() {
+    let Some(disk) = SmallDisk::mount() else {
+        return;
+    };
+    let node = disk.node(&["--vnode", "kv"]).start();
+    let (mut client, value) = (node.client(), noise());
+    let (keys, _) = fill(&mut client, &value);
+    for n in (0..keys).step_by(3) {
+        let command = [format!("DEL k{n}"), format!("PEXPIRE k{n} 1")];
+        assert_eq!(client.run(&command[n % 2]), 1.into());
+    }
+    await_room(&node, keys / 5);
+    drop(node);
+    let node = disk.node(&["--vnode", "kv"]).start();
+    let mut client = node.client();
+    for n in 0..keys {
+        let is_kept = client.run(&format!("GET k{n}")) == value.as_str().into();
+        assert_eq!(is_kept, n % 3 != 0, "k{n}");
+    }
+}
+
+#[test]
+fn a_node_restarts_and_purges_on_a_disk_that_something_else_has_filled() {
+    let Some(disk) = SmallDisk::mount() else {
+        return;
+    };
+    let node = disk.node(&["--vnode", "kv"]).start();
+    let (keys, _) = fill(&mut node.client(), &noise());
+    disk.add_ballast("first", u64::MAX);
+    assert_eq!(node.client().run("VNODE.WITH DW 1 -- DEL k0"), 1.into());
+    drop(node);
+    disk.add_ballast("second", u64::MAX);
+    let node = disk.node(&[]).start();
+    assert_eq!(node.client().run("EXISTS k0 k1"), 1.into());
+    node.must(&["service", "remove", "kv", "--purge", "--yes"]);
+    eventually("room", || (!is_full(&node)).then_some(()));
+    crate::strong::deploy(&node, "kv", &[]);
+    await_room(&node, keys / 4);
+}
+
+/// Three nodes fill up together, and all get their space back.
+fn a_full_cluster_recovers_after_deletes(consistency: &str) {
+    let disks: Option<Vec<_>> = (0..3).map(|_| SmallDisk::mount()).collect();
+    let Some(disks) = disks else {
+        return;
+    };
+    let mut nodes = vec![disks[0].node(&["--vnode", "ping"]).named("n0").start()];
+    let seed = nodes[0].http.to_string();
+    for (disk, name) in disks[1..].iter().zip(["n1", "n2"]) {
+        let joins = ["--vnode", "ping", "--join", &seed, "--auto-commit"];
+        nodes.push(disk.node(&joins).named(name).start());
+    }
+    crate::strong::deploy(&nodes[0], "kv", &["--consistency", consistency]);
+    nodes[0].must(&["cluster", "wait"]);
+    let (mut client, value) = (nodes[0].client(), noise());
+    let mut keys = 0..;
+    eventually("all disks to be full", || {
+        for n in keys.by_ref().take(10) {
+            client.call(&["SET", &format!("k{n}"), &value]);
+        }
+        nodes.iter().all(is_full).then_some(())
+    });
+    assert_eq!(retry(&nodes[1], "DEL k0"), 1.into());
+    assert_eq!(retry(&nodes[2], "CLEAR"), Reply::ok());
+    eventually("room everywhere", || {
+        (!nodes.iter().any(is_full)).then_some(())
+    });
+    await_room(&nodes[0], 40);
+}
+
+#[test]
+fn a_full_causal_cluster_recovers_after_deletes() {
+    a_full_cluster_recovers_after_deletes("causal");
+}
+
+#[test]
+fn a_full_strong_cluster_recovers_after_deletes() {
+    a_full_cluster_recovers_after_deletes("strong");
+}
+
+#[test]
 fn others_take_the_writes_of_a_node_whose_disk_is_full_and_say_that_it_is() {
-    let mount = tempfile::tempdir().unwrap();
-    let cluster = Cluster::of(2, &["--storage", "memory"]);
+    let Some(disk) = SmallDisk::mount() else {
+        return;
+    };
+    let ballast = disk.add_ballast("ballast", 8 << 20);
+    let cluster = Cluster::of(2, &["--storage", "memory", "--ring-size", "8"]);
     let first = cluster.node(1);
     let address = first.http.to_string();
     let guests = ["--vnode", "kv", "--vnode", "ping", "--vnode", "counter"];
     let joins = ["--sync", "always", "--join", &address, "--auto-commit"];
-    let Some((small, ballast)) = on_a_small_disk(&mount, &[&guests[..], &joins].concat()) else {
-        return;
-    };
+    let small = disk.node(&[&guests[..], &joins].concat()).start();
     eventually("the small node to own its share", || {
         let view = first.json("/v1/cluster");
         let mut members = view["members"].as_array()?.iter();
@@ -149,6 +271,8 @@ fn others_take_the_writes_of_a_node_whose_disk_is_full_and_say_that_it_is() {
             break;
         }
     }
+    // The end of a flush could make a little room again.
+    disk.add_ballast("more", 1 << 20);
     let problem = eventually("the others to say so", || {
         let status = first.json("/v1/status");
         let problems = status["problems"].as_array()?.iter();
@@ -172,7 +296,7 @@ fn others_take_the_writes_of_a_node_whose_disk_is_full_and_say_that_it_is() {
     }
     // What is asked of all vnodes knows of them, too.
     assert_eq!(client.run("KEYS small*").items().len(), 180);
-    std::fs::remove_file(ballast).unwrap();
+    fs::remove_file(ballast).unwrap();
     eventually("nobody to have a problem", || {
         let well = |node: &&Node| node.json("/v1/status")["verdict"] == "ok";
         [first, cluster.node(2), &small]

@@ -7,9 +7,10 @@ use tests::{Cluster, Node, Starter, eventually};
 
 const VALUE_BYTES: usize = 100_000;
 
-/// Size of all files below a path. Files may vanish meanwhile.
+/// Size of all files below a path, except the reserve. Files may vanish meanwhile.
 fn size(path: &Path) -> u64 {
     match path.read_dir() {
+        _ if path.ends_with("reserve") => 0,
         Ok(entries) => entries.flatten().map(|entry| size(&entry.path())).sum(),
         Err(_) => path.metadata().map_or(0, |file| file.len()),
     }

@@ -70,6 +70,20 @@ fn a_full_store_refuses_writes_until_keys_are_deleted() {
 }
 
 #[test]
+fn a_full_store_takes_commands_that_set_deadlines_or_shrink_on_balance() {
+    let node = Starter::new(&[MEMORY, LIMIT, &["--vnode", "redis"]].concat()).start();
+    let mut client = node.client();
+    let members: Vec<_> = (0..1000).map(|member| format!("m{member}")).collect();
+    for part in members.chunks(200) {
+        client.run(&format!("RPUSH list {}", part.join(" ")));
+    }
+    fill(&mut client);
+    assert!(client.run("APPEND 0 x").is_error("OOM"));
+    assert_eq!(client.run("EXPIRE 0 1000"), 1.into());
+    assert_eq!(client.run("LTRIM list 0 100"), Reply::ok());
+}
+
+#[test]
 fn a_full_cluster_refuses_cleanly_and_keeps_what_it_acknowledged() {
     let cluster = Cluster::of(3, &[MEMORY, LIMIT].concat());
     let mut client = cluster.node(1).client();

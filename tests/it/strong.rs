@@ -2,6 +2,7 @@
 
 mod causal;
 mod conversion;
+mod dead_nodes;
 mod failover;
 mod membership;
 mod nemesis;

@@ -36,6 +36,7 @@ mod range_counters;
 mod read;
 mod replica;
 mod restore;
+mod room;
 mod stamps;
 mod surplus;
 mod tags;

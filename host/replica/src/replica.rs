@@ -6,7 +6,6 @@ use std::sync::Arc;
 use vnode_ring::{Dot, Hlc, ObjectRef, PartitionId, RingSize, encode_successor};
 use vnode_store::{Batch, Commit, Liveness, Mark, Page, RowKey, Scan, Store, StoreError, Visit};
 
-use crate::ReplicaError;
 use crate::backup::Watches;
 use crate::changes::ChangeTracker;
 use crate::expiry::Expiry;
@@ -21,6 +20,7 @@ use crate::tasks::{Index, Publication};
 use crate::trees::Trees;
 use crate::watch::Watched;
 use crate::writer::{Update, Writer};
+use crate::{ReplicaError, room};
 
 /// Capacity of the merge buffer that is kept between commits.
 const SCRATCH_BYTES_MAX: usize = 64 * 1024;
@@ -224,10 +224,14 @@ impl Replica {
         })?;
         // A check at the commit would also fail the deletes of other commands in the batch.
         if live.after
-            && let Err(error) = self.store.check_room(row, object_bytes)
+            && let Err(refusal) = self.store.check_room(row, object_bytes)
         {
-            self.staged.truncate(before);
-            return Err(error.into());
+            let write = self.staged.changes().last();
+            let write = write.and_then(|change| Some((change.row, change.object?)));
+            if room::adds_data(self.store.as_mut(), write.into_iter()).unwrap_or(true) {
+                self.staged.truncate(before);
+                return Err(refusal.into());
+            }
         }
         Ok(())
     }
@@ -239,10 +243,26 @@ impl Replica {
         object: &[u8],
         live: Liveness,
     ) -> Result<(), StoreError> {
-        if live.after {
-            self.store.check_room(row, object.len())?;
+        self.stage_objects(std::iter::once((row, object, live)))
+    }
+
+    /// Stages all writes of a command. A full store accepts them unless they add data on balance.
+    #[doc(hidden)]
+    pub fn stage_objects<'a>(
+        &mut self,
+        mut writes: impl Iterator<Item = (RowKey<'a>, &'a [u8], Liveness)> + Clone,
+    ) -> Result<(), StoreError> {
+        let objects = writes.clone().map(|(row, object, _)| (row, object));
+        let mut values = writes.clone().filter(|(.., live)| live.after);
+        if let Err(refusal) =
+            values.try_for_each(|(row, object, _)| self.store.check_room(row, object.len()))
+            && room::adds_data(self.store.as_mut(), objects)?
+        {
+            return Err(refusal);
         }
-        self.staged.put(row, object, counted(row.key, live))
+        writes.try_for_each(|(row, object, live)| {
+            self.staged.put(row, object, counted(row.key, live))
+        })
     }
 
     /// The current end of the staged changes, for [`unstage`](Self::unstage).

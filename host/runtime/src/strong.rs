@@ -3,9 +3,11 @@
 //! - [`Controller`] turns each view into the layouts of the services.
 //! - [`control`] is the task that ticks busy vnodes and commits their proposals.
 //! - `routing` takes commands to primaries, and carries the protocol's messages.
+//! - `fullness` chooses the primaries while stores are full.
 //! - [`health`] sums up the ranges for operators.
 
 pub mod control;
+mod fullness;
 pub mod health;
 pub(crate) mod routing;
 
@@ -41,12 +43,14 @@ pub struct Controller {
     has_caught_up: AtomicBool,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct State {
     /// Set once the node has registered its start.
     identity: Option<Identity>,
     is_stopping: bool,
     is_unwell: bool,
+    /// The members whose stores refuse new data.
+    full: Vec<MemberId>,
     /// The number of [suspensions](control::suspend_if_alone) in force.
     suspensions: usize,
 }
@@ -92,13 +96,21 @@ pub fn follow(runtime: &Runtime, view: &View) {
     let State {
         is_stopping,
         is_unwell,
+        full,
         ..
-    } = *controller.state.lock();
+    } = controller.state.lock().clone();
     let conditions = Conditions {
         down: down(view),
         can_reconfigure: view.claimant().is_some_and(|claimant| view.is_up(claimant)),
         is_resigning: is_stopping || is_unwell,
         is_sealing: identity.is_some() && map.is_sealing(),
+    };
+    let place = |n| {
+        let mut placement = map.placement(n);
+        for wanted in placement.iter_mut().filter(|_| !full.is_empty()) {
+            fullness::prefer(wanted, &full, &conditions.down);
+        }
+        Arc::new(placement)
     };
     let mut placements = BTreeMap::new();
     for service in runtime.services() {
@@ -112,11 +124,7 @@ pub fn follow(runtime: &Runtime, view: &View) {
                 identity,
                 map: Arc::clone(map),
                 groups: Arc::clone(groups),
-                placement: Arc::clone(
-                    placements
-                        .entry(n)
-                        .or_insert_with(|| Arc::new(map.placement(n))),
-                ),
+                placement: Arc::clone(placements.entry(n).or_insert_with(|| place(n))),
                 is_replicated: groups
                     .all()
                     .iter()

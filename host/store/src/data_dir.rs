@@ -151,6 +151,7 @@ impl DataDir {
             }
             _ => failed("create the directory", path)(source),
         })?;
+        crate::reserve::release_for_start(&path.join("store"));
         let lock = lock(path)?;
         let identity = match read_identity(path)? {
             Some(identity) if identity.name != name => {

@@ -24,6 +24,7 @@ use super::flush::{Flush, Slots};
 use super::journal::Journal;
 use super::layers;
 use super::overlay::Overlay;
+use super::space::Space;
 use super::tables::{Io, Tables};
 use super::{
     Ahead, Batch, Commit, Dot, Misses, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
@@ -31,6 +32,9 @@ use super::{
 
 /// Rows that a load reads for a scan that has missed.
 const LOAD_ROWS: usize = 1024;
+/// A row may grow by this much without counting as new data. It covers a tombstone, or a deadline
+/// and one more actor in the causal context.
+const METADATA_BYTES: usize = 128;
 
 /// What the stores, the sync thread and the flush thread of one engine share.
 pub(super) struct Shared {
@@ -41,6 +45,7 @@ pub(super) struct Shared {
     pub(super) catalog: Mutex<Catalog>,
     pub(super) slots: Mutex<Slots>,
     pub(super) flush: Flush,
+    pub(super) space: Space,
     /// What the active rows of all partitions occupy.
     pub(super) dirty: AtomicU64,
     /// Stores that are open, which share the cache's budget.
@@ -81,11 +86,17 @@ impl Shared {
         self.flush_failed.store(failed, Ordering::Relaxed);
     }
 
+    /// Bytes of the journal and the tables.
+    pub(super) fn disk_bytes(&self) -> u64 {
+        self.tables.disk_bytes() + self.journal.file_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn measure_space(&self) {
+        self.space.measure(self.disk_bytes());
+    }
+
     /// Fails when writes are refused, waits when they come too fast.
     fn admit(&self, bytes: usize) -> Result<(), StoreError> {
-        if self.closing.load(Ordering::Relaxed) {
-            return Err(StoreError::Closed);
-        }
         if self.flush_failed.load(Ordering::Relaxed)
             && let Some(why) = self.flush.failure()
         {
@@ -178,6 +189,39 @@ impl DiskStore {
         }
     }
 
+    /// The size of a row's object; 0 if there is none. It may wait for the disk.
+    fn object_bytes(&self, row: RowKey<'_>) -> Result<usize, StoreError> {
+        let len = |object: Option<&[u8]>| object.map_or(0, <[u8]>::len);
+        let recent = self.slot.lock().get(row).map(len);
+        if let Some(bytes) = recent.or_else(|| self.cache.get(row).map(len)) {
+            return Ok(bytes);
+        }
+        let tables = &self.shared.tables;
+        let object = tables.get((self.place, row), &mut Vec::new(), Io::Blocking)?;
+        Ok(len(object.as_deref()))
+    }
+
+    /// Admits a batch to a full store, where that depends on how much data it adds.
+    #[cold]
+    fn admit_when_full(&self, batch: &Batch) -> Result<(), StoreError> {
+        let mut growth = 0_i64;
+        for change in batch.changes() {
+            let (old, new) = (
+                self.object_bytes(change.row)?,
+                change.object.map_or(0, <[u8]>::len),
+            );
+            let is_new_key = change.live.after && !change.live.before;
+            let is_metadata = !is_new_key && (old..=old + METADATA_BYTES).contains(&new);
+            if !is_metadata {
+                growth = growth
+                    .saturating_add_unsigned(new as u64)
+                    .saturating_sub_unsigned(old as u64);
+            }
+        }
+        let (shared, bytes) = (&self.shared, batch.as_bytes().len() as u64);
+        shared.space.admit((bytes, growth), || shared.flush.urge())
+    }
+
     fn io(&self) -> Io {
         match self.misses.are_deferred() {
             true => Io::NonBlocking,
@@ -268,13 +312,27 @@ impl Store for DiskStore {
         }
     }
 
+    fn check_room(&self, row: RowKey<'_>, object_bytes: usize) -> Result<(), StoreError> {
+        let space = &self.shared.space;
+        match space.admits(object_bytes) || object_bytes <= self.object_bytes(row)? {
+            true => Ok(()),
+            false => Err(space.refusal()),
+        }
+    }
+
     fn apply(&mut self, batch: &Batch) -> Result<Commit, StoreError> {
         if batch.is_empty() {
             return Ok(Commit::NONE);
         }
         // New rows may lie before the place where an interrupted `drop_rows` would resume.
         self.dropped = None;
-        self.shared.admit(batch.as_bytes().len())?;
+        if self.shared.closing.load(Ordering::Relaxed) {
+            return Err(StoreError::Closed);
+        }
+        match self.shared.space.is_full() {
+            true => self.admit_when_full(batch)?,
+            false => self.shared.admit(batch.as_bytes().len())?,
+        }
         let mut overlay = self.slot.lock();
         let commit = self.shared.journal.append(self.place, batch)?;
         let before = overlay.active.footprint() as u64;

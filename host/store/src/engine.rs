@@ -19,6 +19,7 @@ use super::flush::{self, Flush, Slots};
 use super::journal::Journal;
 use super::memory::MemoryStore;
 use super::overlay::Overlay;
+use super::space::{self, Level, Space};
 use super::sync::Writer;
 use super::tables::Tables;
 use super::{Acknowledge, Commit, MemoryBudget, MemoryLimits, Store, StoreError, recovery, sealed};
@@ -81,7 +82,7 @@ pub struct Durable {
 pub enum Health {
     /// It does.
     Good,
-    /// It does not; reads go on.
+    /// It does not, or only deletes if its disk is merely full; reads go on.
     ReadOnly {
         /// What failed.
         path: PathBuf,
@@ -266,12 +267,27 @@ impl Engine {
         let Backend::Disk(disk) = &self.backend else {
             return Health::Good;
         };
-        match disk.shared.flush.failure() {
-            Some(why) => Health::ReadOnly {
-                path: disk.shared.tables_path(),
-                why,
+        match disk.failure() {
+            Health::Good if disk.shared.space.is_full() => Health::ReadOnly {
+                path: disk.shared.path.clone(),
+                why: disk.shared.space.refusal().to_string(),
             },
-            None => disk.shared.journal.health(),
+            health => health,
+        }
+    }
+
+    /// Whether even deletes are refused.
+    #[doc(hidden)]
+    pub fn has_failed(&self) -> bool {
+        matches!(&self.backend, Backend::Disk(disk) if disk.failure() != Health::Good)
+    }
+
+    /// Whether the store is so full that it refuses new data from other replicas too.
+    #[doc(hidden)]
+    pub fn is_exhausted(&self) -> bool {
+        match &self.backend {
+            Backend::Disk(disk) => disk.shared.space.level() == Level::Exhausted,
+            _ => self.memory_budget().is_some_and(MemoryBudget::is_exhausted),
         }
     }
 
@@ -291,7 +307,7 @@ impl Engine {
             &self.backend,
             self.memory_budget().and_then(MemoryBudget::max),
         ) {
-            (Backend::Disk(disk), _) => disk.shared.tables.room(),
+            (Backend::Disk(disk), _) => disk.shared.space.spare(),
             (_, Some(max)) => max.saturating_sub(self.used_bytes()),
             (_, None) => u64::MAX,
         }
@@ -319,10 +335,7 @@ impl Engine {
             Backend::Memory(_) => 0,
             #[cfg(feature = "sim")]
             Backend::Simulated(..) => 0,
-            Backend::Disk(disk) => {
-                disk.shared.tables.disk_bytes()
-                    + disk.shared.journal.file_bytes.load(Ordering::Relaxed)
-            }
+            Backend::Disk(disk) => disk.shared.disk_bytes(),
         }
     }
 
@@ -359,6 +372,7 @@ impl Disk {
         if !parts.catalog {
             catalog.create()?;
         }
+        let settings = space::fit_to_disk(settings, path);
         let tables = Tables::open(&tables_path, &settings)?;
         let mut slots = Slots::new();
         let recovered = recovery::recover(&journal_path, &mut |place, commit, changes| {
@@ -387,6 +401,7 @@ impl Disk {
                 catalog: Mutex::new(catalog),
                 slots: Mutex::new(slots),
                 flush: Flush::default(),
+                space: Space::new(path, &settings),
                 dirty: AtomicU64::new(dirty),
                 open: AtomicUsize::new(0),
                 closing: AtomicBool::new(false),
@@ -397,11 +412,10 @@ impl Disk {
     }
 
     fn start(shared: Shared, writer: Writer) -> Result<Self, StoreError> {
+        shared.measure_space();
         let shared = Arc::new(shared);
         let threads = Threads {
-            sync: spawn("store-sync", &shared, move |shared| {
-                writer.run(&shared.journal);
-            })?,
+            sync: spawn("store-sync", &shared, move |shared| writer.run(shared))?,
             flush: spawn("store-flush", &shared, flush::run)?,
             merge: spawn("store-merge", &shared, flush::merge)?,
         };
@@ -411,6 +425,18 @@ impl Disk {
             shared,
             threads: Mutex::new(Some(threads)),
         })
+    }
+
+    /// Why no write at all is taken. A full store takes deletes while its flushes fail.
+    fn failure(&self) -> Health {
+        let shared = &self.shared;
+        match shared.flush.failure().filter(|_| !shared.space.is_full()) {
+            Some(why) => Health::ReadOnly {
+                path: shared.tables_path(),
+                why,
+            },
+            None => shared.journal.health(),
+        }
     }
 
     fn open_all(&self, wanted: &[(&str, u16)]) -> Result<Vec<Box<dyn Store>>, StoreError> {

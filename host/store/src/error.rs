@@ -70,6 +70,16 @@ pub enum StoreError {
         /// The limit in bytes.
         max: u64,
     },
+    /// The `disk` backend has only its headroom left. Reads and deletes still work.
+    #[error(
+        "No space left on the disk for new data: {free} bytes are free, and {headroom} are kept for deletes; delete keys or enlarge the disk"
+    )]
+    DiskFull {
+        /// Free bytes on the disk.
+        free: u64,
+        /// Bytes that new data must leave free.
+        headroom: u64,
+    },
     /// The engine was closed.
     #[error("the store is closed, so the node is stopping; ask another node")]
     Closed,

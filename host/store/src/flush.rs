@@ -39,6 +39,11 @@ struct FlushState {
     stop: bool,
     /// How many runs the tables were to get.
     runs: u64,
+    /// How many flushes have begun, and how many have ended.
+    begun: u64,
+    ended: u64,
+    /// A writer waits for the merge thread to reclaim space.
+    is_urged: bool,
     failure: Option<String>,
     /// Why tables cannot be merged, if they cannot.
     unmerged: Option<String>,
@@ -52,6 +57,22 @@ impl Flush {
             state.wanted = true;
             self.wake.notify_one();
         }
+    }
+
+    /// Flushes the rows that were written so far, and waits until that has ended.
+    pub(super) fn run_once(&self) {
+        let mut state = self.lock();
+        let awaited = state.begun + 1;
+        state.wanted = true;
+        self.wake.notify_one();
+        self.done
+            .wait_while(&mut state, |state| state.ended < awaited && !state.stop);
+    }
+
+    /// Wakes the merge thread, to reclaim space on a full disk.
+    pub(super) fn urge(&self) {
+        self.lock().is_urged = true;
+        self.done.notify_all();
     }
 
     /// Has the thread flush once more and end.
@@ -70,7 +91,7 @@ impl Flush {
     pub(super) fn wait_for_room(&self, shared: &Shared, bytes: usize) -> Result<(), StoreError> {
         let start = Instant::now();
         let mut state = self.lock();
-        while shared.is_full() {
+        while shared.is_full() && !shared.space.is_full() {
             if let Some(why) = &state.failure {
                 return Err(StoreError::Failed {
                     path: shared.tables_path(),
@@ -106,10 +127,13 @@ pub(super) fn run(shared: &Shared) {
     let mut failed = false;
     loop {
         let stop = wait(flush, failed);
+        flush.lock().begun += 1;
         let result = cycle(shared, &mut owed);
+        shared.measure_space();
         let failure = result.err().map(describe);
         failed = failure.is_some();
         let mut state = flush.lock();
+        state.ended += 1;
         if state.failure != failure {
             if let Some(why) = &failure {
                 tracing::error!(why, "rows cannot be moved from the journal into tables");
@@ -150,7 +174,9 @@ fn wait(flush: &Flush, retry: bool) -> bool {
 
 /// One flush. `owed` is the segment up to which a failed one was to delete.
 fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
-    while shared.tables.is_behind() {
+    shared.measure_space();
+    // A full store takes no new data, and its deletes must reach the tables.
+    while shared.tables.is_behind() && !shared.space.is_full() {
         let state = shared.flush.lock();
         if state.stop {
             break;
@@ -161,6 +187,10 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
         }
         drop(state);
         std::thread::sleep(MERGE_LOOK);
+    }
+    if owed.is_none() && shared.space.is_full() && !make_room(shared) {
+        // Rows that are not frozen can still be deleted, which makes the flush smaller.
+        return Ok(());
     }
     let sealed = match *owed {
         Some(sealed) => sealed,
@@ -197,17 +227,34 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
     Ok(())
 }
 
+/// Whether the rows in memory fit on the disk, if necessary with the reserve.
+fn make_room(shared: &Shared) -> bool {
+    let slots = shared.slots();
+    let sizes = slots.iter().map(|(_, slot)| slot.lock().active.bytes());
+    let bytes = sizes.sum::<usize>() as u64;
+    let fits = || shared.tables.room() > bytes + bytes / 4;
+    fits() || shared.space.release_reserve() && fits()
+}
+
 /// Merges tables and reclaims disk space until it is told to stop.
 pub(super) fn merge(shared: &Shared) {
     let flush = &shared.flush;
     let mut reclaimer = Reclaimer::new();
     loop {
-        let runs = flush.lock().runs;
-        let merged = shared.tables.merge();
+        let runs = {
+            let mut state = flush.lock();
+            state.is_urged = false;
+            state.runs
+        };
+        let merged = shared.space.lend(|| shared.tables.merge());
+        shared.space.set_starved(shared.tables.is_starved());
+        shared.measure_space();
+        shared.space.fit_reserve(shared.disk_bytes());
+        let relief = reclaimer.relieve(shared);
         let idle = match merged {
             Ok(true) => Duration::ZERO,
-            Ok(false) => reclaimer.poll(shared, runs),
-            // A full compaction may fit on a disk that has no room for a merge.
+            Ok(false) => relief.unwrap_or_else(|| reclaimer.poll(shared, runs)),
+            // Reclaiming may work on a disk where a merge does not.
             Err(_) => {
                 reclaimer.poll(shared, runs);
                 MERGE_RETRY
@@ -221,7 +268,7 @@ pub(super) fn merge(shared: &Shared) {
             }
             state.unmerged = failure;
         }
-        let rests = |state: &mut FlushState| !state.stop && state.runs == runs;
+        let rests = |state: &mut FlushState| !state.stop && !state.is_urged && state.runs == runs;
         flush.done.wait_while_for(&mut state, rests, idle);
         if state.stop {
             return;

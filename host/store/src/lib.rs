@@ -31,10 +31,12 @@ mod overlay;
 pub mod prefetch;
 mod reclaim;
 mod recovery;
+mod reserve;
 mod rows;
 pub mod sealed;
 #[cfg(feature = "sim")]
 mod simulated;
+mod space;
 mod sync;
 mod tables;
 #[cfg(test)]
@@ -203,7 +205,8 @@ pub trait Store: Send {
 
     /// Checks that there is room for a command to store a live object of that size in a row.
     ///
-    /// Fails with [`StoreError::OutOfMemory`] when the store is full and the row would grow.
+    /// Fails with [`StoreError::OutOfMemory`] or [`StoreError::DiskFull`] when the store is full
+    /// and the row would grow.
     fn check_room(&self, _row: RowKey<'_>, _object_bytes: usize) -> Result<(), StoreError> {
         Ok(())
     }

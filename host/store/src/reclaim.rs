@@ -3,19 +3,24 @@
 //! Flushes and leveled compaction are driven by the volume of new writes, and a delete has almost
 //! none. So the merge thread also estimates the garbage periodically. When there is enough, it has
 //! the journal flushed and then compacts all tables. Both steps are atomic, and neither keeps any
-//! state that a crash could lose.
+//! state that a crash could lose. If the disk has no room for that, it thins the tables one by one.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::StoreError;
 use super::disk::Shared;
-use super::tables::Sample;
+use super::space::Level;
+use super::tables::{Sample, Walk};
 
 /// Time between two estimates. Unit tests run with reclamation always at work.
 const INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 3000 });
 /// Pause after a failure, which may have cost a whole compaction.
 const RETRY: Duration = Duration::from_secs(300);
+/// While space is short: the pause when nothing was found, and the time for one pass.
+const RELIEF_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for one pass otherwise. Each ends by reopening the tables, for which reads wait.
+const PASS_MAX: Duration = Duration::from_secs(30);
 /// Share of garbage that is reclaimed. Freeing a byte then rewrites at most three.
 const GARBAGE_PERCENT: u64 = 25;
 /// The same under heavy writes, when leveled compaction removes garbage anyway.
@@ -34,6 +39,7 @@ struct Usage {
     journal: u64,
     /// What the next flush keeps of the journal.
     unflushed: u64,
+    /// Free space beyond the headroom.
     free: u64,
 }
 
@@ -42,8 +48,8 @@ enum Step {
     Wait,
     Flush,
     Compact,
-    /// There is garbage, but rewriting the rest could fill the disk.
-    LackRoom,
+    /// There is garbage, but rewriting all the rest at once could fill the disk.
+    Thin,
 }
 
 /// How much garbage is worth reclaiming.
@@ -75,12 +81,12 @@ impl Usage {
         let is_flushed = self.superseded == 0 || last == Step::Flush;
         if !is_worthwhile {
             Step::Wait
-        } else if self.free < self.room_needed() {
-            Step::LackRoom
-        } else if is_flushed && threshold.is_met(self.garbage, self.tables) {
-            Step::Compact
-        } else {
+        } else if !is_flushed || !threshold.is_met(self.garbage, self.tables) {
             Step::Flush
+        } else if self.free < self.room_needed() {
+            Step::Thin
+        } else {
+            Step::Compact
         }
     }
 }
@@ -88,6 +94,7 @@ impl Usage {
 /// The merge thread's state between two estimates.
 pub(super) struct Reclaimer {
     sample: Sample,
+    walk: Walk,
     last: Step,
     due: Instant,
     /// The number of flushes so far, if writers have caused none since the last estimate.
@@ -100,11 +107,52 @@ impl Reclaimer {
     pub(super) fn new() -> Self {
         Self {
             sample: Sample::default(),
+            walk: Walk::default(),
             last: Step::Wait,
             due: Instant::now() + INTERVAL,
             flushes: 0,
             busy_for: 0,
         }
+    }
+
+    /// Frees space without delay while the disk is nearly full, and finishes a walk of the tables.
+    /// Returns how long to wait before the next call, or `None` if [`poll`](Self::poll) may run.
+    pub(super) fn relieve(&mut self, shared: &Shared) -> Option<Duration> {
+        let space = &shared.space;
+        if space.level() == Level::Roomy && !self.walk.is_under_way() {
+            return None;
+        }
+        if space.is_full() && space.take_flush() {
+            shared.flush.run_once();
+        }
+        let has_freed = self.thin(shared).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot reclaim disk space");
+            false
+        });
+        space.grant();
+        match has_freed {
+            true => Some(Duration::ZERO),
+            false if space.is_full() || self.walk.is_under_way() => Some(RELIEF_INTERVAL),
+            false => None,
+        }
+    }
+
+    /// One pass of thinning. Returns whether it has freed anything.
+    fn thin(&mut self, shared: &Shared) -> Result<bool, StoreError> {
+        let (space, tables, start) = (&shared.space, &shared.tables, Instant::now());
+        let should_stop = || match space.is_full() {
+            true => start.elapsed() > RELIEF_INTERVAL,
+            false => start.elapsed() > PASS_MAX,
+        };
+        let thinned = space.lend(|| tables.thin(&mut self.walk, tables.room() / 2, should_stop))?;
+        let is_stuck = thinned.lacked_room && thinned.tables == 0 && space.is_full();
+        let has_freed = thinned.tables > 0 || is_stuck && space.release_reserve();
+        if has_freed {
+            self.sample = Sample::default();
+            self.walk.repeat();
+            shared.measure_space();
+        }
+        Ok(has_freed)
     }
 
     /// Takes a step if one is due, given the number of flushes so far. Returns how long to wait
@@ -139,20 +187,16 @@ impl Reclaimer {
         let usage = self.measure(shared)?;
         let step = usage.next_step(self.last, threshold);
         self.flushes = flushes + u64::from(step == Step::Flush);
-        let last = std::mem::replace(&mut self.last, step);
+        self.last = step;
         match step {
             Step::Flush => shared.flush.want(),
             Step::Compact => {
-                shared.tables.compact_fully()?;
+                shared.space.lend(|| shared.tables.compact_fully())?;
                 let (before, after) = (usage.tables, shared.tables.disk_bytes());
                 tracing::debug!(before, after, "compacted all tables");
             }
-            Step::LackRoom if last != step => tracing::warn!(
-                free_bytes = usage.free,
-                needed_bytes = usage.room_needed(),
-                "the disk has too little free space to compact deleted rows away"
-            ),
-            Step::LackRoom | Step::Wait => {}
+            Step::Thin => drop(self.thin(shared)?),
+            Step::Wait => {}
         }
         Ok(())
     }
@@ -171,14 +215,14 @@ impl Reclaimer {
             superseded,
             journal: shared.journal.file_bytes.load(Ordering::Relaxed),
             unflushed: shared.dirty.load(Ordering::Relaxed),
-            free: shared.tables.room(),
+            free: shared.space.spare(),
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Step::{Compact, Flush, LackRoom, Wait};
+    use super::Step::{Compact, Flush, Thin, Wait};
     use super::*;
 
     #[test]
@@ -202,8 +246,8 @@ mod tests {
             (Usage { garbage: 250, superseded: 100, ..clean }, Flush, Compact),
             (Usage { journal: 500, unflushed: 500, ..clean }, Wait, Wait),
             (Usage { journal: 500, unflushed: 10, ..clean }, Wait, Flush),
-            (Usage { garbage: 500, free: 100, ..clean }, Wait, LackRoom),
-            (Usage { garbage: 990, free: 100, ..clean }, LackRoom, Compact),
+            (Usage { garbage: 500, free: 100, ..clean }, Wait, Thin),
+            (Usage { garbage: 990, free: 100, ..clean }, Thin, Compact),
         ];
         for (usage, last, next) in cases {
             assert_eq!(

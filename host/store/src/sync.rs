@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use super::disk::Shared;
 use super::engine::Durability;
 use super::error::{StoreError, io_error};
 use super::journal::{
@@ -94,10 +95,19 @@ impl Writer {
     }
 
     /// Runs until the journal is closed and everything is on disk, or cannot be brought there.
-    pub(super) fn run(mut self, journal: &Journal) {
+    pub(super) fn run(mut self, shared: &Shared) {
+        let journal = &shared.journal;
         loop {
             let work = self.wait(journal);
-            match self.perform(journal, work) {
+            let bytes = self.pending.len() as u64;
+            let mut done = self.perform(journal, work);
+            if matches!(done, Err(Trouble::Later(_))) && shared.space.release_reserve() {
+                done = self.perform(journal, work);
+            }
+            if shared.space.note_written(bytes) || done.is_err() {
+                shared.measure_space();
+            }
+            match done {
                 // More may have come while an earlier write was tried again.
                 Ok(()) if work.stop && journal.lock().buffer.is_empty() => return,
                 Ok(()) => journal.set_failure(None),

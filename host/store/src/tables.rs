@@ -9,6 +9,7 @@ mod cancel;
 mod keys;
 mod sample;
 mod snapshot;
+mod thin;
 
 use std::io;
 use std::ops::Bound;
@@ -16,6 +17,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use fjall::compaction::Leveled;
 use fjall::config::PartitioningPolicy;
@@ -29,20 +31,23 @@ use self::snapshot::{Snapshot, Span};
 use super::catalog::Place;
 use super::engine::DiskSettings;
 use super::rows::Rows;
-use super::{RowKey, StoreError, manifest};
+use super::{RowKey, StoreError, manifest, space};
 
 pub(super) use self::blocks::Io;
 pub(super) use self::keys::{Totals, decode_key};
 pub(super) use self::sample::Sample;
+pub(super) use self::thin::Walk;
 
 /// Flushed tables that are merged at once. Every merge rewrites the next level, so fjall's default
 /// of 4 writes about a third more, for one table less in each read.
 const RUNS_PER_MERGE: u8 = 8;
 /// Tables that wait to be merged; past it flushing waits for the merging.
 const RUNS_MAX: usize = 24;
-/// The same during a full compaction, when nothing else is merged: slower reads are better than
-/// refused writes.
-const RUNS_MAX_WHILE_COMPACTING: usize = 128;
+/// The same during a full compaction, or while a merge does not fit on the disk: slower reads are
+/// better than refused writes.
+const RUNS_MAX_UNMERGED: usize = 128;
+/// How long a compaction waits for reads to finish with the tables that it has replaced.
+const READS_WITHIN: Duration = Duration::from_millis(200);
 /// Lets a compaction drop every replaced row and delete its input files at once. No read asks for
 /// an old version: each sees the newest tables and keeps their files alive while it runs. fjall's
 /// own watermark advances only with later writes, so an idle node would keep the old files.
@@ -58,8 +63,12 @@ pub(super) struct Tables {
     littered: AtomicBool,
     /// With less room on the disk than this, merging has failed.
     tight: AtomicU64,
-    /// A full compaction is running.
+    /// A full compaction is running, or tables are being thinned.
     compacting: AtomicBool,
+    /// The next merge may not fit on the disk.
+    cramped: AtomicBool,
+    /// Size of all tables.
+    bytes: AtomicU64,
     cancellation: Cancellation,
 }
 
@@ -94,7 +103,7 @@ impl Open {
             let rows = database.keyspace("rows", || {
                 KeyspaceCreateOptions::default()
                     .manual_journal_persist(true)
-                    .compaction_strategy(Arc::new(strategy(settings)))
+                    .compaction_strategy(Arc::new(strategy(settings.table_bytes)))
                     .index_block_partitioning_policy(PartitioningPolicy::all(true))
                     .filter_block_partitioning_policy(PartitioningPolicy::all(true))
             })?;
@@ -123,9 +132,33 @@ impl Open {
     }
 
     /// Deletes the replaced tables that no read uses any more.
-    fn delete_retired(&self) {
+    /// Returns whether none are left.
+    fn delete_retired(&self) -> bool {
         let mut retired = self.retired.lock();
         retired.retain(|snapshot| Arc::strong_count(snapshot) > 1);
+        retired.is_empty()
+    }
+
+    /// The size of the tables that a merge writes. fjall merges at most 50 times as much at once,
+    /// which must cover tables that were written under a larger setting.
+    fn table_bytes(&self, settings: &DiskSettings) -> u64 {
+        let version = self.rows.tree.current_version();
+        let largest = version
+            .iter_tables()
+            .map(|one| one.metadata.file_size)
+            .max();
+        settings.table_bytes.max(largest.unwrap_or(0) / 16)
+    }
+
+    /// About the most that the next merge writes: the flushed tables and the level below them, or
+    /// a table and the ten or so that it overlaps.
+    fn merge_bytes(&self, table_bytes: u64) -> u64 {
+        let version = self.rows.tree.current_version();
+        let mut sizes = version.iter_levels().map(|level| level.size());
+        let flushed = sizes.next().unwrap_or(0);
+        let below = sizes.find(|size| *size > 0).unwrap_or(0);
+        let estimate = flushed + below.clamp(12 * table_bytes, 32 * table_bytes);
+        estimate.min(self.snapshot().disk_bytes())
     }
 
     /// Changes whenever the set of tables does.
@@ -142,8 +175,11 @@ impl Tables {
             // fjall preallocates 64 MiB for a journal that is never used; reopening truncates it.
             drop(Open::new(path, settings, &cancellation)?);
         }
+        thin::remove_copies(path);
         let open = Open::new(path, settings, &cancellation)?;
         Ok(Self {
+            bytes: AtomicU64::new(open.snapshot().disk_bytes()),
+            cramped: AtomicBool::new(false),
             path: path.to_path_buf(),
             settings: *settings,
             open: RwLock::new(Some(open)),
@@ -183,8 +219,7 @@ impl Tables {
 
     /// Bytes that the disk has left; the most there are if it does not say.
     pub(super) fn room(&self) -> u64 {
-        let disk = rustix::fs::statvfs(&self.path);
-        disk.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+        space::free_bytes(&self.path)
     }
 
     fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
@@ -279,17 +314,25 @@ impl Tables {
                 }
             }
             ingestion.finish()?;
-            open.publish();
+            self.publish(open);
             Ok(())
         });
         self.littered.fetch_or(written.is_err(), Ordering::Relaxed);
         written
     }
 
+    fn publish(&self, open: &Open) {
+        open.publish();
+        let snapshot = open.snapshot.read();
+        self.bytes.store(snapshot.disk_bytes(), Ordering::Relaxed);
+    }
+
     /// Whether merging is so far behind that another run would slow reads down.
     pub(super) fn is_behind(&self) -> bool {
-        let runs_max = match self.compacting.load(Ordering::Relaxed) {
-            true => RUNS_MAX_WHILE_COMPACTING,
+        let is_unmerged =
+            self.compacting.load(Ordering::Relaxed) || self.cramped.load(Ordering::Relaxed);
+        let runs_max = match is_unmerged {
+            true => RUNS_MAX_UNMERGED,
             false => RUNS_MAX,
         };
         self.read()
@@ -297,15 +340,30 @@ impl Tables {
             .is_some_and(|open| open.rows.l0_table_count() >= runs_max)
     }
 
+    /// Whether merging is behind and will stay so until the disk has more room.
+    pub(super) fn is_starved(&self) -> bool {
+        self.cramped.load(Ordering::Relaxed) && self.is_behind()
+    }
+
     /// Merges tables one step further, after clearing up what was written in vain. False when nothing is to be merged. For one
     /// thread alone: to open the tables again while another one merges would have reads wait for that.
     pub(super) fn merge(&self) -> Result<bool, StoreError> {
         self.clear_up()?;
-        // First, because it may make the room that is lacking.
-        self.read().iter().for_each(Open::delete_retired);
-        self.check_room(self.tight.load(Ordering::Relaxed))?;
+        let (table_bytes, merge_bytes) = self.call("merge", |open| {
+            // First, because it may make the room that is lacking.
+            open.delete_retired();
+            let table_bytes = open.table_bytes(&self.settings);
+            Ok((table_bytes, open.merge_bytes(table_bytes)))
+        })?;
+        // A merge that fills the disk would make the journal fail.
+        let needed = (merge_bytes / 3 * 4).max(self.tight.load(Ordering::Relaxed));
+        let is_cramped = self.room() < needed;
+        self.cramped.store(is_cramped, Ordering::Relaxed);
+        if is_cramped {
+            return Ok(false);
+        }
         // Not the keyspace's own, which is the one that it was created with.
-        let strategy = Arc::new(strategy(&self.settings));
+        let strategy = Arc::new(strategy(table_bytes));
         let merged = self.compact(|rows| rows.tree.compact(strategy, GC_WATERMARK));
         let tight = match &merged {
             Err(error) if is_full(error) => self.room().saturating_add(self.settings.table_bytes),
@@ -333,7 +391,11 @@ impl Tables {
         let changed = self.call("merge", |open| {
             let before = open.version();
             run(&open.rows)?;
-            open.publish();
+            self.publish(open);
+            let start = Instant::now();
+            while !open.delete_retired() && start.elapsed() < READS_WITHIN {
+                std::thread::sleep(Duration::from_millis(1));
+            }
             Ok(open.version() != before)
         });
         if self.cancellation.is_cancelled() {
@@ -368,25 +430,31 @@ impl Tables {
             return Ok(());
         }
         tracing::info!(path = %self.path.display(), "opening the tables again");
+        self.reopen(|| Ok(()))
+    }
+
+    /// Closes the tables, lets `change` work on their files, and opens them again.
+    fn reopen(&self, change: impl FnOnce() -> Result<(), StoreError>) -> Result<(), StoreError> {
         let mut open = self.open.write();
         // fjall holds a lock on the directory, so the old ones have to go first.
         *open = None;
-        *open = Some(Open::new(&self.path, &self.settings, &self.cancellation)?);
-        self.littered.store(false, Ordering::Relaxed);
-        Ok(())
+        let changed = change();
+        let opened = Open::new(&self.path, &self.settings, &self.cancellation);
+        // After a failure the next merge tries again.
+        self.littered.store(opened.is_err(), Ordering::Relaxed);
+        self.publish(open.insert(opened?));
+        changed
     }
 
     /// Bytes on disk.
     pub(super) fn disk_bytes(&self) -> u64 {
-        self.read()
-            .as_ref()
-            .map_or(0, |open| open.snapshot().disk_bytes())
+        self.bytes.load(Ordering::Relaxed)
     }
 }
 
-fn strategy(settings: &DiskSettings) -> Leveled {
+fn strategy(table_bytes: u64) -> Leveled {
     Leveled::default()
-        .with_table_target_size(settings.table_bytes)
+        .with_table_target_size(table_bytes)
         .with_l0_threshold(RUNS_PER_MERGE)
 }
 
@@ -522,9 +590,42 @@ mod tests {
         assert_eq!(count(scan), ROWS / 2);
         // Even on a disk that is too full to merge.
         tables.tight.store(u64::MAX, Ordering::Relaxed);
-        tables.merge().unwrap_err();
+        assert!(!tables.merge().unwrap());
         let files = std::fs::read_dir(directory.path().join("keyspaces/1/tables"));
         assert_eq!(files.unwrap().count(), 1);
+    }
+
+    #[test]
+    fn thinning_removes_garbage_within_the_room_of_one_table() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = half_removed(directory.path());
+        let before = tables.disk_bytes();
+        let thin = |room| tables.thin(&mut Walk::default(), room, || false).unwrap();
+        assert!(thin(before / 4).lacked_room);
+        assert_eq!(tables.disk_bytes(), before);
+        assert_eq!(thin(before * 3 / 4).tables, 1);
+        assert!(tables.disk_bytes() < before * 6 / 10);
+        assert_eq!(thin(before).tables, 0);
+        let all = || tables.range(PLACE, (Bound::Unbounded, u64::MAX), Io::Blocking);
+        assert_eq!(count(all()), ROWS / 2);
+
+        // Rows that come back hide the tombstones, and are newer than the thinned table.
+        let mut rows = Rows::default();
+        for hash in 0..ROWS {
+            rows.put(RowKey { hash, key: b"k" }, Some(b"new"));
+        }
+        let run = [(PLACE, Totals::default(), &rows)];
+        tables.ingest(run.into_iter()).unwrap();
+        assert_eq!(thin(before).tables, 2);
+        assert_eq!(thin(before).tables, 0);
+        for _ in 0..2 {
+            let mut cursor = all();
+            let values = std::iter::from_fn(|| cursor.next().unwrap());
+            let new = values.filter(|(_, value)| **value == *b"new");
+            assert_eq!(new.count() as u64, ROWS);
+            drop(cursor);
+            tables.compact_fully().unwrap();
+        }
     }
 
     #[test]

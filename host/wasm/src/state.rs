@@ -385,10 +385,11 @@ impl VnodeState {
         if self.replica.is_dry_run() {
             return Ok(None);
         }
-        for (at, write) in std::mem::take(&mut self.writes) {
-            self.replica
-                .stage_object(cursor::row(&at), &write.object, write.live)?;
-        }
+        let writes = std::mem::take(&mut self.writes);
+        let writes = writes.iter();
+        self.replica.stage_objects(
+            writes.map(|(at, write)| (cursor::row(at), write.object.as_slice(), write.live)),
+        )?;
         self.commit_with_deferred()
     }
 

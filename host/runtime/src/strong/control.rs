@@ -12,7 +12,7 @@ use vnode_ring::strong::{Group, Proposal};
 use vnode_ring::{MapEvent, PartitionId, View};
 use vnode_store::{Commit, Verdict};
 
-use super::{State, notify};
+use super::{State, fullness, notify};
 use crate::peer::rpc::{self, Rpc};
 use crate::replication::state::{member_number, peers_up};
 use crate::{Runtime, join_all};
@@ -21,6 +21,9 @@ use crate::{Runtime, join_all};
 const TICK: Duration = Duration::from_millis(100);
 /// How long a node stays out of the in-sync sets after its disk was too slow.
 const REST: Duration = Duration::from_secs(5);
+/// How long a node whose store is exhausted tries to catch up, and how long it then rests.
+const CATCH_UP_FOR: Duration = Duration::from_secs(5);
+const REST_EXHAUSTED: Duration = Duration::from_secs(15);
 /// The most reconfigurations in one event.
 const CHANGES_MAX: usize = 4096;
 /// How long proposals are collected, since those of one failure come within moments.
@@ -32,7 +35,11 @@ const RESIGN_POLL: Duration = Duration::from_millis(5);
 /// Runs for as long as the node does.
 pub async fn run(runtime: Arc<Runtime>) {
     let proposed = tokio::sync::Notify::new();
-    tokio::join!(tick(&runtime, &proposed), propose(&runtime, &proposed));
+    tokio::join!(
+        tick(&runtime, &proposed),
+        propose(&runtime, &proposed),
+        fullness::watch(&runtime)
+    );
 }
 
 fn strong_services(runtime: &Runtime) -> impl Iterator<Item = &Arc<Service>> {
@@ -43,7 +50,7 @@ fn strong_services(runtime: &Runtime) -> impl Iterator<Item = &Arc<Service>> {
 }
 
 /// Changes the node's state and passes that on to the vnodes.
-fn update(runtime: &Runtime, change: impl FnOnce(&mut State)) {
+pub(super) fn update(runtime: &Runtime, change: impl FnOnce(&mut State)) {
     let _topology = runtime.scheduler.topology();
     change(&mut runtime.strong.state.lock());
     super::follow(runtime, &runtime.view());
@@ -141,11 +148,32 @@ struct DiskWatch {
     /// A commit that is not durable yet, and for how many ticks that has been so.
     awaited: Option<(Commit, u16)>,
     unwell_until: Option<Instant>,
+    /// Since when the store is exhausted and the node is missing from an in-sync set.
+    excluded_since: Option<Instant>,
 }
 
 impl DiskWatch {
     fn is_busy(&self) -> bool {
-        self.awaited.is_some() || self.unwell_until.is_some()
+        self.awaited.is_some() || self.unwell_until.is_some() || self.excluded_since.is_some()
+    }
+
+    /// Whether a node with an exhausted store should pause its attempts to catch up. It must try
+    /// now and then, because only catching up removes the rows that were deleted without it.
+    fn rests_from_catching_up(&mut self, runtime: &Runtime, now: Instant) -> bool {
+        let is_missing = |service: &Arc<Service>| {
+            service.coordination.layout().is_some_and(|layout| {
+                let me = layout.identity.me;
+                let mut ranges = layout.groups.all().iter().zip(layout.placement.iter());
+                ranges.any(|(group, wanted)| wanted.contains(&me) && !group.members.contains(&me))
+            })
+        };
+        if !runtime.engine.is_exhausted() || !strong_services(runtime).any(is_missing) {
+            self.excluded_since = None;
+            return false;
+        }
+        self.excluded_since
+            .take_if(|since| now - *since >= CATCH_UP_FOR + REST_EXHAUSTED);
+        now - *self.excluded_since.get_or_insert(now) >= CATCH_UP_FOR
     }
 
     fn check(&mut self, runtime: &Runtime) {
@@ -159,17 +187,15 @@ impl DiskWatch {
             None => last.filter(is_pending).map(|commit| (commit, 1)),
         };
         let now = Instant::now();
-        if self.awaited.is_some_and(|(_, ticks)| ticks >= PATIENCE)
-            || runtime.peer_health.is_read_only()
-        {
+        if self.awaited.is_some_and(|(_, ticks)| ticks >= PATIENCE) || runtime.engine.has_failed() {
             self.unwell_until = Some(now + REST);
         }
         self.unwell_until.take_if(|until| *until <= now);
-        let is_unwell = self.unwell_until.is_some();
+        let is_unwell = self.rests_from_catching_up(runtime, now) || self.unwell_until.is_some();
         if is_unwell != runtime.strong.state.lock().is_unwell {
             if is_unwell {
                 tracing::warn!(
-                    "the disk is slow or failing; leaving the in-sync sets of strong services"
+                    "the store is slow, full or failing; leaving the in-sync sets of strong services"
                 );
             }
             update(runtime, |state| state.is_unwell = is_unwell);

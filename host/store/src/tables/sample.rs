@@ -76,7 +76,7 @@ impl Sample {
 }
 
 /// The index entry of the data block at an offset; it names the last row of that block.
-fn block_at(table: &Table, offset: u64) -> lsm_tree::Result<Option<KeyedBlockHandle>> {
+pub(super) fn block_at(table: &Table, offset: u64) -> lsm_tree::Result<Option<KeyedBlockHandle>> {
     let file = File::open(&*table.path)?;
     let read = |handle: BlockHandle| -> lsm_tree::Result<Vec<KeyedBlockHandle>> {
         let block = Block::from_file(&file, handle, table.metadata.index_block_compression)?;

@@ -45,16 +45,33 @@ impl Snapshot {
         tables.map(|table| table.metadata.file_size).sum()
     }
 
+    /// All tables, each with the position of its run.
+    pub(super) fn tables(&self) -> impl Iterator<Item = (usize, &Table)> {
+        let runs = self.runs.iter().enumerate();
+        runs.flat_map(|(position, run)| run.iter().map(move |table| (position, table)))
+    }
+
     /// The newest value of a key.
     pub(super) fn get(&self, key: &[u8], io: Io) -> Result<Option<Slice>> {
+        let entry = self.newest(self.runs.len(), key, io)?;
+        Ok(entry.and_then(|entry| (!entry.is_tombstone()).then_some(entry.value)))
+    }
+
+    /// Whether a run before the one at this position has a value or a tombstone for a key.
+    pub(super) fn is_in_newer_run(&self, run: usize, key: &[u8]) -> Result<bool> {
+        Ok(self.newest(run, key, Io::Blocking)?.is_some())
+    }
+
+    /// The newest entry of a key in the first so many runs.
+    fn newest(&self, runs: usize, key: &[u8], io: Io) -> Result<Option<InternalValue>> {
         let hash = Bloom::get_hash(key);
-        for run in &self.runs {
+        for run in self.runs.iter().take(runs) {
             if let Some(table) = tables_from(run, key).first()
                 && table.metadata.key_range.contains_key(key)
                 && self.may_contain(table, (key, hash), io)?
                 && let Some(entry) = self.find(table, key, io)?
             {
-                return Ok((!entry.is_tombstone()).then_some(entry.value));
+                return Ok(Some(entry));
             }
         }
         Ok(None)
@@ -121,7 +138,32 @@ impl Snapshot {
 
     /// The newest value of each key in a span, in order. Blocks are read when they are reached.
     pub(super) fn range(self: &Arc<Self>, span: &Span, io: Io) -> BoxedIterator<'static> {
-        let runs = self.runs.iter().map(|run| {
+        let newest = MvccStream::new(self.entries(self.runs.len(), span, io));
+        Box::new(newest.filter(|entry| !entry.as_ref().is_ok_and(InternalValue::is_tombstone)))
+    }
+
+    /// All entries in the key range of a table that runs before its own have, in order.
+    pub(super) fn newer_entries(
+        self: &Arc<Self>,
+        run: usize,
+        table: &Table,
+    ) -> impl Iterator<Item = Result<InternalValue>> + use<> {
+        let keys = &table.metadata.key_range;
+        let span = Span {
+            start: keys.min().clone(),
+            end: [&**keys.max(), &[0]].concat().into(),
+        };
+        self.entries(run, &span, Io::Blocking)
+    }
+
+    /// All entries of a span in the first so many runs, in order.
+    fn entries(
+        self: &Arc<Self>,
+        runs: usize,
+        span: &Span,
+        io: Io,
+    ) -> impl DoubleEndedIterator<Item = Result<InternalValue>> + use<> {
+        let runs = self.runs.iter().take(runs).map(|run| {
             let tables = tables_from(run, &span.start).iter();
             let tables = tables.take_while(|table| *table.metadata.key_range.min() < span.end);
             let scans = tables.map(|table| TableScan {
@@ -133,8 +175,7 @@ impl Snapshot {
             let scans: Vec<_> = scans.collect();
             scans.into_iter().flat_map(TableScan::entries)
         });
-        let newest = MvccStream::new(Merger::new(runs.collect()));
-        Box::new(newest.filter(|entry| !entry.as_ref().is_ok_and(InternalValue::is_tombstone)))
+        Merger::new(runs.collect())
     }
 }
 

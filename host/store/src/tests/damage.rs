@@ -97,7 +97,7 @@ fn files(path: &Path) -> Vec<PathBuf> {
         let path = entry.unwrap().path();
         if path.is_dir() {
             found.extend(files(&path));
-        } else {
+        } else if !path.ends_with("reserve") {
             found.push(path);
         }
     }

@@ -1,0 +1,50 @@
+//! Decides which commands a full store accepts: those that add no data on balance.
+//!
+//! Only values count. With deadlines and causal contexts, a key could neither be given an expiry
+//! nor lose a short member.
+
+use vnode_ring::ObjectRef;
+use vnode_store::{RowKey, Store, StoreError};
+
+/// A value that gets a deadline may grow by this much, for a guest's own record of it.
+const DEADLINE_BYTES: usize = 32;
+
+/// Whether storing these objects would add data.
+#[cold]
+pub(crate) fn adds_data<'a>(
+    store: &mut dyn Store,
+    writes: impl Iterator<Item = (RowKey<'a>, &'a [u8])>,
+) -> Result<bool, StoreError> {
+    let (mut added, mut removed) = (0, 0);
+    for (row, object) in writes {
+        let (old, new) = (store.get(row)?.and_then(Values::of), Values::of(object));
+        added += new.map_or(0, |new| new.bytes);
+        removed += old.map_or(0, |old| old.bytes);
+        match (old, new) {
+            (None, Some(_)) => added += row.key.len() + 1,
+            (Some(old), Some(new)) if new.expire && !old.expire => removed += DEADLINE_BYTES,
+            _ => {}
+        }
+    }
+    Ok(added > removed)
+}
+
+/// The values of an object.
+#[derive(Clone, Copy)]
+struct Values {
+    bytes: usize,
+    expire: bool,
+}
+
+impl Values {
+    /// `None` for a tombstone.
+    fn of(object: &[u8]) -> Option<Values> {
+        let object = ObjectRef::parse(object).ok()?;
+        let versions = object.versions();
+        let lengths = versions.filter_map(|version| Some(version.content().value?.len()));
+        Some(Values {
+            bytes: lengths.reduce(usize::saturating_add)?,
+            expire: object.deadlines().next().is_some(),
+        })
+    }
+}

@@ -1,0 +1,65 @@
+//! Keeps strong ranges serving deletes, and other writes where possible, when stores are full.
+//!
+//! A full node stays in its in-sync sets, because only there does it learn of deletes. It gives up
+//! leading them, unless the range needs its copy: then it must lead, to refuse new data before its
+//! own store would.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use vnode_ring::View;
+use vnode_ring::strong::MemberId;
+
+use crate::Runtime;
+
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// The copies with which a range can go on without the others.
+const ENOUGH: usize = 2;
+
+/// Tells the strong services which members are full, for as long as the node runs.
+pub(super) async fn watch(runtime: &Runtime) {
+    let mut views = runtime.router.views();
+    let has_groups = |view: &std::sync::Arc<View>| !view.map().groups().is_empty();
+    while views.wait_for(has_groups).await.is_ok() {
+        let full = full_members(runtime, &runtime.view());
+        if full != runtime.strong.state.lock().full {
+            super::control::update(runtime, |state| state.full = full);
+        }
+        sleep(CHECK_EVERY).await;
+    }
+}
+
+fn full_members(runtime: &Runtime, view: &View) -> Vec<MemberId> {
+    let reports = runtime.peer_health.reports(view);
+    let peers = reports.iter().filter(|report| report.read_only);
+    let me = runtime.peer_health.is_read_only().then_some(view.me());
+    let nodes = peers.map(|report| &report.node).chain(me);
+    let members = nodes.filter_map(|node| view.map().members().get(node));
+    members.map(|member| member.card.number).collect()
+}
+
+/// Reorders the wanted nodes of a range, whose first is its preferred primary.
+pub(super) fn prefer(wanted: &mut [MemberId], full: &[MemberId], down: &[MemberId]) {
+    let has_room = |id: &&MemberId| !full.contains(id) && !down.contains(id);
+    let can_do_without = wanted.iter().filter(has_room).count() >= ENOUGH;
+    wanted.sort_by_key(|id| full.contains(id) == can_do_without);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_node_leads_only_where_its_copy_is_needed() {
+        let order = |full: &[MemberId], down: &[MemberId]| {
+            let mut wanted = [1, 2, 3];
+            prefer(&mut wanted, full, down);
+            wanted
+        };
+        assert_eq!(order(&[], &[1, 2]), [1, 2, 3]);
+        assert_eq!(order(&[1], &[]), [2, 3, 1]);
+        assert_eq!(order(&[2, 3], &[]), [2, 3, 1]);
+        assert_eq!(order(&[3], &[2]), [3, 1, 2]);
+        assert_eq!(order(&[1, 2, 3], &[]), [1, 2, 3]);
+    }
+}

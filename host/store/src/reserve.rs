@@ -1,0 +1,75 @@
+//! A file that holds disk space back, for the day when something else fills the disk.
+//!
+//! The [headroom](crate::space) limits only this node's writes. The reserve is space that no other
+//! program can take. Most of it is released when the disk is full, and the rest at the next start.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FallocateFlags, fallocate};
+
+use super::space::free_bytes;
+
+const FILE: &str = "reserve";
+/// The smallest reserve.
+pub(super) const BYTES_MIN: u64 = 1 << 20;
+/// A start on a disk with less free space takes the whole reserve.
+const START_BYTES: u64 = 4 << 20;
+
+/// Deletes the reserve of the store in `directory` if a start would lack room otherwise.
+pub(super) fn release_for_start(directory: &Path) {
+    if free_bytes(directory) < START_BYTES {
+        // If there is none, the start reports what it cannot write.
+        drop(fs::remove_file(directory.join(FILE)));
+    }
+}
+
+/// The reserve of a running store. The store works without one, so errors are only logged.
+#[derive(Debug)]
+pub(super) struct Reserve {
+    path: PathBuf,
+    /// The size of the file, or `None` once it was released.
+    bytes: Option<u64>,
+}
+
+impl Reserve {
+    pub(super) fn open(directory: &Path) -> Self {
+        let path = directory.join(FILE);
+        let bytes = fs::metadata(&path).map_or(0, |file| file.len());
+        Self {
+            path,
+            bytes: Some(bytes),
+        }
+    }
+
+    /// Resizes the reserve, unless it would grow by more than `spare` bytes.
+    pub(super) fn resize(&mut self, bytes: u64, spare: u64) {
+        if self.bytes == Some(bytes) || bytes.saturating_sub(self.bytes.unwrap_or(0)) > spare {
+            return;
+        }
+        self.bytes = Some(bytes);
+        self.change(|file| {
+            fallocate(file, FallocateFlags::empty(), 0, bytes)?;
+            file.set_len(bytes)
+        });
+    }
+
+    /// Frees all but the quarter that is kept for a start. Returns false if that was done before.
+    pub(super) fn release(&mut self) -> bool {
+        let Some(bytes) = self.bytes.take().filter(|bytes| *bytes > 0) else {
+            return false;
+        };
+        tracing::warn!(path = %self.path.display(), "the disk is full; releasing the reserve");
+        self.change(|file| file.set_len(bytes / 4));
+        true
+    }
+
+    fn change(&self, change: impl FnOnce(&File) -> io::Result<()>) {
+        let mut options = OpenOptions::new();
+        let file = options.write(true).create(true).open(&self.path);
+        if let Err(error) = file.and_then(|file| change(&file)) {
+            tracing::warn!(path = %self.path.display(), %error, "cannot resize the reserve");
+        }
+    }
+}
