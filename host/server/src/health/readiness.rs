@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use vnode_runtime::Runtime;
 use vnode_runtime::replication::state::ReplicaState;
-use vnode_store::Health;
 
 use crate::health::Problem;
 
@@ -23,7 +22,8 @@ pub(crate) fn checks(runtime: &Runtime) -> Vec<(&'static str, bool)> {
             "cluster",
             !runtime.cluster.is_orphaned() && !runtime.cluster.is_restored_and_alone(),
         ),
-        ("storage", matches!(runtime.engine.health(), Health::Good)),
+        // A store that is merely full must still get deletes.
+        ("storage", !runtime.engine.has_failed()),
         // Until then commands for the vnodes of a dead peer fail, which other nodes know better.
         ("peers", view.unheard().is_empty() && !lacks_links),
         (

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use vnode_cluster::damping::Sight;
+use vnode_cluster::dead;
 use vnode_cluster::driver::tend_voters;
-use vnode_handoff::{aliases, convert, hinted, ownership, refill, resize, trim};
+use vnode_handoff::{aliases, convert, hinted, ownership, refill, resize, substitute, trim};
 use vnode_rollout::{adopt, driver, leases, schemas, services};
 use vnode_runtime::replication::state::persist;
 use vnode_runtime::replication::{anti_entropy, handover, lineage, tombstone_gc};
@@ -24,6 +25,10 @@ const ADOPT_WITHIN: Duration = Duration::from_secs(2);
 pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     let (runtime, handoff, rollouts) = (node.runtime(), node.handoff(), node.rollouts());
     let supervisor = &node.health().supervisor;
+    let (seen, timeout) = (sight.clone(), node.config.dead_node_timeout);
+    supervisor.spawn("dead nodes", &node.cluster, move |cluster| {
+        dead::run(cluster, seen.clone(), timeout)
+    });
     supervisor.spawn("voter selection", &node.cluster, move |cluster| {
         tend_voters(cluster, sight.clone())
     });
@@ -32,6 +37,7 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     supervisor.spawn("ownership handoff", handoff, ownership::carry);
     supervisor.spawn("anti-entropy", runtime, anti_entropy::exchange);
     supervisor.spawn("replica refill", handoff, refill::fill);
+    supervisor.spawn("replica substitutes", handoff, substitute::fill);
     supervisor.spawn("replica record", runtime, persist::keep_saved);
     supervisor.spawn("replica aliases", handoff, aliases::run);
     supervisor.spawn("replica trim", handoff, trim::run);
