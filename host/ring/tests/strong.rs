@@ -141,6 +141,17 @@ fn a_dead_node_is_replaced_only_in_its_own_ranges_and_only_by_a_spare_one() {
 }
 
 #[test]
+fn the_events_of_dead_nodes_keep_their_encoding() {
+    for (event, name) in [
+        (Extension::MemberDead(7), "\u{0}0007"),
+        (Extension::MemberAlive(7), "\u{0}0107"),
+    ] {
+        let carrier = ServiceEvent::UsesTasks(name.into());
+        assert_eq!(MapEvent::from(event), MapEvent::Service(Box::new(carrier)));
+    }
+}
+
+#[test]
 fn a_set_changes_only_from_its_current_term_to_enough_members_led_by_one_of_its_own() {
     let mut map = serving(4, Mode::Strong);
     assert_eq!(propose(&mut map, 0, &[1, 2, 3]), [1, 2, 3]);
