@@ -4,6 +4,7 @@ mod clocks;
 mod faults;
 mod http;
 mod messages;
+mod operations;
 mod publishing;
 mod timers;
 mod waiting;

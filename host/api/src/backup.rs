@@ -159,6 +159,16 @@ pub enum LeaseStep {
     End,
 }
 
+/// The query of the first and the last step of a restore.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RestoreQuery {
+    /// Leave the timers, messages and HTTP requests of the restored services paused.
+    pub pause_effects: bool,
+}
+
 /// The query of an import.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]

@@ -6,6 +6,7 @@
 
 pub mod change;
 mod dead;
+mod effects;
 mod encoding;
 mod error;
 #[doc(hidden)]

@@ -12,6 +12,7 @@ mod components;
 pub mod deploy;
 mod differences;
 pub mod driver;
+mod effects;
 mod guard;
 #[doc(hidden)]
 pub mod leases;

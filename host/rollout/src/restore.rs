@@ -123,18 +123,23 @@ impl RolloutManager {
         id: u64,
         services: BTreeMap<String, Option<BTreeSet<String>>>,
     ) -> Result<(), DeployError> {
+        self.switch(Switch::new(id, services)).await
+    }
+
+    /// The same with the options of a switch.
+    ///
+    /// # Errors
+    /// See [`DeployError`].
+    #[doc(hidden)]
+    pub async fn switch(&self, switch: Switch) -> Result<(), DeployError> {
         self.require_cluster_services().await?;
-        let (before, names) = (
-            self.runtime.view(),
-            Vec::from_iter(services.keys().cloned()),
-        );
+        let (id, before) = (switch.id, self.runtime.view());
+        let names = Vec::from_iter(switch.services.keys().cloned());
         let epoch = match self.has_leases() {
-            true => {
-                self.propose_lease(LeaseEvent::Switch(Switch::new(id, services)))
-                    .await
-            }
+            true => self.propose_lease(LeaseEvent::Switch(switch)).await,
+            false if switch.pauses_effects => return Err(DeployError::OldMembers),
             false => {
-                self.commit(ServiceEvent::RestoreFinished(id, services))
+                self.commit(ServiceEvent::RestoreFinished(id, switch.services))
                     .await
             }
         }?;

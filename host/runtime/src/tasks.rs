@@ -209,7 +209,10 @@ async fn poll(
 }
 
 fn is_paused(runtime: &Runtime, service: &Service) -> bool {
-    runtime.view().map().services().is_removed(service.name())
+    let view = runtime.view();
+    // In a map from before its restore has finished, a service still counts as removed.
+    let (map, name) = (view.map(), service.name_in(view.map()));
+    map.has_paused_effects(name) || map.services().is_removed(name)
 }
 
 /// Whether every member can read the identities of timers and messages.

@@ -1,6 +1,7 @@
 //! What is wrong with a node and its cluster, in words for operators. Every door tells the same.
 
 pub(crate) mod clocks;
+mod effects;
 pub mod gossip;
 pub(crate) mod readiness;
 mod strong;
@@ -139,6 +140,7 @@ impl HealthReport {
         problems.extend(strong::problems(&view));
         problems.extend(self.clocks.problems(&view));
         problems.extend(paused_rollouts(&view));
+        problems.extend(effects::paused(&view));
         let moving = view.map().transfers().len();
         if let Some(why) = self.handoff.transfers().paused()
             && moving > 0
@@ -225,7 +227,8 @@ impl HealthReport {
                 "it keeps trying; start a node that has the component, or raise this node's limits";
             problems.push(Problem::new("service_missing", text, hint).about(&service));
         }
-        problems.extend(dead_letters(&self.runtime, view));
+        problems.extend(clocks::own_problem(&self.runtime));
+        problems.extend(effects::failing(&self.runtime, view));
         if let Some(certificates) = self.certificates.get() {
             problems.extend(certificates.problems(self.runtime.clock.now_ms()));
         }
@@ -364,21 +367,6 @@ fn missing_services(view: &View) -> impl Iterator<Item = Problem> {
             format!("start it again with the guest of {service}, too"),
         )
         .about(service)
-    })
-}
-
-/// The services that have dead letters in the ranges that this node leads.
-fn dead_letters(runtime: &Runtime, view: &View) -> impl Iterator<Item = Problem> {
-    runtime.services().filter_map(move |service| {
-        let name = service.name();
-        view.map()
-            .services()
-            .get(name)
-            .filter(|entry| entry.has_tasks)?;
-        let count = Some(vnode_runtime::tasks::backlog(view, service).dead).filter(|n| *n > 0)?;
-        let text = format!("{count} timers, messages or requests of {name} have failed for good");
-        let hint = format!("`host service dead-letters {name}` lists, retries and deletes them");
-        Some(Problem::new("dead_letters", text, hint).about(name))
     })
 }
 

@@ -17,6 +17,7 @@ mod dashboard;
 mod dead_letters;
 mod deploys;
 mod differences;
+mod effects;
 mod events;
 mod guard;
 pub(crate) mod loading;
@@ -129,6 +130,9 @@ fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
         .routes(routes!(services::list_vnodes))
         .routes(routes!(command::run_command))
         .routes(routes!(subscribe::subscribe))
+        .routes(routes!(effects::list_effects))
+        .routes(routes!(effects::pause_effects))
+        .routes(routes!(effects::resume_effects))
         .routes(routes!(dead_letters::list_dead_letters))
         .routes(routes!(dead_letters::retry_dead_letter))
         .routes(routes!(dead_letters::delete_dead_letter))

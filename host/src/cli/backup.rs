@@ -48,6 +48,9 @@ pub enum Backup {
         /// Bytes of rows to load per second; 0 means no limit
         #[arg(long, value_name = "SIZE", default_value = "0")]
         rate: ByteSize,
+        /// Leave the restored timers, messages and HTTP requests paused, as a drill should
+        #[arg(long)]
+        pause_effects: bool,
     },
 }
 
@@ -132,12 +135,20 @@ pub(super) fn run(session: &mut Session<'_>, command: &Backup) -> anyhow::Result
             };
             ("created", create(session, at, options))
         }
-        Backup::Restore { chosen, yes, rate } => {
+        Backup::Restore {
+            chosen,
+            yes,
+            rate,
+            pause_effects,
+        } => {
             let options = RestoreOptions {
                 bytes_per_second: rate.as_u64(),
                 replace: *yes,
             };
-            ("restored", restore(session, chosen, options))
+            (
+                "restored",
+                restore(session, chosen, options, *pause_effects),
+            )
         }
     };
     let summary = Summary::of(&outcome.map_err(explained)?);
@@ -159,6 +170,10 @@ pub(super) fn run(session: &mut Session<'_>, command: &Backup) -> anyhow::Result
     session.print(&format!(
         "{verb} {id}: {services}, {rows} rows, {stored}{new}\n"
     ))?;
+    if matches!(command, Backup::Restore { .. }) {
+        let names = Vec::from_iter(summary.services.iter().map(|one| one.name.as_str()));
+        super::effects::report(session, &names)?;
+    }
     Ok(Exit::Ok)
 }
 
@@ -184,8 +199,13 @@ fn restore(
     session: &Session<'_>,
     chosen: &Chosen,
     options: RestoreOptions,
+    pause_effects: bool,
 ) -> Result<Manifest, Error> {
-    let (remote, (repository, manifest)) = (Remote::new(session).map_err(boxed)?, chosen.open()?);
+    let mut remote = Remote::new(session).map_err(boxed)?;
+    let (repository, manifest) = chosen.open()?;
+    if pause_effects {
+        remote.pause_effects().map_err(boxed)?;
+    }
     if let (None, Some(shortfall)) = (&chosen.id, manifest.shortfalls.first()) {
         return Err(Error::Refused {
             why: format!(

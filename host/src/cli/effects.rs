@@ -12,7 +12,7 @@ use super::service_args::name;
 use super::table::Table;
 
 pub(super) const NAME: &str = "effects";
-const PATH: &str = "/v1/effects";
+pub(super) const PATH: &str = "/v1/effects";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -98,7 +98,7 @@ fn state(effects: &Effects) -> &'static str {
 }
 
 /// One line with the state and the counts.
-pub(super) fn summary(effects: &Effects) -> String {
+fn summary(effects: &Effects) -> String {
     let (service, state, pending) = (&effects.service, state(effects), counts(effects));
     format!("the effects of {service} are {state}: {pending}")
 }
@@ -112,7 +112,7 @@ fn counts(effects: &Effects) -> String {
 }
 
 /// The effects of all services; none if the node cannot tell, which must not fail an operation.
-pub(super) fn all(client: &Client) -> Vec<Effects> {
+fn all(client: &Client) -> Vec<Effects> {
     let all = client.fetch::<AllEffects>(PATH);
     all.unwrap_or_default().services
 }
@@ -124,12 +124,23 @@ pub(super) fn pending(client: &Client, service: &str) -> Option<String> {
     (effects.timers + effects.messages + effects.requests > 0).then(|| counts(&effects))
 }
 
+/// Prints the effects of these services, and warns of stranded ones in any service.
+pub(super) fn report(session: &mut Session<'_>, services: &[&str]) -> anyhow::Result<()> {
+    for effects in all(&session.client()?) {
+        if services.contains(&effects.service.as_str()) {
+            session.print(&format!("{}\n", summary(&effects)))?;
+        }
+        warn_of_stranded(&effects);
+    }
+    Ok(())
+}
+
 /// To be called after a change of code: warns of the pending effects that cannot run any more.
 pub(super) fn check(client: &Client) {
     all(client).iter().for_each(warn_of_stranded);
 }
 
-pub(super) fn warn_of_stranded(effects: &Effects) {
+fn warn_of_stranded(effects: &Effects) {
     for stranded in &effects.stranded {
         warn(&format!(
             "{stranded}; they will become dead letters of {0} unless the command comes back, and \

@@ -23,6 +23,11 @@ pub(super) fn run(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit>
             "the export may lack acknowledged writes: {shortfall}"
         ));
     }
+    if let Some(pending) = super::effects::pending(&session.client()?, name) {
+        super::output::warn(&format!(
+            "the export lacks {pending} that are pending; only `host backup create` keeps them"
+        ));
+    }
     let mut out = BufWriter::new(&mut *session.out);
     writeln!(out, "{}", serde_json::to_string(&header(&catalog, entry))?)?;
     for_each_line(&remote, entry, |line| {

@@ -13,6 +13,7 @@ use vnode_server::node::{self, GuestError};
 
 use super::args::{Terms, Upgrade};
 use super::client::{Client, ClientError};
+use super::effects;
 use super::guest::Inspection;
 use super::output::Session;
 use super::progress::{Bar, spin_while};
@@ -55,6 +56,9 @@ pub(super) fn upgrade(session: &mut Session<'_>, upgrade: &Upgrade) -> anyhow::R
         send_file(&client, &upgrade.file, &upgrade.terms, false)
     })?;
     let rollout: Rollout = client.view(&body)?;
+    if upgrade.terms.force {
+        effects::check(&client);
+    }
     if !upgrade.wait {
         return print(session, &rollout, &body);
     }
@@ -81,6 +85,9 @@ pub(super) fn act(
     let body = client.post(&path, &json!({}))?;
     let rollout: Rollout = client.view(&body)?;
     print(session, &rollout, &body)?;
+    if action == RolloutAction::Rollback {
+        effects::check(&client);
+    }
     if let Some(written) = rollout.writes.filter(|_| !session.wants_json()) {
         session.print(&writes::text(&written, restore))?;
     }
@@ -241,6 +248,7 @@ pub(super) fn follow(
                 {
                     session.print(&writes::text(&written, false))?;
                 }
+                effects::check(client);
                 let why = rollout.why.unwrap_or_default();
                 let what = format!("the rollout went back: {why}");
                 return Err(Failure::new(what)

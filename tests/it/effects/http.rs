@@ -1,12 +1,14 @@
 //! HTTP requests go only where the operator allows, and their responses come back as commands.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, channel};
+use std::time::{Duration, Instant};
 
 use tests::resp::Reply;
 
-use super::{await_dead_letters, await_note, couriers, ok};
+use super::{MODES, await_dead_letters, await_note, couriers, ok};
 
 /// A server that gives these answers in turn. Returns its URL and the requests, in lower case.
 fn endpoint(answers: &'static [&'static str]) -> (String, Receiver<String>) {
@@ -71,6 +73,14 @@ fn a_request_is_repeated_with_its_key_and_no_redirect_is_followed() {
         ],
         &["port"],
     );
+    for prefix in ["http://a:xa", "http://a:0", "http://a/<x>"] {
+        node.refuses(
+            &["service", "set", "courier", "--allow-http", prefix],
+            &[prefix],
+        );
+    }
+    let refusal = node.client().run(&format!("HOOK k {url}/hooks/<x>"));
+    assert!(matches!(refusal, Reply::Error(why) if why.contains("percent-encode")));
     for path in ["/", "/hooks2", "/hooks/../admin"] {
         let refusal = node.client().run(&format!("HOOK k {url}{path}"));
         assert!(matches!(refusal, Reply::Error(why) if why.contains("not an allowed endpoint")));
@@ -103,4 +113,68 @@ fn a_dead_letter_is_not_sent_to_an_endpoint_that_was_removed() {
     await_note(node, "k", "200 pong");
     let requests: Vec<String> = requests.try_iter().collect();
     assert_eq!(idempotency_key(&requests[0]), idempotency_key(&requests[1]));
+}
+
+#[test]
+fn a_conflict_is_retried_after_an_earlier_attempt_until_it_has_lasted() {
+    let (url, requests) = endpoint(&[
+        "409 First",
+        "504 Unknown",
+        "409 Running",
+        "200 OK",
+        "504 Unknown",
+        "409 Lasting",
+        "409 Lasting",
+    ]);
+    let cluster = couriers(1, &["--allow-http", &url, "--delivery-attempts", "3"]);
+    let node = cluster.node(1);
+    // Requests from before the node led the range would count as repeats.
+    ok(node, "TIMER k t 0 0 NOTE k led");
+    await_note(node, "k", "led");
+    (0..3).for_each(|_| ok(node, &format!("HOOK k {url}/")));
+    await_note(node, "k", "led;409 pong;200 pong;409 pong");
+    assert_eq!(requests.try_iter().count(), 7);
+}
+
+#[test]
+fn a_retry_waits_as_long_as_the_endpoint_asks() {
+    let (url, _requests) = endpoint(&["429 Slower\r\nretry-after: 1", "200 OK"]);
+    let cluster = couriers(1, &["--allow-http", &url]);
+    let begun = Instant::now();
+    ok(cluster.node(1), &format!("HOOK k {url}/"));
+    await_note(cluster.node(1), "k", "200 pong");
+    assert!(begun.elapsed() >= Duration::from_millis(990));
+}
+
+#[test]
+fn a_restore_can_leave_effects_paused_and_their_requests_keep_their_keys() {
+    for mode in MODES {
+        let (url, requests) = endpoint(&["200 OK"; 6]);
+        let live = couriers(1, &["--consistency", mode, "--allow-http", &url]);
+        let (drill, backup) = (couriers(1, &[]), tempfile::tempdir().unwrap());
+        let backup = backup.path().to_str().unwrap();
+        live.node(1).must(&["effects", "pause", "courier"]);
+        ok(live.node(1), &format!("HOOK a {url}/"));
+        ok(live.node(1), &format!("TIMER b t 0 0 HOOK b {url}/"));
+        let chain = format!("TELL k courier TIMER c t 0 0 TIMER c t 0 0 HOOK c {url}/");
+        ok(live.node(1), &chain);
+        live.node(1).must(&["backup", "create", backup]);
+        let restore = ["backup", "restore", backup, "--yes", "--pause-effects"];
+        let said = drill.node(1).must(&restore);
+        assert!(
+            said.contains("paused: 1 timers, 1 messages and 1 requests"),
+            "{said}"
+        );
+
+        let [first, second] = [&live, &drill].map(|cluster| {
+            assert!(requests.try_recv().is_err());
+            cluster.node(1).must(&["effects", "resume", "courier"]);
+            for key in ["a", "b", "c"] {
+                await_note(cluster.node(1), key, "200 pong");
+            }
+            let keys = requests.try_iter();
+            BTreeSet::from_iter(keys.map(|request| idempotency_key(&request).to_owned()))
+        });
+        assert_eq!((first.len(), &first), (3, &second), "{mode}");
+    }
 }

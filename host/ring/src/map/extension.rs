@@ -8,6 +8,7 @@ use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 
+use super::effects::PausedEffects;
 use super::leases::{LeaseEvent, Leases};
 use super::{ClusterMap, MapError, MapEvent};
 use crate::service::{ServiceError, ServiceEvent};
@@ -27,6 +28,8 @@ pub enum Extension {
     MemberAlive(MemberId),
     /// A step of a restore or an import.
     Lease(LeaseEvent),
+    /// An operator pauses the effects of a service, or resumes them.
+    EffectsPaused(String, bool),
 }
 
 /// The state that only [`Extension`]s change. While it is the default, the map has a released form.
@@ -36,6 +39,8 @@ pub(super) struct Extended {
     pub(super) dead: Vec<MemberId>,
     /// See [`ClusterMap::leases`].
     pub(super) leases: Leases,
+    /// See [`ClusterMap::has_paused_effects`].
+    pub(super) paused_effects: PausedEffects,
 }
 
 impl ClusterMap {
@@ -44,6 +49,7 @@ impl ClusterMap {
             Extension::MemberDead(member) => self.mark_dead(member),
             Extension::MemberAlive(member) => self.mark_alive(member),
             Extension::Lease(event) => self.apply_lease_event(&event)?,
+            Extension::EffectsPaused(service, paused) => self.pause_effects(&service, paused)?,
         }
         Ok(())
     }

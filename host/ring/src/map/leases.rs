@@ -79,6 +79,8 @@ pub struct Switch {
     pub id: u64,
     /// All its services. Each gets its short names, or stays removed if it has `None`.
     pub services: BTreeMap<String, Option<BTreeSet<String>>>,
+    /// Pauses the effects of those that have any. A service that was paused stays so in any case.
+    pub pauses_effects: bool,
 }
 
 impl From<LeaseEvent> for MapEvent {
@@ -91,7 +93,11 @@ impl Switch {
     /// The switch of the restore with this id.
     #[must_use]
     pub fn new(id: u64, services: BTreeMap<String, Option<BTreeSet<String>>>) -> Switch {
-        Switch { id, services }
+        Switch {
+            id,
+            services,
+            pauses_effects: false,
+        }
     }
 }
 
@@ -230,7 +236,10 @@ impl ClusterMap {
                 return Err(ServiceError::OtherRestore(name.clone()).into());
             }
             for name in &lease.services {
+                let was_paused = self.has_paused_effects(name);
                 self.promote(name, lease.purpose)?;
+                let has_tasks = self.services.get(name).is_some_and(|entry| entry.has_tasks);
+                self.pause_effects(name, was_paused || switch.pauses_effects && has_tasks)?;
             }
             for name in &lease.services {
                 self.services.check_name(name)?;

@@ -32,11 +32,10 @@ pub async fn total(runtime: &Runtime, service: &Service) -> (Census, bool) {
     if !entry.is_some_and(|entry| entry.has_tasks) {
         return (Census::default(), true);
     }
-    let count = async |range| {
-        let counted = timeout(COUNT_WITHIN, of_range(runtime, service, range)).await;
-        counted.ok()?.ok()
-    };
-    let counts = join_all(view.ring().size().partitions().map(count).collect()).await;
+    let ranges = view.ring().size().partitions();
+    let count = |range| timeout(COUNT_WITHIN, of_range(runtime, service, range));
+    let answers = join_all(ranges.map(count).collect()).await;
+    let counts = Vec::from_iter(answers.into_iter().map(|answer| answer.ok()?.ok()));
     let is_complete = counts.iter().all(Option::is_some);
     (counts.into_iter().flatten().sum(), is_complete)
 }

@@ -276,14 +276,10 @@ fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
             other.as_str()
         ))),
     });
-    let has_address = |url: &&String| {
-        let uri = url.parse::<axum::http::Uri>().ok();
-        let authority = uri.as_ref().and_then(|uri| uri.authority());
-        authority.is_some_and(|one| one.port().is_some() || one.as_str().ends_with(one.host()))
-    };
-    if let Some(url) = asked.allow_http.iter().find(|url| !has_address(url)) {
-        return Err(invalid(format!("{url:.128} has no valid host and port")));
-    }
+    asked
+        .allow_http
+        .iter()
+        .try_for_each(|url| check_endpoint(url))?;
     let allowed = asked.allow_http.iter().map(|url| (url.clone(), true));
     let denied = asked.deny_http.iter().map(|url| (url.clone(), false));
     Ok(Change {
@@ -306,6 +302,20 @@ fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
         endpoints: allowed.chain(denied).collect(),
         config: unset.chain(set).collect::<Result<_, _>>()?,
     })
+}
+
+/// Parses an endpoint as the HTTP client will.
+fn check_endpoint(url: &str) -> Result<(), Problem> {
+    let uri = url.parse::<axum::http::Uri>();
+    let uri = uri.map_err(|error| invalid(format!("{url:.128} is not a URL: {error}")))?;
+    let has_address = uri.authority().is_some_and(|one| match one.port_u16() {
+        Some(port) => port != 0,
+        None => one.as_str() == one.host(),
+    });
+    match has_address {
+        true => Ok(()),
+        false => Err(invalid(format!("{url:.128} has no valid host and port"))),
+    }
 }
 
 /// The component in the body of a request.

@@ -23,6 +23,7 @@ use vnode_ring::{
     FIRST_SCHEMA, MapEvent, NodeName, Release, Rollout, RolloutEvent, Stage, Terms, Versions, View,
 };
 use vnode_rollout::driver::nodes;
+use vnode_runtime::tasks::census;
 use vnode_wasm::Guest;
 
 use super::backups::leases::await_turn;
@@ -78,6 +79,12 @@ pub(super) async fn start_rollout(
         guest.descriptor(),
         guest.stores_from(),
     );
+    // Only a change that needs force anyway can take a command away from a task.
+    if !changes.needs_force.is_empty() && (query.plan || !query.force) {
+        let stranded = census::stranded_by(node.runtime(), &service, guest.descriptor()).await;
+        let why = |tasks| format!("{tasks}; they would become dead letters");
+        changes.needs_force.extend(stranded.iter().map(why));
+    }
     let terms = terms(&node, &service, &query, &guest)?;
     let (from, to) = (from.guest.release(), guest.release());
     changes.needs_force.extend(unseen(&view, &to));

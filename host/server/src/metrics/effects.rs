@@ -38,6 +38,12 @@ pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> 
             .encode_family(&labels)?
             .encode_gauge(&gauge(backlog.dead))?;
     }
+    let help = "1 while an operator has paused the service's effects";
+    let series = services.iter().map(|(service, _)| {
+        let is_paused = view.map().has_paused_effects(service.name());
+        ([("service", service.name())], i64::from(is_paused))
+    });
+    super::family::gauges(encoder, "effects_paused", help, series)?;
     let help = "Attempts to run a timer, message or HTTP request";
     let mut family = encoder.encode_descriptor("task_attempts", help, None, MetricType::Counter)?;
     for (service, _) in &services {

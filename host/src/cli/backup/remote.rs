@@ -24,6 +24,8 @@ pub(in crate::cli) struct Remote {
     retry_for: Duration,
     /// Until then, a node that cannot be reached is a wrong address.
     has_answered: AtomicBool,
+    /// A restore leaves the effects paused.
+    pauses_effects: bool,
 }
 
 impl Remote {
@@ -32,7 +34,21 @@ impl Remote {
             client: session.client_within(session.timeout().unwrap_or(ANSWER_WITHIN))?,
             retry_for: session.timeout().unwrap_or(RETRY_FOR),
             has_answered: AtomicBool::new(false),
+            pauses_effects: false,
         })
+    }
+
+    /// Has a restore leave the effects paused. Fails for an older node, which would ignore that.
+    pub(in crate::cli) fn pause_effects(&mut self) -> Result<(), ClientError> {
+        self.client.get(crate::cli::effects::PATH)?;
+        self.pauses_effects = true;
+        Ok(())
+    }
+
+    fn restore_step(&self, path: &str, request: &RestoreRequest) -> Result<(), ClusterError> {
+        let path = format!("{path}?pause_effects={}", self.pauses_effects);
+        self.retry(|| self.client.post(&path, request))?;
+        Ok(())
     }
 
     pub(in crate::cli) fn fetch_catalog(&self) -> Result<Catalog, ClientError> {
@@ -157,8 +173,7 @@ impl Cluster for Remote {
     }
 
     fn begin_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError> {
-        self.retry(|| self.client.post("/v1/backups/restore", request))?;
-        Ok(())
+        self.restore_step("/v1/backups/restore", request)
     }
 
     fn load(&self, service: &str, query: &LoadQuery, rows: &[u8]) -> Result<(), ClusterError> {
@@ -168,7 +183,6 @@ impl Cluster for Remote {
     }
 
     fn finish_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError> {
-        self.retry(|| self.client.post("/v1/backups/restore/finish", request))?;
-        Ok(())
+        self.restore_step("/v1/backups/restore/finish", request)
     }
 }

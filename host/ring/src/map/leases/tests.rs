@@ -241,3 +241,21 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_restore_keeps_a_pause_or_begins_one_and_a_purge_ends_it() {
+    let pause = || MapEvent::from(Extension::EffectsPaused("a".into(), true));
+    let paused = |map: &ClusterMap| ["a", "b"].map(|name| map.has_paused_effects(name));
+    let begun = || restore(7, &["a", "b"], true);
+    let kept = after(&[pause(), begun(), switch(7, &["a", "b"])]);
+    assert_eq!(paused(&kept), [true, false]);
+
+    let mut pausing = Switch::new(7, [("a".into(), None), ("b".into(), None)].into());
+    pausing.pauses_effects = true;
+    let both = after(&[begun(), LeaseEvent::Switch(pausing).into()]);
+    assert_eq!(paused(&both), [true, true]);
+    assert_eq!(
+        paused(&after(&[pause(), purge("a"), deploy("a")])),
+        [false; 2]
+    );
+}

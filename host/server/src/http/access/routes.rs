@@ -40,6 +40,7 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET", "/v1/log-level", Cluster(Read)),
     ("GET", "/v1/services", Cluster(Read)),
     ("GET", "/v1/services/{service}", Cluster(Read)),
+    ("GET", "/v1/effects", Cluster(Read)),
     ("GET", "/v1/subscribe", Cluster(Read)),
     ("POST", "/v1/services/{service}/commands/{command}", Cluster(Read)),
     // Events quote the traps of guests.
@@ -55,6 +56,8 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET", "/v1/services/{service}/dead-letters", Service(Deploy)),
     ("POST", "/v1/services/{service}/dead-letters/{id}/retry", Service(Deploy)),
     ("DELETE", "/v1/services/{service}/dead-letters/{id}", Service(Deploy)),
+    ("POST", "/v1/services/{service}/effects/pause", Service(Deploy)),
+    ("POST", "/v1/services/{service}/effects/resume", Service(Deploy)),
     ("POST", "/v1/services", Cluster(Deploy)),
     ("PUT", "/v1/services/{service}", Service(Deploy)),
     ("PATCH", "/v1/services/{service}", Service(Deploy)),

@@ -11,13 +11,15 @@ use axum::http::StatusCode;
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode_api::backup::{
-    Binary, ImportQuery, LoadQuery, RestoreRequest, ServiceDefinition, StepDone,
+    Binary, ImportQuery, LoadQuery, RestoreQuery, RestoreRequest, ServiceDefinition, StepDone,
 };
 use vnode_api::rollout::Component;
 use vnode_backup::format::decode_rows;
 use vnode_protocol::descriptor::check_service_name;
+use vnode_ring::map::leases::Switch;
 use vnode_ring::service::{Deployment, Entry, Mode, Restoration};
 use vnode_ring::{ObjectRef, View, is_private};
+use vnode_rollout::deploy::DeployError;
 use vnode_runtime::backup;
 use vnode_store::Change;
 
@@ -67,6 +69,7 @@ pub(in crate::http) async fn offer_component(
     post,
     path = "/v1/backups/restore",
     tag = "backups",
+    params(RestoreQuery),
     request_body = RestoreRequest,
     responses(
         (status = 200, description = "The rows can be loaded", body = StepDone),
@@ -76,8 +79,12 @@ pub(in crate::http) async fn offer_component(
 )]
 pub(in crate::http) async fn begin_restore(
     State(node): Node,
+    Query(query): Query<RestoreQuery>,
     Sent(request): Sent<RestoreRequest, DEFINITIONS_BYTES_MAX>,
 ) -> Result<Json<StepDone>, Problem> {
+    if query.pause_effects && !node.rollouts().has_leases() {
+        return Err(refused(DeployError::OldMembers));
+    }
     node.rollouts()
         .adopt()
         .await
@@ -196,6 +203,7 @@ fn loading(node: &Shared, name: &str, id: u64) -> Result<Arc<Service>, Problem> 
     post,
     path = "/v1/backups/restore/finish",
     tag = "backups",
+    params(RestoreQuery),
     request_body = RestoreRequest,
     responses(
         (status = 200, description = "The services serve", body = StepDone),
@@ -204,14 +212,14 @@ fn loading(node: &Shared, name: &str, id: u64) -> Result<Arc<Service>, Problem> 
 )]
 pub(in crate::http) async fn finish_restore(
     State(node): Node,
+    Query(query): Query<RestoreQuery>,
     Sent(request): Sent<RestoreRequest, DEFINITIONS_BYTES_MAX>,
 ) -> Result<Json<StepDone>, Problem> {
     let services = request.services.into_iter();
     let services = services.map(|one| (one.name, (!one.is_removed).then_some(one.short_names)));
-    let finished = node
-        .rollouts()
-        .finish_restore(request.id, services.collect());
-    finished.await.map_err(refused)?;
+    let mut switch = Switch::new(request.id, services.collect());
+    switch.pauses_effects = query.pause_effects;
+    node.rollouts().switch(switch).await.map_err(refused)?;
     Ok(DONE)
 }
 

@@ -1,0 +1,46 @@
+//! The problems of timers, messages and HTTP requests.
+
+use vnode_ring::View;
+use vnode_runtime::Runtime;
+use vnode_runtime::tasks::census;
+
+use super::Problem;
+
+/// Dead letters, and tasks that will become some, in the ranges that this node leads.
+pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for service in runtime.services() {
+        let name = service.name();
+        let entry = view.map().services().get(name);
+        if !entry.is_some_and(|entry| entry.has_tasks) {
+            continue;
+        }
+        let census = census::local(view, service);
+        if let count @ 1.. = census.dead {
+            let text =
+                format!("{count} timers, messages or requests of {name} have failed for good");
+            let hint =
+                format!("`host service dead-letters {name}` lists, retries and deletes them");
+            problems.push(Problem::new("dead_letters", text, hint).about(name));
+        }
+        if let Some(stranded) = census::stranded(runtime, service, &census).first() {
+            let hint = format!(
+                "bring the command back, or they become dead letters; `host effects pause {name}` \
+                 holds them meanwhile"
+            );
+            problems.push(Problem::new("effects_stranded", stranded.to_string(), hint).about(name));
+        }
+    }
+    problems
+}
+
+/// The services whose effects an operator has paused.
+pub(super) fn paused(view: &View) -> impl Iterator<Item = Problem> {
+    let names = view.map().services().hosted().into_iter();
+    let paused = names.filter(|(name, _)| view.map().has_paused_effects(name));
+    paused.map(|(name, _)| {
+        let text = format!("the timers, messages and requests of {name} are paused");
+        let hint = format!("`host effects resume {name}` lets them run");
+        Problem::new("effects_paused", text, hint).about(name)
+    })
+}

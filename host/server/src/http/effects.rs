@@ -1,0 +1,99 @@
+//! Counts, pauses and resumes the timers, messages and HTTP requests of services.
+
+use axum::Json;
+use axum::extract::{Path, State};
+use vnode::service::Service;
+use vnode_api::effects::{AllEffects, Effects};
+use vnode_runtime::tasks::census;
+use vnode_runtime::{Runtime, join_all};
+
+use super::problem::Problem;
+use super::{Node, deploys, services};
+use crate::shared::Shared;
+
+/// Count the pending timers, messages and HTTP requests
+#[utoipa::path(
+    get,
+    path = "/v1/effects",
+    tag = "services",
+    responses((status = 200, description = "The counts of each service", body = AllEffects)),
+)]
+pub(super) async fn list_effects(State(node): Node) -> Json<AllEffects> {
+    let (runtime, view) = (node.runtime(), node.runtime().view());
+    let mut described = Vec::new();
+    for service in runtime.services().filter(|service| !service.is_staged()) {
+        let entry = view.map().services().get(service.name());
+        let has_tasks = entry.is_some_and(|entry| entry.has_tasks);
+        if has_tasks || view.map().has_paused_effects(service.name()) {
+            described.push(describe(runtime, service));
+        }
+    }
+    let mut all = AllEffects::default();
+    all.services = join_all(described).await;
+    Json(all)
+}
+
+/// Pause the effects of a service
+///
+/// Its timers, messages and HTTP requests wait, and its commands can still add more. Attempts that
+/// have begun are finished.
+#[utoipa::path(
+    post,
+    path = "/v1/services/{service}/effects/pause",
+    tag = "services",
+    params(("service" = String, Path, description = "Name of the service")),
+    responses(
+        (status = 200, description = "No node that is up begins another attempt", body = Effects),
+        (status = 404, description = "The service does not exist"),
+        (status = 409, description = "Some member has not been upgraded"),
+    ),
+)]
+pub(super) async fn pause_effects(
+    State(node): Node,
+    Path(service): Path<String>,
+) -> Result<Json<Effects>, Problem> {
+    set_paused(&node, &service, true).await
+}
+
+/// Resume the effects of a service
+#[utoipa::path(
+    post,
+    path = "/v1/services/{service}/effects/resume",
+    tag = "services",
+    params(("service" = String, Path, description = "Name of the service")),
+    responses(
+        (status = 200, description = "Those that are due run now", body = Effects),
+        (status = 404, description = "The service does not exist"),
+        (status = 409, description = "Some member has not been upgraded"),
+    ),
+)]
+pub(super) async fn resume_effects(
+    State(node): Node,
+    Path(service): Path<String>,
+) -> Result<Json<Effects>, Problem> {
+    set_paused(&node, &service, false).await
+}
+
+async fn set_paused(node: &Shared, name: &str, paused: bool) -> Result<Json<Effects>, Problem> {
+    // A removed service counts, so that it can be paused before it is deployed again.
+    let service = node.runtime().registry.service(name);
+    let service = service.ok_or_else(|| services::not_found(node, name))?;
+    let changed = node.rollouts().pause_effects(service.name(), paused).await;
+    changed.map_err(deploys::refused)?;
+    Ok(Json(describe(node.runtime(), service).await))
+}
+
+async fn describe(runtime: &Runtime, service: &Service) -> Effects {
+    let (census, is_complete) = census::total(runtime, service).await;
+    let (view, mut effects) = (runtime.view(), Effects::default());
+    effects.service = service.name().to_owned();
+    effects.paused = view.map().has_paused_effects(service.name());
+    effects.removed = view.map().services().is_removed(service.name());
+    [effects.timers, effects.messages, effects.requests] = census.pending;
+    (effects.dead_letters, effects.complete) = (census.dead, is_complete);
+    if !effects.removed {
+        let stranded = census::stranded(runtime, service, &census);
+        effects.stranded = stranded.iter().map(ToString::to_string).collect();
+    }
+    effects
+}

@@ -1,0 +1,100 @@
+//! Operations on a service keep its pending effects, or say what becomes of them.
+
+use serde_json::Value;
+use tests::resp::Reply;
+use tests::{Cluster, Node, arg, eventually, text};
+
+use super::{await_note, couriers, notes, ok};
+use crate::strong::{SMALL, deploy, retry};
+
+/// The pending timers and messages of the courier.
+fn counts(node: &Node) -> [Value; 2] {
+    let effects = eventually("every range to answer", || {
+        let effects = node.json("/v1/effects")["services"][0].clone();
+        (effects["complete"] == true).then_some(effects)
+    });
+    ["timers", "messages"].map(|kind| effects[kind].clone())
+}
+
+fn await_problem(node: &Node, words: &str, exists: bool) {
+    eventually(words, || {
+        let problems = node.json("/v1/status")["problems"].to_string();
+        (problems.contains(words) == exists).then_some(())
+    });
+}
+
+/// Runs a command that must succeed and say these words.
+fn says(node: &Node, args: &[&str], words: &str) {
+    let output = node.cli(args);
+    let text = text(&output);
+    assert!(output.status.success() && text.contains(words), "{text}");
+}
+
+#[test]
+fn paused_effects_outlast_a_restart_a_removal_and_a_conversion_and_then_run_once() {
+    let mut cluster = Cluster::of(1, SMALL);
+    deploy(cluster.node(1), "courier", &["--consistency", "causal"]);
+    says(cluster.node(1), &["effects", "pause", "courier"], "paused");
+    ok(cluster.node(1), "TIMER k t 0 0 NOTE k timer");
+    ok(cluster.node(1), "TELL k courier NOTE r message");
+    cluster.stop(1);
+    cluster.restart(1);
+
+    let (node, pending) = (cluster.node(1), "1 timers, 1 messages and 0 requests");
+    await_problem(node, "host effects resume courier", true);
+    assert_eq!(counts(node), [1, 1]);
+    says(node, &["export", "courier"], pending);
+    node.refuses(&["service", "remove", "courier", "--purge"], &[pending]);
+    says(node, &["service", "remove", "courier"], pending);
+    deploy(node, "courier", &[]);
+    node.must(&["service", "set", "courier", "--consistency", "strong"]);
+    assert_eq!(counts(node), [1, 1]);
+    assert_eq!(notes(node, "k") + &notes(node, "r"), "");
+
+    says(node, &["effects", "resume", "courier"], "running");
+    assert_eq!(await_note(node, "k", "timer"), "timer;");
+    assert_eq!(await_note(node, "r", "message"), "message;");
+    await_problem(node, "effects_paused", false);
+    node.refuses(&["effects", "pause", "nope"], &["there is no service"]);
+}
+
+#[test]
+fn a_purge_ends_a_pause() {
+    let cluster = couriers(1, &[]);
+    let node = cluster.node(1);
+    node.must(&["effects", "pause", "courier"]);
+    node.must(&["service", "remove", "courier", "--purge", "--yes"]);
+    deploy(node, "courier", &[]);
+    ok(node, "TIMER k t 0 0 NOTE k timer");
+    await_note(node, "k", "timer");
+}
+
+#[test]
+fn whatever_takes_a_command_away_names_the_pending_effects_that_call_it() {
+    let cluster = couriers(1, &[]);
+    let (node, older) = (cluster.node(1), tests::guest("clerk"));
+    deploy(node, "clerk-two", &[]);
+    node.must(&["effects", "pause", "courier"]);
+    for message in ["ADD k 3", "DOUBLE k", "DOUBLE k"] {
+        ok(node, &format!("TELL k clerk {message}"));
+    }
+    assert_eq!(counts(node), [0, 3]);
+
+    let upgrade = ["guest", "upgrade", arg(&older), "--service", "clerk"];
+    let stranded = "2 pending timers, messages or requests call clerk.DOUBLE";
+    node.refuses(&upgrade, &[stranded]);
+    says(
+        node,
+        &[&upgrade[..], &["--force", "--soak", "1h"]].concat(),
+        stranded,
+    );
+    await_problem(node, stranded, true);
+    node.must(&["guest", "rollback", "--service", "clerk"]);
+    await_problem(node, "effects_stranded", false);
+
+    says(node, &["service", "remove", "clerk"], "call clerk.ADD");
+    deploy(node, "clerk-two", &[]);
+    node.must(&["effects", "resume", "courier"]);
+    eventually("the messages", || (counts(node) == [0, 0]).then_some(()));
+    assert_eq!(retry(node, "CLERK.BALANCE k"), Reply::Int(12));
+}
