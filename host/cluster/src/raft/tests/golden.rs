@@ -7,6 +7,7 @@ use foca::Codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use vnode_ring::map::leases::{Lease, LeaseEvent};
 use vnode_ring::{ClusterMap, MapError, MapEvent, Stage};
 
 use self::vectors::Vectors;
@@ -22,7 +23,11 @@ fn vectors() -> Vectors {
 }
 
 fn check<T: Serialize + DeserializeOwned>(kind: &'static str) {
-    vectors().check(kind, |bytes| {
+    check_in::<T>(&vectors(), kind);
+}
+
+fn check_in<T: Serialize + DeserializeOwned>(vectors: &Vectors, kind: &'static str) {
+    vectors.check(kind, |bytes| {
         let value: T = decode(kind, bytes).unwrap();
         (json!(value), encode(kind, &value).unwrap())
     });
@@ -79,6 +84,13 @@ fn cluster_map() {
     check::<Stage>("rollout-stage");
     check::<MapEvent>("map-event");
     check::<MapError>("map-error");
+}
+
+#[test]
+fn leases() {
+    let vectors = Vectors::load("leases.txt");
+    check_in::<LeaseEvent>(&vectors, "lease-event");
+    check_in::<Lease>(&vectors, "lease");
 }
 
 #[test]
