@@ -128,15 +128,22 @@ quick: nodes conformance-guests
 	$(if $(FILTER),,$(error name a test, for example: make quick FILTER=kv::))
 	@TEST_PATIENCE=$${TEST_PATIENCE:-60} $(PROCESS_TESTS) -- $(FILTER)
 
+# Checks the dependencies against the RustSec database, which needs the network.
+.PHONY: advisories
+advisories:
+	@$(CARGO) deny --version >/dev/null 2>&1 || $(CARGO) install --locked cargo-deny
+	@$(CARGO) deny --locked --manifest-path host/Cargo.toml --exclude-dev check --config .cargo/deny.toml advisories
+
 # Smoke-tests the optimised binary, which `make test` does not build.
 release-check: build tools
 	@echo "== smoke tests of target/release/host"
 	@HOST_BINARY=$(CURDIR)/target/release/host $(PROCESS_TESTS) -- kv:: counter:: durability:: tools:: tutorials::
+	@$(STEP) advisories
 
-# Rolls a cluster of the last release to this tree. RELEASED_HOST names a binary of that release.
-upgrade-test: nodes
-	@echo "== rolling upgrade from the last release"
-	@tests/upgrade/released-host.sh
+# Rolls a cluster of each release to this tree. It builds the releases from the git history.
+upgrade-test: nodes conformance-guests
+	@echo "== rolling upgrades from each release"
+	@for version in 0.1.0 0.1.1; do tests/upgrade/released-host.sh $$version || exit; done
 	@$(PROCESS_TESTS) -- --include-ignored replication::upgrade:: released::
 
 # Django, Flask, Express, huey and Celery against the redis guest, while a node is killed, and

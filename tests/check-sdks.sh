@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Lints the SDKs, templates and examples in Python and TypeScript, and runs their native tests.
-# It also lints tests/libraries and host/benches/wallet.
+# It also lints tests/libraries, tests/upgrade and host/benches/wallet.
 # tests/conformance/build-guests.sh installs the tools.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
@@ -29,6 +29,9 @@ python() {
     ruff format --quiet --check --config "$sdk/pyproject.toml" .
     ruff check --quiet --config "$sdk/pyproject.toml" .
   )
+  ruff format --quiet --check --config "$sdk/pyproject.toml" tests/upgrade
+  ruff check --quiet --config "$sdk/pyproject.toml" tests/upgrade
+  mypy --strict tests/upgrade
 }
 
 typescript() {

@@ -27,11 +27,12 @@ fn steps_of(page: &str) -> Vec<Step> {
     steps
 }
 
-/// A shell in a folder that has the binary where `make build` leaves it.
+/// A shell in a folder that has the binary where `make run` and `make build` leave it.
 fn shell_in(folder: &Path) -> Shell {
-    let release = folder.join("target/release");
-    fs::create_dir_all(&release).expect("a folder");
-    std::os::unix::fs::symlink(host(), release.join("host")).expect("a link");
+    for built in ["target/debug", "target/release"].map(|built| folder.join(built)) {
+        fs::create_dir_all(&built).expect("a folder");
+        std::os::unix::fs::symlink(host(), built.join("host")).expect("a link");
+    }
     Shell::start(folder)
 }
 
@@ -43,8 +44,8 @@ fn the_readme_works_when_pasted() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut shell = shell_in(folder.path());
     // The node that `make run` starts in the reader's first terminal.
-    shell.run("target/release/host --vnode kv --vnode ping --vnode counter > node.log 2>&1 &");
-    shell.run("target/release/host cluster wait --for ready --timeout 3m");
+    shell.run("target/debug/host --vnode kv --vnode ping --vnode counter > node.log 2>&1 &");
+    shell.run("target/debug/host cluster wait --for ready --timeout 3m");
 
     // With the target folder, profile and lock file of tests/guests, the dependencies are compiled
     // already.

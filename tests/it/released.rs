@@ -1,10 +1,12 @@
-//! A data directory that host 0.1.0 wrote opens whole. tests/upgrade/record-data.sh recorded it.
+//! What the released hosts wrote opens whole, and their guests run. tests/upgrade/record-data.sh
+//! recorded it.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
+use tempfile::TempDir;
 use tests::resp::{Client, Reply};
 use tests::{Node, Starter, arg, eventually, root};
 
@@ -58,17 +60,23 @@ fn assert_rows(client: &mut Client) {
     assert_eq!(client.run("COUNT hits").int(), 42);
 }
 
-#[test]
-fn a_released_data_directory_opens_whole() {
+/// The files of a release, and its `host cluster status`.
+fn unpack(version: &str) -> (TempDir, Value) {
     let folder = tempfile::tempdir().unwrap();
-    let archive = root().join("tests/upgrade/data-0.1.0.tar.gz");
+    let archive = root().join(format!("tests/upgrade/data-{version}.tar.gz"));
     let unpacked = Command::new("tar")
         .args(["-xzf", arg(&archive)])
         .current_dir(&folder)
         .status();
     assert!(unpacked.unwrap().success());
+    let status = fs::read_to_string(folder.path().join("cluster.json")).unwrap();
+    (folder, serde_json::from_str(&status).unwrap())
+}
+
+#[test]
+fn a_data_directory_of_the_first_release_opens_whole() {
+    let (folder, recorded) = unpack("0.1.0");
     let read = |file: &str| fs::read_to_string(folder.path().join(file)).unwrap();
-    let recorded: Value = serde_json::from_str(&read("cluster.json")).unwrap();
     let data = folder.path().join("data");
 
     let node = start(&data, &recorded);
@@ -107,4 +115,66 @@ fn a_released_data_directory_opens_whole() {
         ["merged"]
     );
     assert_eq!(client.run("INCR hits").int(), 43);
+}
+
+/// Checks the strong services that `write_services` of the recording script leaves.
+fn assert_services(node: &Node) {
+    let run = |command| crate::strong::retry(node, command);
+    assert_eq!(run("store.HGET hash field").text(), "value");
+    assert_eq!(sorted(run("store.LRANGE list 0 -1")), ["a", "b", "c"]);
+    assert_eq!(run("store.ZSCORE ranks member").text(), "1.5");
+    assert_eq!(run("store.EXPIRETIME expiring").int(), 4_102_444_800);
+    assert_eq!(run("store.GET orders").text(), "1");
+    // The repeating timer goes on, and its messages continue their sequence.
+    let received = || run("STATE receiver").items()[3].int();
+    let before = received();
+    eventually("the timer's messages", || {
+        (received() > before + 1).then_some(())
+    });
+    assert_eq!(
+        run("STATE receiver").items()[4].int(),
+        0,
+        "messages out of order"
+    );
+}
+
+#[test]
+fn a_data_directory_of_the_second_release_opens_whole() {
+    let (folder, recorded) = unpack("0.1.1");
+    let node = start(&folder.path().join("data"), &recorded);
+    assert!(node.client().run("DBSIZE").is_error("NOAUTH"));
+    let mut remove = Command::new(tests::host());
+    remove.envs([
+        ("VNODE_USER", "root"),
+        ("VNODE_PASSWORD", "released password"),
+    ]);
+    remove.args(["--endpoint", &format!("http://{}", node.http)]);
+    let removed =
+        tests::finish(remove.args(["user", "remove", "root", "--disable-access-control"]));
+    assert!(removed.status.success(), "{}", tests::text(&removed));
+
+    assert_eq!(node.json("/v1/cluster")["cluster"], recorded["cluster"]);
+    assert_rows(&mut node.client());
+    let repeated = crate::strong::retry(&node, "VNODE.WITH ID order-1 -- store.INCR orders");
+    assert_eq!(repeated.int(), 1);
+    assert_services(&node);
+}
+
+#[test]
+fn a_backup_and_an_export_of_the_second_release_are_read() {
+    let (folder, _) = unpack("0.1.1");
+    let node = Starter::new(&["--vnode", "kv", "--ring-size", "8"]).start();
+    node.must(&["import", arg(&folder.path().join("export.jsonl"))]);
+    assert_eq!(node.client().run("GET table:10").text(), "overwritten");
+    assert_eq!(node.client().run("DBSIZE").int(), 81);
+
+    node.must(&[
+        "backup",
+        "restore",
+        arg(&folder.path().join("backup")),
+        "--yes",
+    ]);
+    assert_eq!(node.client().run("DBSIZE").int(), 81);
+    assert_eq!(node.client().run("COUNT hits").int(), 42);
+    assert_services(&node);
 }

@@ -89,6 +89,13 @@ pub(crate) fn await_in_sync(cluster: &Cluster) {
     });
 }
 
+/// Deploys the vault and puts it under load. The result checks the history.
+pub(crate) fn load_vaults(cluster: &Cluster) -> impl FnOnce() + use<> {
+    deploy_vault(cluster);
+    let mut load = Load::start(cluster.nodes(), true);
+    move || load.verdict().require()
+}
+
 /// Clients that use the vaults in the background. Every other one retries with tokens if asked to.
 struct Load {
     calls: Arc<Calls>,

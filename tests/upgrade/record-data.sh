@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
-# Records a data directory for tests/it/released.rs: record-data.sh HOST_BINARY OUTPUT.tar.gz
-# Run it once for each release. It needs redis-cli and the ports 7379 to 7384.
+# Records a data directory for tests/it/released.rs:
+#   record-data.sh HOST_BINARY OUTPUT.tar.gz [COURIER.wasm]
+# Run it once for each release. It needs redis-cli and the ports 7379 to 7384. From 0.1.1 on, give
+# it that release's courier test guest: it then also records services, a backup, an export and a user.
 set -euo pipefail
 
 host=$(realpath "$1")
 output=$(realpath "$2")
+courier=${3:+$(realpath "$3")}
 work=$(mktemp -d)
 trap 'jobs -pr | xargs -r kill; rm -r "$work"' EXIT
 cd "$work"
@@ -36,6 +39,24 @@ write() {
   redis INCRBY hits 21
 }
 
+# Strong services with collections, a deadline, a token's reply and pending timers.
+write_services() {
+  "$host" service deploy "$courier"
+  "$host" service deploy redis --as store --placement single
+  redis store.HSET hash field value
+  redis store.RPUSH list a b c
+  redis store.ZADD ranks 1.5 member
+  redis store.SET expiring value EXAT 4102444800
+  redis VNODE.WITH ID order-1 -- store.INCR orders
+  redis TIMER clock tick 0 100 SEND clock receiver
+  "$host" backup create backup
+  "$host" export kv >export.jsonl
+  echo 'released password' | "$host" user add root --role admin --password-stdin
+  export VNODE_USER=root VNODE_PASSWORD='released password'
+  files+=(backup export.jsonl)
+}
+
+files=(data cluster.json context)
 start a 7379
 node=$!
 # Enough changes for a Raft snapshot. The join and the leave are then replayed from the log.
@@ -54,10 +75,11 @@ start a 7379
 write journal
 redis SET table:10 overwritten
 redis DEL table:11
-"$host" cluster status --format json >cluster.json
 redis VGET table:siblings | sed -n 1p >context
+if [ -n "$courier" ]; then write_services; fi
+"$host" cluster status --format json >cluster.json
 kill -KILL $!
 wait $! || true
 
 mv a data
-tar --sparse --owner=0 --group=0 --exclude=cache -czf "$output" data cluster.json context
+tar --sparse --owner=0 --group=0 --exclude=cache -czf "$output" "${files[@]}"

@@ -1,44 +1,47 @@
 #!/usr/bin/env bash
-# Prints the path of the last released host, and builds it from the git history if it is not cached.
-# RELEASED_HOST names a ready binary to use instead.
+# Prints the path of a released host, and builds it from the git history if it is not cached:
+# released-host.sh VERSION. Its sources stay beside it, in `source`.
+# RELEASED_HOST_0_1_1 and so on name a ready binary to use instead. RELEASED_HOST is that of 0.1.0.
 set -euo pipefail
 
-commit=84e7abe
+version=${1:-0.1.0}
+case $version in
+  0.1.0) commit=84e7abe ready=${RELEASED_HOST_0_1_0:-${RELEASED_HOST:-}} ;;
+  0.1.1) commit=2d2e99f ready=${RELEASED_HOST_0_1_1:-} ;;
+  *) echo "there is no release $version" >&2 && exit 2 ;;
+esac
 
-if [ -n "${RELEASED_HOST:-}" ]; then
-  realpath -e "$RELEASED_HOST"
+if [ -n "$ready" ]; then
+  realpath -e "$ready"
   exit
 fi
 
-# Cargo runs in the repository's root: the same flags let it reuse the compiled dependencies.
 cd "$(dirname "$0")/../.."
-cache=$PWD/target/released/$commit
-source=$cache/source
+released=$PWD/target/released
+cache=$released/$commit
 
 build() {
   if ! git cat-file -e "$commit^{commit}"; then
-    echo "commit $commit is not in this clone; run 'git fetch --unshallow' or set RELEASED_HOST"
+    echo "commit $commit is not in this clone; run 'git fetch --unshallow' or name a binary"
     exit 1
   fi
-  echo "== building the released host ($commit)"
-  mkdir -p "$source/target/guests"
-  git archive "$commit" | tar -x -C "$source"
-  local cargo=("${CARGO:-cargo}" build --locked --manifest-path "$source/Cargo.toml"
-    --target-dir "$source/target")
+  echo "== building host $version ($commit)"
+  mkdir -p "$cache/source/target/guests"
+  # With fresh times, since the releases share a target directory.
+  git archive "$commit" | tar -xm -C "$cache/source"
+  cd "$cache/source"
+  local cargo=("${CARGO:-cargo}" build --locked --target-dir "$released/target")
 
-  "${cargo[@]}" --profile guest --target wasm32-wasip2 -p kv -p ping -p counter
-  cp "$source"/target/wasm32-wasip2/guest/*.wasm "$source/target/guests"
-
-  # Cargo names artifacts by their settings, not by the checkout. No other build uses these, so the
-  # released crates do not replace the current ones in the shared build directory.
-  for crate in host vnode-cluster vnode-ring; do
-    for setting in opt-level=0 debug=false codegen-units=17; do
-      cargo+=(--config "profile.release.package.$crate.$setting")
-    done
+  if [ "$version" = 0.1.0 ]; then
+    "${cargo[@]}" --profile guest --target wasm32-wasip2 -p kv -p ping -p counter
+    cp "$released"/target/wasm32-wasip2/guest/*.wasm target/guests
+  fi
+  # Only the guests' compiler is worth optimising for these tests.
+  for setting in opt-level=0 debug=false package.{cranelift-codegen,regalloc2}.opt-level=1; do
+    cargo+=(--config "profile.release.$setting")
   done
-  CARGO_BUILD_BUILD_DIR=$PWD/target "${cargo[@]}" --release --workspace --bin host
-  mv "$source/target/release/host" "$cache/host"
-  rm -r "$source"
+  "${cargo[@]}" --release -p host --bin host
+  cp "$released/target/release/host" "$cache/host"
 }
 
 if [ ! -x "$cache/host" ]; then build >&2; fi

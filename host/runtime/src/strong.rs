@@ -112,6 +112,7 @@ pub fn follow(runtime: &Runtime, view: &View) {
         }
         Arc::new(placement)
     };
+    let is_restored = runtime.cluster.rows_are_restored();
     let mut placements = BTreeMap::new();
     for service in runtime.services() {
         let known = map
@@ -132,6 +133,7 @@ pub fn follow(runtime: &Runtime, view: &View) {
                 conditions: conditions.clone(),
             }
         });
+        service.coordination.set_restored(is_restored);
         if service.coordination.set_layout(layout, &controller.wake) {
             // The ranges of a new ring are told when they begin to serve.
             for range in runtime.ring_size().partitions() {

@@ -1,9 +1,14 @@
-//! Programs that were written against the Rust API of release 0.1.0 still compile and work.
+//! Programs that were written against the Rust API of a release still compile and work.
 
 #![allow(deprecated, reason = "the released paths are the subject")]
 
+#[macro_use]
+mod macros;
+
 #[allow(unused_imports, unused_qualifications, reason = "it only names items")]
-mod items;
+mod first;
+#[allow(unused_imports, unused_qualifications, reason = "it only names items")]
+mod second;
 
 use vnode_host::config::{Config, GuestSource, ServiceSettings, StorageKind};
 use vnode_host::node::Node;

@@ -1,8 +1,8 @@
-//! Clusters of the last released host and this one. `make upgrade-test` runs the ignored tests.
+//! Clusters of a released host and this one. `make upgrade-test` runs the ignored tests.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::LazyLock;
+use std::sync::Mutex;
 
 use tests::resp::Reply;
 use tests::{Cluster, Node, arg, eventually, finish, host, root, text};
@@ -10,26 +10,55 @@ use tests::{Cluster, Node, arg, eventually, finish, host, root, text};
 use super::healing::judge;
 use super::sessions::{Run, kept};
 
-const RELEASED_VERSION: &str = "0.1.0";
+/// The feature level of this host.
+const LATEST: u64 = 3;
 const FLAGS: &[&str] = &["--ring-size", "16"];
 /// Operations that must be acknowledged at each stage.
 const OPERATIONS: usize = 300;
 
-static RELEASED: LazyLock<PathBuf> = LazyLock::new(|| {
-    let mut script = Command::new(root().join("tests/upgrade/released-host.sh"));
-    let output = script.stderr(Stdio::inherit()).output().unwrap();
-    assert!(output.status.success(), "cannot build the released host");
-    text(&output).trim().into()
-});
+struct Release {
+    version: &'static str,
+    level: u64,
+    program: PathBuf,
+}
+
+impl Release {
+    /// Builds its binary unless that is cached.
+    fn new(version: &'static str, level: u64) -> Release {
+        static ONE_BUILD: Mutex<()> = Mutex::new(());
+        let _building = ONE_BUILD.lock();
+        let mut script = Command::new(root().join("tests/upgrade/released-host.sh"));
+        let output = script
+            .arg(version)
+            .stderr(Stdio::inherit())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "cannot build host {version}");
+        let program = text(&output).trim().into();
+        Release {
+            version,
+            level,
+            program,
+        }
+    }
+
+    fn first() -> Release {
+        Release::new("0.1.0", 1)
+    }
+
+    fn second() -> Release {
+        Release::new("0.1.1", 2)
+    }
+}
 
 fn current_version() -> String {
     let printed = text(&tests::run(&["--version"]));
     printed.trim().strip_prefix("host ").unwrap().to_owned()
 }
 
-fn released_cluster(count: usize) -> Cluster {
+fn released_cluster(release: &Release, count: usize) -> Cluster {
     let mut cluster = Cluster::apart(0, FLAGS);
-    cluster.use_program(&RELEASED);
+    cluster.use_program(&release.program);
     cluster.add(&[]);
     for _ in 1..count {
         let number = cluster.add(&[]);
@@ -64,15 +93,18 @@ fn start(cluster: &mut Cluster, number: usize, program: &Path) {
 }
 
 fn level(node: &Node) -> u64 {
-    // The released host reports none.
+    // Host 0.1.0 reports none.
     node.json("/v1/cluster")["feature_level"]
         .as_u64()
         .unwrap_or(1)
 }
 
-fn await_level_2(cluster: &Cluster) {
-    eventually("feature level 2", || {
-        cluster.nodes().all(|node| level(node) == 2).then_some(())
+fn await_latest_level(cluster: &Cluster) {
+    eventually("the latest feature level", || {
+        cluster
+            .nodes()
+            .all(|node| level(node) == LATEST)
+            .then_some(())
     });
 }
 
@@ -84,8 +116,8 @@ fn await_status_line(node: &Node, line: &str) {
 }
 
 /// Runs a released host that must refuse to start, and returns what it prints.
-fn refusal_of_released(name: &str, data: &Path, flags: &[&str]) -> String {
-    let mut command = Command::new(&*RELEASED);
+fn refusal_of(release: &Release, name: &str, data: &Path, flags: &[&str]) -> String {
+    let mut command = Command::new(&release.program);
     command.args([
         "--vnode",
         "kv",
@@ -104,44 +136,59 @@ fn refusal_of_released(name: &str, data: &Path, flags: &[&str]) -> String {
 #[test]
 fn a_new_cluster_shows_its_host_version_and_the_latest_level() {
     let cluster = Cluster::of(2, FLAGS);
-    await_level_2(&cluster);
+    await_latest_level(&cluster);
     for node in cluster.nodes() {
         await_status_line(
             node,
             &format!("Host version {}: all members", current_version()),
         );
-        await_status_line(node, "Feature level 2");
+        await_status_line(node, &format!("Feature level {LATEST}"));
         let identity = std::fs::read_to_string(node.data.join("node.toml")).unwrap();
-        assert!(identity.contains("format = 2"), "{identity}");
+        assert!(
+            identity.contains(&format!("format = {LATEST}")),
+            "{identity}"
+        );
     }
 }
 
 #[test]
 #[ignore = "needs the released host: make upgrade-test"]
-fn three_nodes_are_upgraded_one_by_one_under_load() {
-    let mut cluster = released_cluster(3);
+fn three_nodes_of_the_first_release_are_upgraded_under_load() {
+    upgrade_one_by_one(&Release::first());
+}
+
+#[test]
+#[ignore = "needs the released host: make upgrade-test"]
+fn three_nodes_of_the_second_release_are_upgraded_under_load() {
+    upgrade_one_by_one(&Release::second());
+}
+
+fn upgrade_one_by_one(release: &Release) {
+    let mut cluster = released_cluster(release, 3);
+    let vaults = (release.level >= 2).then(|| crate::strong::load_vaults(&cluster));
     let id = cluster.node(1).json("/v1/cluster")["cluster"].clone();
     let run = Run::new(cluster.nodes().map(|node| node.resp).collect(), kept(), 1);
     let history = run.meanwhile(2, "rolling upgrade".into(), || {
-        let (old, new) = (&*RELEASED, &host());
+        let (old, new) = (&release.program, &host());
         // Node 1 is also downgraded once, which is allowed until the last node is upgraded.
         for (number, program) in [(1, new), (2, new), (1, old), (1, new), (3, new)] {
             run.go_on(OPERATIONS);
             if number == 3 {
-                let line = format!("Host version {RELEASED_VERSION}: node3@test");
+                let line = format!("Host version {}: node3@test", release.version);
                 await_status_line(cluster.node(2), &line);
             }
             stop(&mut cluster, number);
             run.go_on(OPERATIONS);
             for other in (1..=3).filter(|other| *other != number) {
-                assert_eq!(level(cluster.node(other)), 1);
+                assert_eq!(level(cluster.node(other)), release.level);
             }
             start(&mut cluster, number, program);
         }
-        await_level_2(&cluster);
+        await_latest_level(&cluster);
         run.go_on(OPERATIONS);
     });
     judge(&cluster, &history);
+    vaults.into_iter().for_each(|check| check());
     assert_eq!(cluster.node(1).json("/v1/cluster")["cluster"], id);
 
     let mut client = cluster.node(1).client();
@@ -150,23 +197,25 @@ fn three_nodes_are_upgraded_one_by_one_under_load() {
     });
 
     let join = ["--join", &cluster.node(1).peer.to_string()];
-    let said = refusal_of_released("old@test", &cluster.folder().join("old"), &join);
-    assert!(said.contains("requires feature level 2"), "{said}");
+    let said = refusal_of(release, "old@test", &cluster.folder().join("old"), &join);
+    assert!(
+        said.contains(&format!("requires feature level {LATEST}")),
+        "{said}"
+    );
     stop(&mut cluster, 3);
-    let said = refusal_of_released("node3@test", &cluster.node(3).data, &[]);
+    let said = refusal_of(release, "node3@test", &cluster.node(3).data, &[]);
     assert!(said.contains("start the newer program"), "{said}");
     start(&mut cluster, 3, &host());
-    assert_eq!(level(cluster.node(3)), 2);
+    assert_eq!(level(cluster.node(3)), LATEST);
 }
 
-#[test]
-#[ignore = "needs the released host: make upgrade-test"]
-fn nodes_of_both_versions_join_a_mixed_cluster_under_load() {
-    let mut cluster = released_cluster(2);
+/// Two released nodes, which this host and then a third released node join under load.
+fn mixed_cluster(release: &Release) -> Cluster {
+    let mut cluster = released_cluster(release, 2);
     let run = Run::new(cluster.nodes().map(|node| node.resp).collect(), kept(), 2);
     let history = run.meanwhile(1, "mixed joins".into(), || {
         // Each joins through a member of the other version.
-        for (program, contact) in [(&host(), 1), (&*RELEASED, 3)] {
+        for (program, contact) in [(&host(), 1), (&release.program, 3)] {
             run.go_on(OPERATIONS);
             cluster.use_program(program);
             let address = cluster.node(contact).peer.to_string();
@@ -177,8 +226,22 @@ fn nodes_of_both_versions_join_a_mixed_cluster_under_load() {
         run.go_on(OPERATIONS);
     });
     judge(&cluster, &history);
-    assert_eq!(level(cluster.node(3)), 1);
+    assert_eq!(level(cluster.node(3)), release.level);
+    assert_scan_crosses_versions([cluster.node(1), cluster.node(3)]);
+    cluster
+}
 
+#[test]
+#[ignore = "needs the released host: make upgrade-test"]
+fn nodes_join_a_mixed_cluster_of_the_second_release_under_load() {
+    let cluster = mixed_cluster(&Release::second());
+    assert_eq!(cluster.node(3).client().run("SET k v EX 100"), Reply::ok());
+}
+
+#[test]
+#[ignore = "needs the released host: make upgrade-test"]
+fn nodes_join_a_mixed_cluster_of_the_first_release_under_load() {
+    let cluster = mixed_cluster(&Release::first());
     // The released host could not read a deadline, so the newer kv must not store one yet.
     let mut client = cluster.node(3).client();
     let replies = Vec::from_iter((0..50).map(|n| client.run(&format!("SET e{n} v EX 100"))));
@@ -189,8 +252,6 @@ fn nodes_of_both_versions_join_a_mixed_cluster_under_load() {
     let refusal = "expiry and effects are available once the cluster has adopted the service, which \
                    needs host 0.1.1 on every member";
     assert!(format!("{replies:?}").contains(refusal), "{replies:?}");
-
-    assert_scan_crosses_versions([cluster.node(1), cluster.node(3)]);
 }
 
 /// Scans with each page from the other node, which must understand the cursor of the one before.

@@ -66,9 +66,11 @@ async fn tick(runtime: &Runtime, proposed: &tokio::sync::Notify) {
             tick_vnodes(runtime);
             disk.check(runtime);
             check_caught_up(runtime, &view);
+            check_restored_rows(runtime);
         }
-        let is_catching_up = !runtime.strong.has_caught_up.load(Ordering::Relaxed)
-            && !view.map().groups().is_empty();
+        let is_behind = !runtime.strong.has_caught_up.load(Ordering::Relaxed)
+            || runtime.cluster.rows_are_restored();
+        let is_catching_up = is_behind && !view.map().groups().is_empty();
         if is_catching_up
             || disk.is_busy()
             || strong_services(runtime).any(|one| one.coordination.wants_ticks())
@@ -139,6 +141,24 @@ fn check_caught_up(runtime: &Runtime, view: &View) {
         && strong_services(runtime).all(is_done)
     {
         has_caught_up.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Notes when no in-sync set counts on a copy from a restored directory any more.
+fn check_restored_rows(runtime: &Runtime) {
+    let is_current = |service: &Arc<Service>| {
+        service.coordination.layout().is_some_and(|layout| {
+            let ranges = layout.map.ring().size().partitions();
+            ranges.zip(layout.groups.all()).all(|(range, group)| {
+                !group.members.contains(&layout.identity.me)
+                    || status(runtime, service, range).is_in_sync
+            })
+        })
+    };
+    let mut services = strong_services(runtime).peekable();
+    if runtime.cluster.rows_are_restored() && services.peek().is_some() && services.all(is_current)
+    {
+        runtime.cluster.note_rows_current();
     }
 }
 

@@ -10,18 +10,6 @@ use vnode_host::executor::about::About;
 use vnode_host::executor::slow::{Loan, Pool};
 use vnode_host::store::Acknowledge;
 
-macro_rules! items {
-    ($($($module:ident)::+ { $($item:ident)+ })+) => {
-        $(const _: () = { use $($module)::+::{$($item),+}; };)+
-    };
-}
-
-macro_rules! methods {
-    ($($type:ty { $($method:ident)+ })+) => {
-        fn _methods() { $($(let _ = <$type>::$method;)+)+ }
-    };
-}
-
 items! {
     vnode_host { cluster ring }
     vnode_host::bench { Fault }
