@@ -50,7 +50,7 @@ fn pipelined_reads_keep_their_order_while_other_keys_are_merged() {
             let (mut client, key) = (cluster.node(2).client(), hot.clone());
             client.run(&format!("SET {key} 0"));
             let writer = scope.spawn(move || {
-                let numbers = (1..).take_while(|_| !is_done.load(Ordering::Relaxed));
+                let numbers = (1..100_000).take_while(|_| !is_done.load(Ordering::Relaxed));
                 numbers.for_each(|number: u64| drop(client.run(&format!("SET {key} {number}"))));
             });
             // More than one fetch holds, and only the first needs a merge.

@@ -329,6 +329,7 @@ fn a_refilled_replica_waits_for_the_commands_that_it_has_handed_on() {
     }
     assert!(port.queued.is_empty());
     port.answer(1, b"_\r\n");
+    assert_eq!(port.take_replies(), ["_\r\n"]);
     Replicator::expire_requests(&mut port, Instant::now());
     let held = port.held.pop().unwrap();
     Replicator::on_command(&mut port, held);
