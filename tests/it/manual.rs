@@ -52,6 +52,7 @@ fn the_readme_works_when_pasted() {
     let target = root().join("target/test-guests");
     shell.run(&format!("export CARGO_TARGET_DIR='{}'", arg(&target)));
     shell.run("export CARGO_PROFILE_RELEASE_STRIP=true CARGO_PROFILE_RELEASE_OPT_LEVEL=1");
+    shell.run("export CARGO_PROFILE_RELEASE_LTO=false");
     let built = format!("'{}'/wasm32-wasip2", arg(&target));
     for mut step in steps_of("README.md") {
         step.command = step.command.replace("target/wasm32-wasip2", &built);

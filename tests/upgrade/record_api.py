@@ -15,6 +15,10 @@ Json = dict[str, Any]
 SECTIONS = ("items", "methods", "structs", "open_structs", "enums")
 
 
+def identifier(name: str) -> str:
+    return f"r#{name}" if name in ("in", "type") else name
+
+
 def has_parameters(item: Json) -> bool:
     """Whether an item cannot be named without choosing types."""
     return any("lifetime" not in one["kind"] for one in item["generics"]["params"])
@@ -82,7 +86,7 @@ class Crate:
                         yield item["name"]
 
     def names(self, fields: list[int]) -> str:
-        return " ".join(field["name"] for field in self.get(fields))
+        return " ".join(identifier(field["name"]) for field in self.get(fields))
 
     def variant(self, item: Json) -> str:
         kind = item["inner"]["variant"]["kind"]

@@ -217,7 +217,7 @@ impl Consensus {
                 outcomes,
                 agreed_voters,
             };
-            consensus.allow_elections(false);
+            consensus.allow_elections();
             Ok(consensus)
         })
     }
@@ -358,9 +358,10 @@ impl Consensus {
         nodes.map(|(_, peer)| peer.clone()).collect()
     }
 
-    /// Lets this node stand in elections, unless it `must_wait` or its log has not reached the last
+    /// Lets this node stand in elections, unless it is restored or its log has not reached the last
     /// recovery: the voters that the log names before that are none any more.
-    pub(crate) fn allow_elections(&self, must_wait: bool) {
+    pub(crate) fn allow_elections(&self) {
+        let must_wait = self.fence.memory.lock().awaits_voters();
         let has_arrived = self.epoch() >= self.fence.own.epoch;
         self.raft.runtime_config().elect(has_arrived && !must_wait);
     }

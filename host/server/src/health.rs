@@ -288,7 +288,7 @@ fn membership_lost() -> Problem {
     Problem::new(
         "membership_lost",
         "another cluster counts this node as a member, but its data directory has no record of \
-         that: it was emptied or is not mounted",
+         that: it was emptied, is not mounted, or is a copy from before the others joined",
         "restart the node on its old directory, or with --join to take its old place and refill; \
          if that cluster is gone for good, delete the file `<data directory>.member`",
     )

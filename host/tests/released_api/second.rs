@@ -911,7 +911,7 @@ structs! {
         estimated_seconds }
     vnode_api::plan::Safety { n nodes locations cures }
     vnode_api::plan::Spread { wanted bad unavoidable bad_after_loss }
-    vnode_api::problem::Problem { type title status detail hint code }
+    vnode_api::problem::Problem { r#type title status detail hint code }
     vnode_api::ring::Fallback { partition nodes }
     vnode_api::ring::PendingMove { partition from to phase }
     vnode_api::ring::Preflist { key service hash partition replicas }
@@ -973,9 +973,9 @@ structs! {
     vnode_api::tasks::DeadLettersQuery { after }
     vnode_api::tasks::Settled { id }
     vnode_api::tasks::SubscribeQuery { channel pattern }
-    vnode_api::transfers::LimitOverrides { out in bytes_per_second paused }
-    vnode_api::transfers::LimitRequest { out in bytes_per_second here }
-    vnode_api::transfers::Limits { in out bytes_per_second paused cluster node }
+    vnode_api::transfers::LimitOverrides { out r#in bytes_per_second paused }
+    vnode_api::transfers::LimitRequest { out r#in bytes_per_second here }
+    vnode_api::transfers::Limits { r#in out bytes_per_second paused cluster node }
     vnode_api::transfers::LimitsChanged { limits }
     vnode_api::transfers::PauseRequest { here }
     vnode_api::transfers::RepairRequest { partition }

@@ -183,6 +183,25 @@ fn an_emptied_node_refuses_commands_while_its_peers_are_down() {
 }
 
 #[test]
+fn a_founder_restored_from_before_it_had_peers_refuses_commands() {
+    let mut cluster = Cluster::apart(1, &["--ring-size", "8"]);
+    let (data, copy) = (cluster.node(1).data.clone(), cluster.folder().join("copy"));
+    cluster.kill(1);
+    tests::copy(&data, &copy);
+    cluster.restart(1);
+    let second = cluster.add(&[]);
+    cluster.join(second);
+    eventually("the member file", || {
+        cluster.member_file(1).exists().then_some(())
+    });
+    cluster.kill(second);
+    cluster.wipe(1);
+    tests::copy(&copy, &data);
+    cluster.restart(1);
+    assert_loading(cluster.node(1), "membership_lost", "emptied");
+}
+
+#[test]
 fn a_cluster_on_one_machine_starts_over_when_all_its_directories_are_deleted() {
     let mut cluster = stopped_members();
     (1..=3).for_each(|number| cluster.wipe(number));

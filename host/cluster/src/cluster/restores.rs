@@ -13,7 +13,7 @@ use vnode_ring::NodeName;
 use super::Cluster;
 use crate::ask::{Answer, Ask};
 use crate::raft::memory::{Memory, Record, Report, file};
-use crate::simulation;
+use crate::{FeatureLevel, simulation};
 
 /// The interval between a voter's marks. Peers recognise any copy that is older than two.
 const MARK_INTERVAL: Duration = Duration::from_secs(5);
@@ -25,6 +25,7 @@ impl Cluster {
     #[doc(hidden)]
     pub fn assume_restored(&self) {
         self.update_memory(Memory::assume_restored);
+        self.consensus().allow_elections();
     }
 
     /// Whether the directory is an older copy and the node has reached no member since.
@@ -67,11 +68,12 @@ impl Cluster {
         Answer::Marks(Box::new(own))
     }
 
-    /// Whether Raft requests of `peer` may be answered. A peer that this node cannot dial has joined
-    /// since its map, and sends its marks unasked.
+    /// Whether Raft requests of `peer` may be answered. A peer that has joined since this node's
+    /// map cannot be dialled. It sends its marks when it is refused, unless its host is too old.
     pub(super) async fn may_answer_raft(&self, peer: &NodeName) -> bool {
         let has_compared = || self.memory.lock().has_compared_with(peer);
-        if has_compared() || self.number_of(peer).is_none() {
+        let may_be_old = || self.feature_level() < FeatureLevel::V3;
+        if has_compared() || self.number_of(peer).is_none() && may_be_old() {
             return true;
         }
         self.exchange_marks(peer).await;
@@ -94,9 +96,8 @@ impl Cluster {
             if let Some(record) = self.update_memory(|memory| memory.take_due(advance, &numbers)) {
                 self.store_marks(record).await;
             }
-            // Its term would only rise, and depose the leader later.
-            consensus.allow_elections(self.awaits_voters());
-            let mut peers = BTreeSet::new();
+            consensus.allow_elections();
+            let mut peers = self.memory.lock().take_refusing();
             if self.awaits_voters() {
                 // The voters may have changed since the copy was made.
                 peers.extend(self.peers.nodes());
@@ -130,7 +131,7 @@ impl Cluster {
         let request = Ask::Marks(Box::new(self.memory_report()));
         match self.ask(peer, &request, Instant::now() + RPC_TIMEOUT).await {
             Ok(Answer::Marks(report)) => self.hear_marks(peer, *report),
-            Ok(Answer::Failed(_)) if self.feature_level() < crate::FeatureLevel::V3 => {
+            Ok(Answer::Failed(_)) if self.feature_level() < FeatureLevel::V3 => {
                 let number = self.number_of(peer).unwrap_or_default();
                 self.update_memory(|memory| memory.hear_nothing(peer, number));
             }

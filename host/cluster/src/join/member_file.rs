@@ -13,7 +13,8 @@ use std::{fs, io};
 
 use vnode_ring::{ClusterId, ClusterMap, NodeName};
 
-use super::door::Door;
+use super::door::{ABOUT_WITHIN, Door};
+use crate::ask::{Answer, Ask};
 use crate::cluster::Cluster;
 use crate::standing::StandingFile;
 
@@ -26,10 +27,11 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What the file says.
-#[derive(Debug, PartialEq, Eq)]
 struct Content {
     cluster: ClusterId,
     node: NodeName,
+    /// An epoch at which the cluster had these members.
+    epoch: u64,
     /// The peer addresses of the other members.
     others: BTreeMap<NodeName, String>,
 }
@@ -45,8 +47,13 @@ impl Content {
         (!others.is_empty()).then(|| Content {
             cluster: map.cluster(),
             node: node.clone(),
+            epoch: map.epoch(),
             others,
         })
+    }
+
+    fn members(&self) -> (ClusterId, &NodeName, &BTreeMap<NodeName, String>) {
+        (self.cluster, &self.node, &self.others)
     }
 
     fn read(path: &Path) -> Option<Content> {
@@ -55,17 +62,19 @@ impl Content {
         let text = fs::read_to_string(path).ok()?;
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         let mut pairs = lines.filter_map(|line| line.split_once(' '));
-        let (node, cluster) = pairs.next()?;
+        let (node, rest) = pairs.next()?;
+        let (cluster, epoch) = rest.split_once(' ')?;
         let other = |(name, address): (&str, &str)| Some((name.parse().ok()?, address.to_owned()));
         Some(Content {
             cluster: cluster.parse().ok()?,
             node: node.parse().ok()?,
+            epoch: epoch.parse().ok()?,
             others: pairs.filter_map(other).collect(),
         })
     }
 
     fn write(&self, path: &Path) -> io::Result<()> {
-        let mut text = format!("{HEADER}{} {}\n", self.node, self.cluster);
+        let mut text = format!("{HEADER}{} {} {}\n", self.node, self.cluster, self.epoch);
         for (name, address) in &self.others {
             _ = writeln!(text, "{name} {address}");
         }
@@ -86,8 +95,7 @@ pub struct MemberFile {
 
 impl MemberFile {
     /// Makes the node an orphan if the file names a cluster that `data_directory` knows nothing of.
-    /// A node that `has_searched` through its seeds has found that cluster gone.
-    pub fn open(data_directory: &Path, cluster: Arc<Cluster>, has_searched: bool) -> MemberFile {
+    pub fn open(data_directory: &Path, cluster: Arc<Cluster>) -> MemberFile {
         let directory = std::path::absolute(data_directory).unwrap_or_default();
         let mut path = PathBuf::from_iter(directory.components()).into_os_string();
         path.push(SUFFIX);
@@ -95,9 +103,6 @@ impl MemberFile {
             path: path.into(),
             cluster,
         };
-        if has_searched && file.cluster.is_standalone() {
-            file.remove();
-        }
         if file.check().is_some() {
             tracing::error!(
                 file = %file.path.display(),
@@ -111,7 +116,7 @@ impl MemberFile {
     /// Keeps the file up to date, for as long as the node runs.
     pub async fn keep(self) {
         while let Some(lost) = self.check() {
-            if self.was_removed(&lost).await {
+            if self.is_obsolete(&lost).await {
                 self.remove();
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -129,11 +134,12 @@ impl MemberFile {
                 Some(cluster) => Some(Content {
                     cluster,
                     node: node.clone(),
+                    epoch: 0,
                     others: BTreeMap::new(),
                 }),
                 None => map.and_then(|map| Content::of(&map, node)),
             };
-            if now != stored {
+            if now.as_ref().map(Content::members) != stored.as_ref().map(Content::members) {
                 stored = self.store(now).await;
             }
             // Both senders live as long as the cluster.
@@ -177,11 +183,14 @@ impl MemberFile {
             let has_left = standing
                 .asked
                 .is_some_and(|asked| asked.cluster == content.cluster);
+            let knows_members = match standing.cluster == content.cluster {
+                // A founder's directory may be a copy from before the others joined.
+                true => cluster.consensus().epoch() >= content.epoch,
+                false => has_left || standing.rows_from.contains(&content.cluster),
+            };
             content.node == cluster.name
                 && cluster.is_standalone()
-                && !has_left
-                && !standing.rows_from.contains(&content.cluster)
-                && standing.cluster != content.cluster
+                && !knows_members
                 && !self.remove_if_all_emptied(content)
         };
         let lost = Content::read(&self.path).filter(is_lost);
@@ -225,21 +234,28 @@ impl MemberFile {
         is_gone
     }
 
-    /// Whether a member says that the cluster no longer lists this node.
-    async fn was_removed(&self, lost: &Content) -> bool {
-        let cluster = &self.cluster;
-        let mut is_unlisted = false;
+    /// Whether the cluster no longer lists this node, or all its members answer and have left it.
+    async fn is_obsolete(&self, lost: &Content) -> bool {
+        let (name, tls) = (&self.cluster.name, self.cluster.me.tls());
+        let (mut is_unlisted, mut all_left) = (false, !lost.others.is_empty());
         for address in lost.others.values() {
-            if let Ok(door) = Door::open(address, &cluster.name, cluster.me.tls()).await
-                && let Ok(about) = door.about().await
-                && about.map.cluster() == lost.cluster
-            {
-                if about.map.members().contains_key(&lost.node) {
-                    return false;
+            let answer = async {
+                Door::open(address, name, tls)
+                    .await?
+                    .ask(&Ask::About, ABOUT_WITHIN)
+                    .await
+            };
+            match answer.await {
+                Ok(Answer::About(about)) if about.map.cluster() == lost.cluster => {
+                    if about.map.members().contains_key(name) {
+                        return false;
+                    }
+                    is_unlisted = true;
                 }
-                is_unlisted = true;
+                Ok(_) => {}
+                Err(_) => all_left = false,
             }
         }
-        is_unlisted
+        is_unlisted || all_left
     }
 }

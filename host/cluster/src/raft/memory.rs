@@ -92,6 +92,8 @@ pub(crate) struct Memory {
     furthest: u64,
     /// The latest report of each peer; `None` from a host that sends none.
     reports: BTreeMap<NodeName, (u64, Option<Report>)>,
+    /// Peers that want this node's marks before they answer its Raft requests.
+    refusing: BTreeSet<NodeName>,
     floor: Option<Progress>,
     /// The record has a change that should not wait for the next mark.
     is_dirty: bool,
@@ -150,6 +152,14 @@ impl Memory {
     /// Notes that member `number` runs a host which keeps no marks.
     pub(crate) fn hear_nothing(&mut self, peer: &NodeName, number: u64) {
         self.reports.insert(peer.clone(), (number, None));
+    }
+
+    pub(crate) fn note_refusal(&mut self, peer: NodeName) {
+        self.refusing.insert(peer);
+    }
+
+    pub(crate) fn take_refusing(&mut self) -> BTreeSet<NodeName> {
+        std::mem::take(&mut self.refusing)
     }
 
     pub(crate) fn assume_restored(&mut self) {
@@ -215,9 +225,10 @@ impl Memory {
         })
     }
 
-    /// Whether this node may follow or vote for the sender of `vote`, or stand with it.
-    pub(crate) fn admits(&self, vote: &Vote) -> bool {
-        !self.awaits_voters() && self.floor.is_none_or(|floor| rank(vote) >= floor.vote)
+    /// A vote that this node may have cast and that outranks `vote`.
+    pub(crate) fn higher_vote(&self, vote: &Vote) -> Option<Vote> {
+        let (term, candidate) = self.floor.filter(|floor| floor.vote > rank(vote))?.vote;
+        Some(Vote::new(term, candidate))
     }
 
     /// Whether a candidate whose log ends at `last` has all that this node may have acknowledged.

@@ -36,20 +36,30 @@ pub(super) enum Request {
 pub(crate) const MAY_BE_RESTORED: &str = "the node's log may be an older copy";
 
 impl Request {
-    /// The request as this node may act on it, if at all.
-    fn screen(self, fence: &Fence) -> Option<Request> {
+    /// The request as this node may act on it, or the refusal.
+    fn screen(self, fence: &Fence) -> Result<Request, Answer> {
         let memory = fence.memory.lock();
-        let (vote, request) = match self {
-            Request::AppendEntries(ref request) => (request.vote, self),
-            Request::InstallSnapshot(ref request) => (request.vote, self),
+        // A leader that hears of a higher vote steps down, and the next one has a higher term.
+        match self {
+            _ if memory.awaits_voters() => Err(Answer::Failed(MAY_BE_RESTORED.into())),
+            Request::AppendEntries(ref request) => match memory.higher_vote(&request.vote) {
+                Some(vote) => Err(Answer::AppendEntries(AppendEntriesResponse::HigherVote(
+                    vote,
+                ))),
+                None => Ok(self),
+            },
+            Request::InstallSnapshot(ref request) => match memory.higher_vote(&request.vote) {
+                Some(vote) => Err(Answer::InstallSnapshot(InstallSnapshotResponse { vote })),
+                None => Ok(self),
+            },
             Request::Vote(mut request) => {
+                let is_outvoted = memory.higher_vote(&request.vote).is_some();
                 request
                     .last_log_id
-                    .take_if(|last| !memory.is_long_enough(Some(*last)));
-                (request.vote, Request::Vote(fence.floor.screen(request)))
+                    .take_if(|last| is_outvoted || !memory.is_long_enough(Some(*last)));
+                Ok(Request::Vote(fence.floor.screen(request)))
             }
-        };
-        memory.admits(&vote).then_some(request)
+        }
     }
 }
 
@@ -125,7 +135,7 @@ impl Link {
         let node = NodeName::new(name).map_err(|error| failed(error.to_string()))?;
         let request = match request {
             Request::Vote(_) if !self.fence.memory.lock().has_compared_with(&node) => None,
-            Request::Vote(_) => request.screen(&self.fence),
+            Request::Vote(_) => request.screen(&self.fence).ok(),
             _ => Some(request),
         };
         let request = encode(
@@ -141,7 +151,12 @@ impl Link {
                 self.fence.hear_of(other);
                 return Err(failed("only one of both nodes knows of a recovery".into()));
             }
-            ask::Answer::Failed(reason) => return Err(failed(reason)),
+            ask::Answer::Failed(reason) => {
+                if reason == MAY_BE_RESTORED {
+                    self.fence.memory.lock().note_refusal(node);
+                }
+                return Err(failed(reason));
+            }
             _ => return Err(self.unexpected()),
         };
         match decode("answer", &answer)? {
@@ -219,8 +234,8 @@ pub async fn answer(raft: &Raft, request: &[u8]) -> Vec<u8> {
 /// The same for the requests that `fence` lets through.
 pub(super) async fn answer_behind(raft: &Raft, fence: &Fence, request: &[u8]) -> Vec<u8> {
     let answer = match decode::<Request>("request", request).map(|request| request.screen(fence)) {
-        Ok(Some(request)) => perform(raft, request).await,
-        Ok(None) => Answer::Failed(MAY_BE_RESTORED.into()),
+        Ok(Ok(request)) => perform(raft, request).await,
+        Ok(Err(refusal)) => refusal,
         Err(error) => Answer::Failed(reason(&error)),
     };
     // No bytes are no answer: the other side reports that it cannot decode them.

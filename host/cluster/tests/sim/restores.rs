@@ -89,10 +89,8 @@ fn a_committed_change_survives_a_forgetful_voter_in_every_order_of_starts() {
                 order.iter().all(|node| has_committed_change(world, node))
             });
             world.until("n2 votes", Duration::from_secs(30), |world| {
-                world.board().live["n3"]
-                    .cluster
-                    .voters()
-                    .contains(&name("n2"))
+                let n2 = &world.board().live["n2"].cluster;
+                n2.voters().contains(&name("n2")) && n2.claimant().is_some()
             });
             world.crash("n1");
             world.run_for(BETWEEN_STARTS);

@@ -204,7 +204,7 @@ pub(super) async fn check_with_others(shared: &Shared) -> Result<(), ClusterErro
 /// Keeps a member whose data directory was emptied from serving as a cluster of its own.
 pub(super) async fn guard_against_emptying(shared: &Shared, path: &Path, is_new: bool) {
     let (config, cluster) = (&shared.config, &shared.cluster);
-    let file = MemberFile::open(path, Arc::clone(cluster), config.join.is_some());
+    let file = MemberFile::open(path, Arc::clone(cluster));
     tokio::spawn(essential("member file", file.keep()));
     // The file is lost with the machine. Peers can call only a node whose address they know.
     let is_named = config.name.is_some() || config.advertise.is_some();

@@ -48,7 +48,7 @@ fn a_peer_that_has_seen_a_later_mark_reveals_a_restore() {
         assert!(!node.has_compared_with(&name(3)));
         peer.hear(&name(2), node.report(raft.clone()), &raft);
         node.hear(&name(3), peer.report(raft.clone()), &raft);
-        assert_eq!(node.admits(&Vote::new(9, 3)), !is_restored);
+        assert_eq!(node.awaits_voters(), is_restored);
     }
 }
 
@@ -61,7 +61,8 @@ fn a_restored_voter_keeps_the_promises_that_the_others_remember() {
 
     node.hear(&name(1), member(1, false).report(state(3, 2, 9)), &own);
     node.settle(&own);
-    assert!(!node.admits(&Vote::new(1, 3)) && node.admits(&Vote::new(2, 1)));
+    assert_eq!(node.higher_vote(&Vote::new(1, 3)), Some(Vote::new(2, 1)));
+    assert_eq!(node.higher_vote(&Vote::new(2, 1)), None);
     assert!(!node.is_long_enough(log(1, 6)) && node.is_long_enough(log(2, 9)));
     assert!(advance(&mut node).log_is_restored);
 

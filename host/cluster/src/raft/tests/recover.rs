@@ -82,9 +82,15 @@ async fn who_voted_before_a_recovery_does_not_stand_while_its_log_lacks_that() {
         log.save_vote(&Vote::new_committed(1, 1)).await.unwrap();
         log.blocking_append(history).await.unwrap();
         drop(log);
-        let consensus = Consensus::start(&standing, directory.path(), "", &peers())
-            .await
-            .unwrap();
+        let consensus = Consensus::start(
+            &standing,
+            directory.path(),
+            "",
+            &peers(),
+            &Default::default(),
+        )
+        .await
+        .unwrap();
         let wait = consensus.raft.wait(Some(Duration::from_secs(seconds)));
         let elected = wait.current_leader(standing.number, "it leads").await;
         assert_eq!(elected.is_ok(), leads);
