@@ -19,19 +19,24 @@ use crate::cli::report::Failure;
 const UNFINISHED: &[u8] = b"vnode-import:unfinished";
 const LEASE: &[u8] = b"vnode-import:lease";
 const STAGING_SUFFIX: &[u8] = b":vnode-import:new";
+/// For a key that is put in braces. With one suffix, `foo` and `{foo}` would share a staging name.
+const WRAPPED_SUFFIX: &[u8] = b":vnode-import:wrapped";
 const LEASE_MS: u64 = 10_000;
 const RENEW_AFTER: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(200);
 
 pub(super) fn is_reserved(key: &[u8]) -> bool {
-    key == UNFINISHED || key == LEASE || key.ends_with(STAGING_SUFFIX)
+    key == UNFINISHED
+        || key == LEASE
+        || key.ends_with(STAGING_SUFFIX)
+        || key.ends_with(WRAPPED_SUFFIX)
 }
 
 /// The staging name of a key. It has the key's hash tag, unless no other name can.
 pub(super) fn staging_name(key: &[u8]) -> Vec<u8> {
     match key.contains(&b'}') {
         true => [key, STAGING_SUFFIX].concat(),
-        false => [b"{", key, b"}", STAGING_SUFFIX].concat(),
+        false => [b"{", key, b"}", WRAPPED_SUFFIX].concat(),
     }
 }
 
@@ -129,4 +134,23 @@ fn claim(target: &mut Target) -> Result<bool, Failure> {
     target.must(lease(target).arg("NX").take())?;
     let holder = target.must(target.repeatable("GET", LEASE))?;
     Ok(holder == Value::BulkString(target.run_id.clone().into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn staging_names_are_distinct_and_reserved_and_keep_the_tag() {
+        let keys = ["foo", "{foo}", "{foo}:1", "a{b"].map(str::as_bytes);
+        let names = keys.map(staging_name);
+        assert_eq!(
+            std::collections::BTreeSet::from_iter(&names).len(),
+            keys.len()
+        );
+        for (key, name) in keys.into_iter().zip(&names) {
+            assert!(is_reserved(name) && !is_reserved(key));
+            assert_eq!(vnode_ring::hash::slot(name), vnode_ring::hash::slot(key));
+        }
+    }
 }
