@@ -15,7 +15,7 @@ profdata=$(rustc --print target-libdir)/../bin/llvm-profdata
 # those hashes are part of the symbol names that the profile refers to.
 build() {
     HOST_PGO_FLAG=$1 RUSTC_WORKSPACE_WRAPPER=$PWD/host/pgo/rustc CARGO_BUILD_BUILD_DIR=$PWD/target \
-        "${CARGO:-cargo}" build --locked --release --bin host --target-dir "$pgo"
+        CARGO_PROFILE_RELEASE_DEBUG=line-tables-only "${CARGO:-cargo}" build --locked --release --bin host --target-dir "$pgo"
 }
 
 echo "== PGO 1/3: instrumented build"
