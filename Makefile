@@ -11,7 +11,8 @@ GUEST_CARGO := CARGO_ENCODED_RUSTFLAGS= RUSTC_WRAPPER= RUSTC_WORKSPACE_WRAPPER= 
   CARGO_TARGET_DIR=target/built-in-guests $(CARGO)
 GUEST_FLAGS := --locked --profile guest --target $(WASM) $(addprefix -p ,$(GUESTS))
 # Tests and `make run` select the whole workspace, so they share features and compile once.
-TESTED := --locked --workspace
+TESTED := --locked --workspace --features vnode-server/sim
+# Cargo leaves these out of --tests and --all-targets, even if they are also named.
 SUITES := --test it --test conformance --test sim
 # Process tests mostly wait, so they run on 1.5 threads per core.
 WAITING := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) * 3 / 2)))
@@ -70,14 +71,16 @@ timed-%:
 
 compile: guests
 	@echo "== host and all tests"
-	@$(CARGO) build $(TESTED) --bins --tests $(SUITES)
+	@$(CARGO) build $(TESTED) --bins --tests
+	@$(CARGO) build $(TESTED) $(SUITES)
 
 lint: guests tools
 	@echo "== format and lints"
 	@$(CARGO) fmt --all --check
 	@$(CARGO) fmt --manifest-path tests/guests/Cargo.toml --all --check
 	@rustfmt --edition 2024 --check tests/fuzz/*.rs tests/fuzz/targets/*.rs
-	@$(CARGO) clippy $(TESTED) --all-targets $(SUITES) -- -D warnings
+	@$(CARGO) clippy $(TESTED) --all-targets -- -D warnings
+	@$(CARGO) clippy $(TESTED) $(SUITES) -- -D warnings
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) -- -D warnings
 	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
 	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,costs.sh defaults.sh deploy.sh languages.sh large.sh peers.sh production.sh ranges.sh strong.sh timers.sh valkey.sh wallet.sh))

@@ -25,6 +25,9 @@ fn deployment(name: &str, digest: &str, mode: Mode) -> Deployment {
         },
         commands: BTreeSet::new(),
         settings: Settings {
+            n: 3,
+            r: 2,
+            w: 2,
             mode,
             ..Settings::default()
         },

@@ -114,7 +114,7 @@ fn two_replicas_on_one_node_are_no_read_quorum() {
     get(&mut port, Some(1));
     assert!(port.queued.is_empty());
     port.answer(1, &has(2));
-    assert_eq!(take_queued(&mut port), [Work::Merge]);
+    assert_eq!(take_queued(&mut port), [Work::Merge, Work::Merge]);
 }
 
 #[test]
