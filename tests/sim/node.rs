@@ -285,7 +285,7 @@ async fn change(shared: &Shared, map: &ClusterMap, wish: &Wish) {
     }
     let joined = |node: &&str| map.members().keys().any(|member| member.as_str() == *node);
     let plan = shared.cluster.map().and_then(|map| map.plan().ok());
-    if let Some(plan) = plan.filter(|_| wish.members.iter().all(|node| joined(node))) {
+    if let Some(plan) = plan.filter(|_| wish.members.iter().all(joined)) {
         drop(shared.cluster.propose(plan.commit()).await);
     }
 }

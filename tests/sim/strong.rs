@@ -93,7 +93,7 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
         down_max: 1 + u32::from(dice.percent(40)),
         ..Limits::new(LASTING as u32)
     };
-    let joins = seed % 4 == 0;
+    let joins = seed.is_multiple_of(4);
     let converts = is_strong && seed % 8 == 3;
     // A resize waits until the operator has finalized a rollout.
     let rolls_out = is_strong && !converts && seed % 4 != 2 && seed % 3 == 1;

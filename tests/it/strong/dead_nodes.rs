@@ -29,6 +29,7 @@ fn await_replaced(cluster: &Cluster, dead: usize) {
     });
 }
 
+#[allow(clippy::cast_possible_truncation, reason = "a small count")]
 fn hinted_keys(cluster: &Cluster) -> usize {
     let counts = cluster.alive().map(|node| node.metric("vnode_hinted_keys"));
     counts.flatten().sum::<f64>() as usize
