@@ -1,5 +1,5 @@
 //! Exchanges and stores the marks by which a node notices that its data directory was restored.
-//! [`Memory`](crate::raft::memory::Memory) makes the decisions.
+//! [`Memory`] makes the decisions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
