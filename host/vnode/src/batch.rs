@@ -416,9 +416,11 @@ fn stage_effects(
         let hash = request.hash_of(effect.key, key, state.placement());
         if let Err(refusal) = state.stage_for(RowKey { hash, key }, effect.value, *lifetime) {
             state.unstage(before);
-            return match refusal.is_overrun() {
-                true => Err(GuestError::Deadline),
-                false => Ok(Some(refusal.into())),
+            return match refusal {
+                _ if refusal.is_overrun() => Err(GuestError::Deadline),
+                // As after a failed commit, another replica can then run the command.
+                Refusal::Store(error) => Ok(Some(Failure::of_store(&error, partition))),
+                refusal => Ok(Some(refusal.into())),
             };
         }
     }

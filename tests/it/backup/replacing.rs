@@ -73,7 +73,9 @@ fn a_node_that_restarts_during_a_restore_keeps_its_rows_and_later_the_restored_o
     retry(cluster.node(1), "KV.SET k backed-up");
     fill(cluster.node(1), "kv", ("more", 300, 1_000));
     cluster.node(1).must(&["backup", "create", at]);
-    retry(cluster.node(1), "KV.SET k later");
+    // A causal write survives a kill only once it is synced.
+    let synced = retry(cluster.node(1), "VNODE.WITH DW 1 -- KV.SET k later");
+    assert_eq!(synced, Reply::ok());
 
     drop(crawl(cluster.node(1), at));
     assert_eq!(restart_and_get(&mut cluster).text(), "later");
