@@ -1,5 +1,5 @@
 # On a machine with rustup, make and a C compiler, `make run` and `make test` set up everything else.
-# `make dist` builds the packages; see host/docs/installing.md.
+# `make dist` builds the packages; see host/docs/tutorial/install.md.
 
 CARGO  ?= cargo
 GUESTS := kv ping counter wallet limiter redis-guest

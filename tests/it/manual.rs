@@ -13,18 +13,10 @@ use std::path::{Path, PathBuf};
 use tests::{arg, host, root, tool};
 
 use shell::Shell;
-use transcript::Step;
 
 /// The repository. Cargo runs a test in the folder of its package.
 fn repository() -> PathBuf {
     Path::new("..").canonicalize().expect("the repository")
-}
-
-fn steps_of(page: &str) -> Vec<Step> {
-    let markdown = fs::read_to_string(repository().join(page)).expect("the page");
-    let steps = transcript::steps(&markdown);
-    assert!(!steps.is_empty(), "{page} has no commands");
-    steps
 }
 
 /// A shell in a folder that has the binary where `make run` and `make build` leave it.
@@ -36,65 +28,93 @@ fn shell_in(folder: &Path) -> Shell {
     Shell::start(folder)
 }
 
-#[test]
-fn the_readme_works_when_pasted() {
+/// Gives the guest project in the shell's folder the Rust source that the page shows.
+///
+/// With the target folder, profile and lock file of tests/guests, the project's dependencies are
+/// compiled already.
+fn fill_project(shell: &mut Shell, markdown: &str, target: &Path) {
+    shell.run(&format!("export CARGO_TARGET_DIR='{}'", arg(&target)));
+    shell.run("export CARGO_PROFILE_RELEASE_STRIP=true CARGO_PROFILE_RELEASE_OPT_LEVEL=1");
+    shell.run("export CARGO_PROFILE_RELEASE_LTO=false");
+    let project = PathBuf::from(shell.run("pwd").trim_end());
+    let lock = repository().join("tests/guests/Cargo.lock");
+    fs::copy(lock, project.join("Cargo.lock")).expect("a lock file");
+    let (_, block) = markdown.split_once("```rust,ignore\n").expect("a guest");
+    let (source, _) = block.split_once("```").expect("the end of the block");
+    fs::write(project.join("src/lib.rs"), source).expect("the source");
+}
+
+/// Runs `setup` and then the commands of the pages, in one shell.
+fn paste(setup: &[&str], pages: &[&str]) {
     if tool("redis-cli").is_none() || tool("curl").is_none() {
         return;
     }
     let folder = tempfile::tempdir().expect("a folder");
     let mut shell = shell_in(folder.path());
-    // The node that `make run` starts in the reader's first terminal.
-    shell.run("target/debug/host --vnode kv --vnode ping --vnode counter > node.log 2>&1 &");
-    shell.run("target/debug/host cluster wait --for ready --timeout 3m");
-
-    // With the target folder, profile and lock file of tests/guests, the dependencies are compiled
-    // already.
+    shell.run("export TMPDIR=$PWD");
+    for command in setup {
+        shell.run(command);
+    }
     let target = root().join("target/test-guests");
-    shell.run(&format!("export CARGO_TARGET_DIR='{}'", arg(&target)));
-    shell.run("export CARGO_PROFILE_RELEASE_STRIP=true CARGO_PROFILE_RELEASE_OPT_LEVEL=1");
-    shell.run("export CARGO_PROFILE_RELEASE_LTO=false");
     let built = format!("'{}'/wasm32-wasip2", arg(&target));
-    for mut step in steps_of("README.md") {
-        step.command = step.command.replace("target/wasm32-wasip2", &built);
-        shell.check(&step);
-        if step.command.starts_with("host new ") {
-            let lock = repository().join("tests/guests/Cargo.lock");
-            fs::copy(lock, folder.path().join("hits/Cargo.lock")).expect("a lock file");
+    for page in pages {
+        let markdown = fs::read_to_string(repository().join(page)).expect("the page");
+        let steps = transcript::steps(&markdown);
+        assert!(!steps.is_empty(), "{page} has no commands");
+        for mut step in steps {
+            step.command = step.command.replace("target/wasm32-wasip2", &built);
+            shell.check(&step);
+            if step.command.starts_with("host new ") {
+                fill_project(&mut shell, &markdown, &target);
+            }
         }
     }
 }
 
-/// Runs `setup` and then the page's commands, which need only the binary and redis-cli.
-fn paste(setup: &[&str], page: &str) {
-    if tool("redis-cli").is_none() {
-        return;
-    }
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut shell = shell_in(folder.path());
-    for command in setup {
-        shell.run(command);
-    }
-    for step in steps_of(page) {
-        shell.check(&step);
-    }
+/// Puts `host` on the path, as installing it does.
+const INSTALL: &str = "export PATH=$PWD/target/release:$PATH";
+
+#[test]
+fn the_readme_works_when_pasted() {
+    // The node that `make run` starts in the reader's first terminal.
+    let setup = [
+        "target/debug/host --vnode kv --vnode ping --vnode counter > node.log 2>&1 &",
+        "target/debug/host cluster wait --for ready --timeout 3m",
+    ];
+    paste(&setup, &["README.md"]);
 }
 
 #[test]
-fn the_tutorial_works_when_pasted() {
-    paste(&[], "host/docs/tutorial.md");
+fn the_single_node_tutorial_works_when_pasted() {
+    let pages = [
+        "host/docs/tutorial/first-node.md",
+        "host/docs/tutorial/first-guest.md",
+        "host/docs/tutorial/live-upgrade.md",
+    ];
+    paste(&[INSTALL], &pages);
+}
+
+#[test]
+fn the_cluster_tutorial_works_when_pasted() {
+    paste(&[INSTALL], &["host/docs/tutorial/cluster.md"]);
+}
+
+#[test]
+fn the_strong_service_tutorial_works_when_pasted() {
+    paste(&[INSTALL], &["host/docs/tutorial/strong-service.md"]);
 }
 
 #[test]
 fn the_page_on_access_control_works_when_pasted() {
     let setup = [
-        "export PATH=$PWD/target/release:$PATH",
+        INSTALL,
         "host --vnode kv --ring-size 8 > node.log 2>&1 &",
         "host cluster wait --for ready --timeout 3m",
     ];
-    paste(&setup, "host/docs/access.md");
+    paste(&setup, &["host/docs/guides/access.md"]);
 }
 
 #[test]
 fn a_secured_cluster_is_restored_from_a_backup_as_the_manual_says() {
-    paste(&[], "host/docs/production.md");
+    paste(&[], &["host/docs/guides/production.md"]);
 }

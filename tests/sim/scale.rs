@@ -1,5 +1,5 @@
 //! How a large cluster forms, idles, and notices changes. `make scale` runs 100 nodes, and prints
-//! the figures of `host/docs/performance.md`.
+//! the figures of `host/docs/reference/performance.md`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

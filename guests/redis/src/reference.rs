@@ -7,7 +7,7 @@ use crate::table::Definition;
 
 const PAGE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/../../host/docs/redis-commands.md"
+    "/../../host/docs/reference/redis-commands.md"
 );
 
 const INTRODUCTION: &str = "\

@@ -1,5 +1,5 @@
 # Three nodes with TLS. Create the secrets vnode-peer-tls and vnode-client-tls first, as
-# host/docs/deployment.md shows.
+# host/docs/guides/deployment.md shows.
 
 # Gives each pod a DNS name. Nodes must find each other before they are ready.
 apiVersion: v1

@@ -1,7 +1,7 @@
 //! The replication protocol of strong services: primary-backup, configured by the cluster map.
 //!
 //! This is PacificA (Lin et al., 2008) without leases, with Kafka's lower bound on the in-sync set.
-//! `host/docs/design/strong.md` states its rules, which comments here cite by number.
+//! `host/docs/internals/strong.md` states its rules, which comments here cite by number.
 //!
 //! - [`Group`] is the configuration of one range in the map, and [`Groups`] that of a service.
 //! - [`Machine`] is one node's copy of one range. It performs no I/O: rows are behind [`Rows`], and

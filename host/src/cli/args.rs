@@ -24,6 +24,7 @@ Examples:
   host call get hello                 send a command without a Redis client
   host status                         check the node's health
   host new counter --template counter create a guest project
+  host run --help                     list all settings of a node
 
 Exit codes: 0 ok, 1 failed, 2 usage, 3 unhealthy, 4 --wait ran out, 5 refused";
 

@@ -19,6 +19,7 @@ mod dev;
 mod effects;
 mod export;
 pub mod guest;
+mod help;
 mod import;
 mod json_error;
 mod language;
@@ -28,6 +29,8 @@ mod output;
 mod plan;
 mod progress;
 mod recover;
+#[cfg(test)]
+mod reference;
 mod reply;
 mod report;
 mod ring;
@@ -88,7 +91,7 @@ pub fn parse<I>(words: I) -> Result<Invocation, clap::Error>
 where
     I: IntoIterator<Item = OsString>,
 {
-    let mut command = Cli::command();
+    let mut command = help::shorten(Cli::command());
     let matches = command.try_get_matches_from_mut(words)?;
     let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
     if let (Some(flag), Some((name, _))) = (cli.run.first_flag(), matches.subcommand()) {
@@ -126,7 +129,7 @@ impl Invocation {
         let path = config.data_dir(&config.node_name(config.peer));
         if vnode_server::node::lacks_guests(&config, &path) {
             let failure = Failure::usage("no guest to run")
-                .next("name one: `host --vnode kv` (built in) or `host --vnode FILE.wasm`, or take a cluster's with --join; `host --help` shows the rest");
+                .next("name one: `host --vnode kv` (built in) or `host --vnode FILE.wasm`, or take a cluster's with --join; `host run --help` lists the settings");
             return Err(failure.into());
         }
         Ok(Some(Box::new(config)))

@@ -11,6 +11,8 @@ use clap::{Arg, ArgAction, ArgMatches, Args, FromArgMatches, value_parser};
 use vnode_config::paths::expand_home;
 use vnode_config::{Config, ConfigError, FileContents, Kind, Layers, SETTINGS, Setting};
 
+use super::help::{Group, grouped_settings};
+
 const FILE: &str = "config";
 
 /// Flags and variables as they were given.
@@ -63,9 +65,9 @@ impl Args for RunArgs {
             .value_parser(value_parser!(OsString))
             .value_hint(clap::ValueHint::FilePath)
             .help("TOML file with any of these settings; flags and VNODE_… variables override it")
-            .help_heading("Node");
-        SETTINGS
-            .iter()
+            .help_heading(Group::Node.title());
+        grouped_settings()
+            .into_iter()
             .map(arg)
             .fold(command, clap::Command::arg)
             .arg(file)
@@ -83,7 +85,6 @@ fn arg(setting: &Setting) -> Arg {
     } else {
         format!("{} [default: {default}]", setting.help)
     };
-    let limit = setting.key.starts_with("limits.");
     let list = setting.kind == Kind::List;
     let switch = setting.kind == Kind::Switch;
     let arg = Arg::new(setting.key);
@@ -98,8 +99,7 @@ fn arg(setting: &Setting) -> Arg {
         .env(setting.env)
         .value_name(setting.value_name)
         .help(help)
-        .help_heading(if limit { "Limits of a node" } else { "Node" })
-        .hide_short_help(limit)
+        .help_heading(Group::of(setting).title())
         .hide_env(true)
         // A negative number is a wrong value, which the settings explain, and not an unknown flag.
         .allow_negative_numbers(true)

@@ -210,7 +210,7 @@ fn help_says_what_there_is() {
         "Examples:",
         "Exit codes: 0 ok",
         "--vnode <GUEST>",
-        "--ring-size <N>",
+        "--join <",
         "status",
         "[default: 7379]",
     ] {
@@ -224,7 +224,7 @@ fn help_says_what_there_is() {
         assert!(flag(" ") || flag("[=<"), "{}", setting.flag);
     }
     assert!(
-        long.contains("Limits of a node:") && long.contains("[default: 64MiB]"),
+        long.contains("Limits:") && long.contains("[default: 64MiB]"),
         "{long}"
     );
     // Commands that there are not yet are not promised.

@@ -80,8 +80,9 @@ impl Shell {
         let printed = fs::read_to_string(output).expect("the output");
         assert_eq!(status.as_deref(), Ok("0"), "$ {command}\n{printed}");
         // Bash reports a killed background job during whichever command runs next.
+        let is_report = |line: &str| line.starts_with("bash: ") || line.starts_with("main: line ");
         let lines = printed.split_inclusive('\n');
-        lines.filter(|line| !line.starts_with("bash: ")).collect()
+        lines.filter(|line| !is_report(line)).collect()
     }
 
     /// Runs a step and compares its output with the page.

@@ -1,7 +1,7 @@
 //! Which of a node's replicas need no rows of their own. Pure decisions.
 //!
 //! Where a node owns several replicas of a range, the first complete one is the *keeper* of those
-//! after it. See `docs/design/replication.md`.
+//! after it. See `docs/internals/replication.md`.
 
 use std::collections::BTreeMap;
 

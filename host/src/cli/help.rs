@@ -1,0 +1,108 @@
+//! The layout of `--help`: which settings the top level shows, and how `host run` groups them.
+
+use vnode_config::{SETTINGS, Setting};
+
+/// The settings that `host --help` shows. `host run --help` shows all.
+const COMMON: [&str; 5] = ["vnode", "name", "port", "data", "join"];
+
+/// A heading in the list of settings, in the order of display.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Group {
+    Node,
+    Network,
+    Cluster,
+    Storage,
+    Security,
+    Guests,
+    Monitoring,
+    Limits,
+    Transfers,
+    Rollouts,
+}
+
+impl Group {
+    pub(super) fn of(setting: &Setting) -> Group {
+        match setting.key {
+            key if COMMON.contains(&key) => Group::Node,
+            "resp" | "http" | "peer" | "advertise" => Group::Network,
+            "auto_commit" | "founding_delay" | "assume_restored" | "dead_node_timeout" => {
+                Group::Cluster
+            }
+            "ring_size" | "hash" | "n" | "r" | "w" | "location" => Group::Cluster,
+            "storage" | "sync" | "sync_interval" | "tombstone_grace" => Group::Storage,
+            "cache_bytes" | "memory_max" => Group::Storage,
+            "recover_users" | "http_allow" => Group::Security,
+            key if key.contains("tls_") => Group::Security,
+            "executors" | "memory_per_vnode" | "command_budget" => Group::Guests,
+            "instance_idle_timeout" | "guest_gc" => Group::Guests,
+            key if key.starts_with("log") || key.starts_with("slowlog_") => Group::Monitoring,
+            "metrics_per_vnode" => Group::Monitoring,
+            key if key.starts_with("limits.transfers_") => Group::Transfers,
+            key if key.starts_with("limits.rollout_") => Group::Rollouts,
+            key if key.starts_with("limits.") => Group::Limits,
+            _ => Group::Node,
+        }
+    }
+
+    pub(super) fn title(self) -> &'static str {
+        match self {
+            Group::Node => "Node",
+            Group::Network => "Network",
+            Group::Cluster => "Cluster",
+            Group::Storage => "Storage",
+            Group::Security => "Security",
+            Group::Guests => "Guests",
+            Group::Monitoring => "Monitoring",
+            Group::Limits => "Limits",
+            Group::Transfers => "Transfers",
+            Group::Rollouts => "Rollouts",
+        }
+    }
+}
+
+/// All settings, ordered by group.
+pub(super) fn grouped_settings() -> Vec<&'static Setting> {
+    let mut settings: Vec<_> = SETTINGS.iter().collect();
+    settings.sort_by_key(|setting| Group::of(setting));
+    settings
+}
+
+/// Hides the less common settings from the top-level help. They are still accepted there.
+pub(super) fn shorten(command: clap::Command) -> clap::Command {
+    command.mut_args(|arg| {
+        let key = arg.get_id().as_str();
+        let is_rare = !COMMON.contains(&key) && SETTINGS.iter().any(|setting| setting.key == key);
+        if is_rare { arg.hide(true) } else { arg }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn help(words: &[&str]) -> String {
+        let words = words.iter().map(Into::into);
+        crate::cli::parse(words).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn top_level_help_shows_only_the_common_settings() {
+        let help = help(&["host", "--help"]);
+        for setting in SETTINGS {
+            let is_shown = help.contains(&format!("--{} <", setting.flag));
+            assert_eq!(is_shown, COMMON.contains(&setting.key), "{}", setting.key);
+        }
+        assert!(help.contains("host run --help"), "{help}");
+    }
+
+    #[test]
+    fn run_help_shows_every_setting_in_a_group() {
+        let help = help(&["host", "run", "--help"]);
+        for setting in SETTINGS {
+            let group = Group::of(setting);
+            assert_eq!(group == Group::Node, COMMON.contains(&setting.key));
+            let (_, below) = help.split_once(&format!("\n{}:\n", group.title())).unwrap();
+            assert!(below.contains(&format!("--{}", setting.flag)), "{help}");
+        }
+    }
+}
