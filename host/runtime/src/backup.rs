@@ -1,5 +1,5 @@
-//! A node's part in backups: it reads the rows of the whole cluster, holds messages back, and
-//! stores rows. It keeps no state, since the CLI drives every step.
+//! A node's part in backups: it reads the rows of the whole cluster, pauses the delivery of guest
+//! messages, and stores restored rows. It keeps no state, since the CLI drives every step.
 //!
 //! - [`read`] walks over the rows of a service, and `merge` combines those of causal replicas.
 
@@ -21,11 +21,11 @@ use vnode_store::{Batch, Change, RowKey};
 use crate::router::submit::{Submission, submit};
 use crate::{Runtime, join_all};
 
-/// Bytes of rows in one commit of a restore or an import.
+/// Target size of one commit of a restore or an import, in bytes.
 const COMMIT_BYTES: usize = 256 * 1024;
 
-/// Takes a step of a hold in every range of a service. Returns false if some range has lost the
-/// hold, or has no room for it.
+/// Applies one step of a hold, which pauses message delivery during a backup, to every range of a
+/// service. Returns false if some range has lost the hold or has no room for it.
 pub async fn hold(
     runtime: &Runtime,
     service: &Service,
@@ -34,8 +34,8 @@ pub async fn hold(
 ) -> Result<bool, Failure> {
     let (request, consistency) = (BackupRequest::Hold(id, step), service.consistency());
     let ranges = runtime.ring_size().partitions();
-    let asked = ranges.map(|range| ask(runtime, service, range, &request, consistency));
-    let mut answers = join_all(asked.collect()).await.into_iter();
+    let requests = ranges.map(|range| call_range(runtime, service, range, &request, consistency));
+    let mut answers = join_all(requests.collect()).await.into_iter();
     answers.try_fold(true, |all, answer| {
         Ok(matches!(answer?, BackupAnswer::Done) && all)
     })
@@ -50,7 +50,7 @@ pub async fn restore(
     store(runtime, service, rows, BackupRequest::Restore).await
 }
 
-/// The same, but writes their values as a client would.
+/// Like [`restore`], but writes the values as new client writes.
 pub async fn import(
     runtime: &Runtime,
     service: &Service,
@@ -73,7 +73,7 @@ async fn store(
     let store_range = |(range, commits): (PartitionId, Vec<Batch>)| async move {
         for commit in commits {
             let request = request(commit.as_bytes().to_vec());
-            ask(runtime, service, range, &request, consistency).await?;
+            call_range(runtime, service, range, &request, consistency).await?;
         }
         Ok(())
     };
@@ -106,7 +106,7 @@ fn commits(size: RingSize, rows: &[Change<'_>]) -> BTreeMap<PartitionId, Vec<Bat
 }
 
 /// Sends a request to the vnode that runs a range's commands.
-async fn ask(
+async fn call_range(
     runtime: &Runtime,
     service: &Service,
     range: PartitionId,

@@ -5,7 +5,7 @@ use tokio::task::{JoinError, spawn_blocking};
 /// Runs blocking work off the control runtime. The simulator, which has one thread, runs it inline.
 ///
 /// # Errors
-/// It panicked.
+/// Fails if `work` panics.
 #[allow(clippy::disallowed_methods, reason = "not in the simulator")]
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,

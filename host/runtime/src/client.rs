@@ -1,7 +1,9 @@
-//! A client's task: reads requests, sends each to its vnode, and waits only where the client's order asks for it.
+//! The task of a client connection: it reads requests, sends each to its vnode, and waits only
+//! where request order requires it.
 //!
-//! Requests of one connection run in parallel when they have different keys, as in any sharded store; those for one key
-//! stay in order. A command that needs several vnodes waits for all before it, and all after it wait for it.
+//! Requests of one connection run in parallel if their keys differ, as in any sharded store;
+//! requests for one key stay in order. A command that needs several vnodes is a barrier: it waits
+//! for all earlier commands, and all later ones wait for it.
 
 mod cluster_client;
 pub mod connection;
@@ -47,26 +49,26 @@ use crate::replication::wait::WriteSet;
 use crate::scheduler::executor::Executor;
 use crate::scheduler::inbox::Inbox;
 
-/// Most that is read at once.
+/// Maximum size of one socket read.
 pub(crate) const READ_BYTES: usize = 64 * 1024;
-/// So many requests and words a quiet client keeps memory for.
-const KEPT_WORDS_MAX: usize = 1024;
-/// How long a client is heard out whose connection is over.
+/// Capacity, in requests and in arguments, that an idle connection keeps allocated.
+const RETAINED_CAPACITY_MAX: usize = 1024;
+/// How long input is still read and discarded after a connection has finished.
 const LINGER: Duration = Duration::from_secs(1);
 
 type Reader = PeerStream<OwnedReadHalf>;
 
-/// A client on its way from one executor to another.
+/// A client connection that is moving from one executor to another.
 pub struct Moving {
     stream: PeerStream<Detached>,
     session: Session,
     login: Login,
     writes: WriteSet,
-    /// What was read of its next request.
+    /// The bytes already read of the client's next request.
     unread: BytesMut,
 }
 
-/// Takes a new client in and starts its task.
+/// Sets up the session of a new client and starts its task.
 pub(crate) fn accept(
     executor: &Rc<RefCell<Executor>>,
     inbox: &Arc<Inbox>,
@@ -90,13 +92,13 @@ pub(crate) fn accept(
     start(executor, inbox, moving);
 }
 
-/// Starts the task of a client that comes from elsewhere.
+/// Attaches a new or moved connection to this executor and starts its task.
 pub(crate) fn start(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, moving: Moving) {
     let stream = match moving.stream.map(net::attach) {
         Ok(stream) => stream,
         Err(error) => {
-            inbox.gone();
-            tracing::warn!(%error, "a client's connection could not be taken");
+            inbox.client_left();
+            tracing::warn!(%error, "failed to attach a client connection to its executor");
             return;
         }
     };
@@ -134,7 +136,7 @@ struct Task {
     transaction: RefCell<transaction::Queue>,
 }
 
-/// When commands arrived.
+/// The arrival time of a batch of commands.
 #[derive(Clone, Copy)]
 struct Time {
     arrived: Instant,
@@ -152,8 +154,8 @@ impl Time {
     }
 }
 
-/// Whether the command is one that shows all clients.
-fn shows_clients(words: codec::Words<'_>) -> bool {
+/// Whether the command is `CLIENT LIST` or `CLIENT KILL`, which need the list of all clients.
+fn needs_client_list(words: codec::Words<'_>) -> bool {
     let is = |position: usize, text: &[u8]| {
         words
             .get(position)
@@ -170,42 +172,43 @@ struct Place {
     consistency: Consistency,
 }
 
-/// What became of a buffer.
+/// The result of parsing the read buffer.
 enum Parse {
-    /// It needs so many bytes before another look is worth it.
+    /// The buffer must reach this length before it is worth parsing again.
     Wait(usize),
-    /// The request at its front is too big and has been refused; this passes over it.
+    /// The first request was rejected as too big; the `Skip` discards the rest of it.
     Skip(codec::Skip),
-    /// The client broke the protocol or said goodbye.
+    /// The client violated the protocol or closed the session.
     End,
 }
 
-/// The requests of a buffer. Its memory is used again.
+/// The requests parsed from a buffer. The allocations are reused.
 #[derive(Default)]
-struct Found {
+struct ParsedRequests {
     requests: Vec<Parsed>,
-    /// The words of all of them.
+    /// The byte ranges of the arguments of all requests.
     ranges: Vec<Range<usize>>,
 }
 
-impl Found {
+impl ParsedRequests {
     fn clear(&mut self) {
         self.requests.clear();
-        self.requests.shrink_to(KEPT_WORDS_MAX);
+        self.requests.shrink_to(RETAINED_CAPACITY_MAX);
         self.ranges.clear();
-        self.ranges.shrink_to(KEPT_WORDS_MAX);
+        self.ranges.shrink_to(RETAINED_CAPACITY_MAX);
     }
 }
 
 /// One request found in the buffer.
 enum Parsed {
-    /// Its words are these of the collected ranges.
+    /// A multibulk request; the indices of its arguments in `ParsedRequests::ranges`.
     Multibulk(Range<usize>),
-    /// It came inline, where quoting may make words differ from what was sent: a buffer of its own.
+    /// An inline request. It has its own buffer, because unquoting may change its arguments.
     Inline(Bytes, Vec<Range<usize>>),
 }
 
-/// Appends what has come. It is read into memory that all clients share, so that one that says nothing needs none.
+/// Appends the available input to `buffer`. It reads through the executor's shared buffer, so an
+/// idle client needs no memory.
 async fn read(
     executor: &RefCell<Executor>,
     reader: &mut Reader,
@@ -213,7 +216,7 @@ async fn read(
 ) -> Result<usize> {
     poll_fn(|context| {
         let mut executor = executor.borrow_mut();
-        let mut room = ReadBuf::new(&mut executor.room);
+        let mut room = ReadBuf::new(&mut executor.read_buffer);
         ready!(Pin::new(&mut *reader).poll_read(context, &mut room))?;
         buffer.extend_from_slice(room.filled());
         Poll::Ready(Ok(room.filled().len()))
@@ -221,25 +224,25 @@ async fn read(
     .await
 }
 
-/// Hears out a client that is still sending when its connection is over, for a moment: closing on unread bytes would take the
-/// last replies away from it.
-async fn hear_out(executor: &RefCell<Executor>, mut reader: Reader, mut unread: BytesMut) {
+/// Briefly reads and discards the input of a client that is still sending after its connection has
+/// finished. Closing a socket with unread bytes would lose the last replies.
+async fn linger(executor: &RefCell<Executor>, mut reader: Reader, mut unread: BytesMut) {
     let mut sends = false;
-    let hear = async {
+    let discard = async {
         loop {
             unread.clear();
             if !matches!(read(executor, &mut reader, &mut unread).await, Ok(1..)) {
                 break;
             }
             if !std::mem::replace(&mut sends, true) {
-                executor.borrow_mut().connections.heard_out += 1;
+                executor.borrow_mut().connections.lingering += 1;
             }
         }
     };
-    // Out of patience or out of words: either way it ends here.
-    let _ = tokio::time::timeout(LINGER, hear).await;
+    // The socket closes after the timeout or at the end of input, whichever comes first.
+    let _ = tokio::time::timeout(LINGER, discard).await;
     if sends {
-        executor.borrow_mut().connections.heard_out -= 1;
+        executor.borrow_mut().connections.lingering -= 1;
     }
 }
 
@@ -268,22 +271,22 @@ impl Task {
                 }));
             }
         } else if !self.connection.state.borrow().dead {
-            // The client learns that this is the end, since nobody can write any more.
+            // No more replies will be written, so signal the end of the stream to the client.
             self.connection
                 .writer
                 .close_notify(OwnedWriteHalf::try_write);
             drop(self.connection);
-            hear_out(&self.executor, reader, buffer).await;
+            linger(&self.executor, reader, buffer).await;
             self.inbox.wake();
         }
-        self.inbox.gone();
+        self.inbox.client_left();
     }
 
-    /// Serves the client until it goes, or is to move on to the executor with this index.
+    /// Serves the client until it disconnects or has to move. Returns the executor to move to.
     async fn serve(&self, reader: &mut Reader, buffer: &mut BytesMut) -> Option<usize> {
         let connection = &self.connection;
         let mut args = Args::default();
-        let mut found = Found::default();
+        let mut found = ParsedRequests::default();
         let mut needed = 0;
         let mut skip = None;
         loop {
@@ -306,7 +309,7 @@ impl Task {
             tokio::select! {
                 biased;
                 read = read(&self.executor, reader, buffer), if !waits => match read {
-                    // The client has said all that it will say, and may still want to hear.
+                    // The client has closed its write side, but may still read replies.
                     Ok(0) => connection.state.borrow_mut().closing = true,
                     Err(_) => return None,
                     Ok(count) if count < needed => {
@@ -319,7 +322,8 @@ impl Task {
                         needed = self.take(buffer, &mut args, &mut found, &mut skip).await;
                         connection.dispatching.set(false);
                         if buffer.is_empty() {
-                            // What was read is kept by its requests alone.
+                            // Release the buffer, so that only the pending requests keep its memory
+                            // alive.
                             *buffer = BytesMut::new();
                         }
                     }
@@ -331,12 +335,13 @@ impl Task {
         }
     }
 
-    /// Takes out of the buffer what is whole. Returns how many more bytes it takes for another look to be worth it.
+    /// Processes the complete requests in the buffer. Returns how many more bytes are needed before
+    /// it is worth parsing again.
     async fn take(
         &self,
         buffer: &mut BytesMut,
         args: &mut Args,
-        found: &mut Found,
+        found: &mut ParsedRequests,
         skip: &mut Option<codec::Skip>,
     ) -> usize {
         loop {
@@ -366,8 +371,8 @@ impl Task {
         }
     }
 
-    /// Takes every whole request out of the buffer and sends it off.
-    async fn parse(&self, buffer: &mut BytesMut, args: &mut Args, found: &mut Found) -> Parse {
+    /// Removes every complete request from the buffer and dispatches it.
+    async fn parse(&self, buffer: &mut BytesMut, args: &mut Args, found: &mut ParsedRequests) -> Parse {
         let limits = &self.runtime.limits.requests;
         let mut consumed = 0;
         let mut broken = None;
@@ -456,7 +461,7 @@ impl Task {
         .await;
     }
 
-    /// Lets the executor work until that holds.
+    /// Yields to the executor until `holds` returns true.
     async fn wait_until(&self, holds: impl Fn(&Connection) -> bool) {
         if holds(&self.connection) {
             return;
@@ -467,7 +472,7 @@ impl Task {
         }
     }
 
-    /// Waits for something that takes vnodes a while. The client gets what is there for it meanwhile, and nobody waits for requests.
+    /// Awaits a slow call. Meanwhile ready replies are written, but no requests are read.
     async fn meanwhile<T>(&self, call: impl Future<Output = T>) -> T {
         self.finish_batch();
         let mut call = std::pin::pin!(call);
@@ -482,7 +487,7 @@ impl Task {
         answer
     }
 
-    /// Lets the executor make a pass, which also writes what is there for this client.
+    /// Wakes the executor for a pass, which also writes this client's ready replies.
     fn finish_batch(&self) {
         self.connection.state.borrow_mut().end_batch();
         self.executor

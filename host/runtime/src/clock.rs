@@ -1,7 +1,7 @@
 //! The clocks of a node.
 //!
-//! The node's *time* is its system clock as long as that runs steadily. If the system clock leaps,
-//! the time runs on by the monotonic clock, until `discipline` decides otherwise. The system clock
+//! The node's *time* is its system clock as long as that runs steadily. If the system clock jumps,
+//! the time follows the monotonic clock until `discipline` decides otherwise. The system clock
 //! is injected, so that the simulator can move it.
 
 mod discipline;
@@ -27,13 +27,13 @@ pub struct Clock {
     is_trusted: watch::Sender<bool>,
 }
 
-/// What a node tells others of its clocks, in milliseconds since 1970. Field order is wire format.
+/// The clocks that a node reports to peers, in milliseconds since 1970. Field order is wire format.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockReport {
-    /// Its system clock.
+    /// The node's system clock.
     pub system_ms: u64,
-    /// The time that it uses, if it trusts that.
+    /// The time that the node uses, if that is trusted.
     pub time_ms: Option<u64>,
 }
 
@@ -49,12 +49,12 @@ impl Clock {
         }
     }
 
-    /// The time, in milliseconds since 1970. It leaps only to a time that other evidence supports.
+    /// The time, in milliseconds since 1970. It jumps only to a time that other evidence supports.
     pub fn now_ms(&self) -> u64 {
         self.time_at(Instant::now())
     }
 
-    /// The same for a caller that has just read the monotonic clock.
+    /// Like [`Clock::now_ms`], for a caller that has just read the monotonic clock.
     pub(crate) fn time_at(&self, now: Instant) -> u64 {
         self.time_with((self.system)(), now)
     }
@@ -77,7 +77,7 @@ impl Clock {
         u64::try_from((now - self.started).as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// When the node started, by the time that it uses now.
+    /// The node's start time, according to the time now in use.
     pub(crate) fn started_ms(&self) -> u64 {
         let offset_ms = self.offset_ms.load(Ordering::Relaxed);
         self.started_ms.saturating_add_signed(offset_ms)
@@ -97,7 +97,7 @@ impl Clock {
         *self.is_trusted.borrow()
     }
 
-    /// How far the system clock is ahead of the time; 0 while it is in use.
+    /// How far the system clock is ahead of the node's time; 0 while the node follows it.
     pub fn error_ms(&self) -> i64 {
         let (now, system_ms) = (Instant::now(), (self.system)());
         difference(system_ms, self.time_with(system_ms, now))
@@ -111,8 +111,8 @@ impl Clock {
         }
     }
 
-    /// Decides on the time. `reports` has the answers of those among `others` members that gave
-    /// one, each with the moment at which it was made.
+    /// Updates the time from the peers' clocks. `others` is the number of other members; `reports`
+    /// has the reports of those that answered, each with the instant at which it was made.
     pub fn adjust(&self, reports: &[(ClockReport, Instant)], others: usize) {
         let offset = |ms, at| difference(ms, self.started_ms.saturating_add(self.uptime_ms(at)));
         let peers = reports.iter().map(|(report, at)| Sample {
@@ -124,12 +124,12 @@ impl Clock {
         self.change(|discipline| discipline.update(self.uptime_ms(now), system, &peers, others));
     }
 
-    /// Has the time checked again, because the node has joined another cluster.
+    /// Marks the time as unchecked, because the node has joined another cluster.
     pub fn distrust(&self) {
         self.change(|discipline| discipline.distrust(self.uptime_ms(Instant::now())));
     }
 
-    /// Accounts for time in which the machine has slept.
+    /// Accounts for time during which the machine was suspended.
     pub fn note_sleep(&self, slept: Duration) {
         let slept_ms = i64::try_from(slept.as_millis()).unwrap_or(0);
         let system = difference((self.system)(), self.steady_ms());

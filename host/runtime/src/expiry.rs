@@ -1,4 +1,4 @@
-//! Frees expired rows in the background, whether or not anybody reads them.
+//! Frees expired rows in the background, whether or not they are read.
 //!
 //! Each replica reports its earliest deadline to its service's schedule, and a due partition is
 //! scanned in steps. Deadlines are not indexed, so each partition is also scanned once after a
@@ -18,7 +18,7 @@ use crate::blocking::run_blocking;
 use crate::{Runtime, strong};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A causal replica keeps a value for so long past its deadline, in case its own clock is ahead.
+/// How long a causal replica keeps a value past its deadline, in case its own clock is ahead.
 const SKEW_MARGIN_MS: u64 = 5_000;
 /// The delay for a vnode that is busy, or that is not the primary of its strong range.
 const RETRY_AFTER_MS: u64 = 3_000;
@@ -82,14 +82,15 @@ async fn sweep_partition(runtime: &Arc<Runtime>, service: &Service, partition: P
     }
 }
 
-/// Blocks.
+/// Sweeps one page of a vnode's rows. Returns the result and the time taken. Blocks the thread.
 fn step(runtime: &Runtime, cell: usize, now_ms: u64) -> (Option<Page>, Duration) {
     let (begun, mut replies) = (Instant::now(), Replies::default());
     let cells = runtime.scheduler.cells();
     let page = cells.with_unreserved(cell, |vnode| {
         let page = vnode.sweep_expired(now_ms, &mut replies);
         if !replies.is_empty() {
-            // Before the vnode is back, so that its next messages cannot overtake these.
+            // Deliver before the vnode returns to its cell, so its next messages cannot overtake
+            // these.
             strong::deliver(runtime, cell, replies);
         }
         page

@@ -17,14 +17,14 @@ use vnode::{replica, trace};
 use vnode_cluster::wire;
 use vnode_ring::{ClusterMap, MapEvent, strong};
 
-use crate::peer::frame::{self, Answer, Asked};
+use crate::peer::frame::{self, Answer, RequestFrame};
 use crate::peer::rpc::{self, Rpc};
 
 const COMMANDS: &str = include_str!("../../../tests/golden/commands.txt");
 const CONTROL: &str = include_str!("../../../tests/golden/control.txt");
 const COORDINATOR: &str = include_str!("../../../tests/golden/coordinator.txt");
 const REPLICAS: &str = include_str!("../../../tests/golden/replicas.txt");
-/// The length in front of a frame.
+/// The size of a frame's length prefix.
 const HEAD_BYTES: usize = 4;
 
 /// A format's check, and the file and kind of its golden vectors.
@@ -48,7 +48,7 @@ pub fn check(input: &[u8]) {
     }
 }
 
-/// Frames are the same however their bytes arrive, and survive a round trip.
+/// Checks that frames decode the same however the input is split, and survive a round trip.
 fn check_data_link(bytes: &[u8]) {
     let whole = recode(bytes, bytes.len().max(1));
     // An oversized frame ends the link at once, so the frames before it may or may not be read.
@@ -61,19 +61,19 @@ fn check_data_link(bytes: &[u8]) {
     assert_eq!(recode(&again, again.len().max(1)), Some(valid));
 }
 
-/// Each frame as it is written after being read, or empty if it is refused.
+/// Decodes and re-encodes each frame. A rejected frame yields an empty vector.
 fn recode(bytes: &[u8], piece: usize) -> Option<Vec<Vec<u8>>> {
     let (mut buffer, mut all, now) = (BytesMut::new(), Vec::new(), Instant::now());
     for piece in bytes.chunks(piece) {
-        let is_short = piece.len() < frame::lacks(&buffer);
+        let is_short = piece.len() < frame::missing_bytes(&buffer);
         buffer.extend_from_slice(piece);
         let frames = frame::take(&mut buffer).ok()?;
-        for (asked, answer) in frames.asked(now).zip(frames.answers()) {
-            assert!(!is_short && (asked.is_err() || answer.is_err()));
+        for (request, answer) in frames.requests(now).zip(frames.answers()) {
+            assert!(!is_short && (request.is_err() || answer.is_err()));
             let mut out = Vec::new();
-            match (asked, answer) {
-                (Ok(Asked::Services(end, names)), _) => frame::put_services(&mut out, end, &names),
-                (Ok(Asked::Command(one)), _) => {
+            match (request, answer) {
+                (Ok(RequestFrame::Services(end, names)), _) => frame::put_services(&mut out, end, &names),
+                (Ok(RequestFrame::Command(one)), _) => {
                     frame::put_command(
                         &mut out,
                         one.id,
@@ -135,7 +135,7 @@ fn check_strong(bytes: &[u8]) {
     }
 }
 
-/// These have no encoders outside a vnode, so only panics are found.
+/// Replica answers have no encoders outside a vnode, so this checks only for panics.
 fn check_replica_answer(bytes: &[u8]) {
     let (_, answer) = trace::signed(bytes);
     for keys in 0..4 {

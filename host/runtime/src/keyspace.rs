@@ -1,7 +1,7 @@
-//! Counts the keys of the whole cluster for `INFO`, each once.
+//! Counts the keys of the whole cluster for `INFO`, each key once.
 //!
-//! The node that is asked picks one replica of each range from its own view, and asks the next one
-//! where that fails. [`local`] answers from counters that the replicas keep up to date.
+//! The receiving node queries one replica of each range, chosen from its own view, and tries the
+//! next replica on failure. [`local`] answers from counters that the replicas keep up to date.
 
 pub mod local;
 
@@ -20,23 +20,23 @@ use crate::peer::rpc::{self, Rpc};
 use crate::replication::replicas;
 use crate::{Runtime, join_all};
 
-/// The time for another node's answer. It exceeds that node's wait for its scans.
+/// The timeout for another node's answer. It exceeds that node's wait for its scans.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-/// Replicas of a range that are asked, one after the other, before it is reported as uncounted.
+/// How many replicas of a range are tried before the range is reported as uncounted.
 const ATTEMPTS_MAX: usize = 3;
 
 /// The count of each service, by name.
 pub(crate) type Counts = Vec<(String, KeyCount)>;
 
-/// A node's part in counting keys.
+/// This node's state for counting keys.
 #[derive(Default)]
 pub struct Keyspace {
     counters: local::Counters,
-    /// The last count and when it began. It is locked while one runs.
+    /// The last count and its start time. Locked while a count runs.
     last: Mutex<Option<(Instant, Counts)>>,
 }
 
-/// Asks for the keys of some replicas of a service. Field order is wire format.
+/// A request for the key counts of some replicas of a service. Field order is wire format.
 #[derive(Serialize, Deserialize)]
 pub struct Query {
     /// The storage name of the service.
@@ -45,7 +45,7 @@ pub struct Query {
     replicas: Vec<(PartitionId, PartitionId)>,
 }
 
-/// A count for each replica of the queries, in order. `None` where the node has no complete one.
+/// A count for each queried replica, in order. `None` where the node has no complete replica.
 pub type Answer = Vec<Option<KeyCount>>;
 
 /// A range that has not been counted yet.
@@ -53,15 +53,15 @@ struct Pending {
     /// The position of its service in the [`Counts`].
     service: usize,
     range: PartitionId,
-    /// The replicas that are left to ask.
+    /// The replicas that have not been tried yet.
     candidates: std::vec::IntoIter<Holder>,
 }
 
-/// The keys of all services at some time after this call began. Concurrent callers share a count.
+/// Counts the keys of all services, as of some time after the call. Concurrent calls share a count.
 pub(crate) async fn count(runtime: &Runtime) -> Counts {
-    let asked = Instant::now();
+    let called_at = Instant::now();
     let mut last = runtime.keyspace.last.lock().await;
-    if let Some((_, counts)) = last.as_ref().filter(|(begun, _)| *begun > asked) {
+    if let Some((_, counts)) = last.as_ref().filter(|(begun, _)| *begun > called_at) {
         return counts.clone();
     }
     let begun = Instant::now();

@@ -8,8 +8,8 @@
 //! 4. [`replication`] sends the rows to the other replicas and holds the reply for a quorum.
 //! 5. [`peer`] carries them to the other nodes.
 //!
-//! For a strong service, [`strong`] takes the place of steps 2 and 4. What commands leave for
-//! later is carried out by [`tasks`] and [`pubsub`].
+//! For a strong service, [`strong`] replaces steps 2 and 4. [`tasks`] and [`pubsub`] carry out the
+//! deferred effects of commands: timers, messages and publications.
 
 pub mod backup;
 pub mod blocking;
@@ -51,8 +51,8 @@ use self::replication::state::ReplicaState;
 use self::router::Router;
 use self::scheduler::Scheduler;
 
-/// How much longer a task waits for a reply than the vnode that gives it.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(200);
+/// Extra time that a task waits for a reply, beyond the timeout of the vnode that sends it.
+pub(crate) const REPLY_GRACE: Duration = Duration::from_millis(200);
 
 /// The sources of a command's id and time.
 pub struct Stamps {
@@ -75,15 +75,15 @@ pub struct Runtime {
     pub access: AccessControl,
     /// The node's clocks.
     pub clock: Clock,
-    /// What the members report about themselves.
+    /// Problems that the cluster members report about themselves.
     pub peer_health: PeerHealth,
     /// Counts of repaired rows.
     pub repairs: RepairMetrics,
     /// Which replicas are complete.
     pub replica_state: Arc<ReplicaState>,
-    /// Whether this node or its stand-ins coordinate its causal ranges.
+    /// Tracks whether this node or a substitute coordinates its causal ranges.
     pub handover: Handover,
-    /// This node as a member of the in-sync sets of strong services.
+    /// This node's state as a member of the in-sync sets of strong services.
     pub strong: strong::Controller,
     /// Subscribers and waiting commands.
     pub pubsub: pubsub::PubSub,

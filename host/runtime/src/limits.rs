@@ -10,35 +10,35 @@ use crate::replication::transfer;
 /// Limits and times that the data plane enforces. Each is a setting of the same name.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Commands that wait for one vnode; beyond: `BUSY`.
+    /// Maximum commands queued for one vnode. Further ones get `BUSY`.
     pub mailbox_commands_max: usize,
-    /// Commands of one connection that are under way; beyond, no more is read from it.
+    /// Maximum commands in flight on one connection. At the limit, reading from it pauses.
     pub pipeline_commands_max: usize,
-    /// Bytes of replies that wait for a client to read them; beyond, no more is read from it.
+    /// Maximum bytes of unsent replies on one connection. At the limit, reading from it pauses.
     pub output_buffer_bytes_max: usize,
-    /// Time for half a request to become whole, and for a client to take replies.
+    /// How long a client may take to complete a partial request, or to read its replies.
     pub request_read_timeout: Duration,
-    /// Time for a command's reply.
+    /// Timeout for a command's reply.
     pub request_timeout: Duration,
-    /// Time for a coverage command's reply.
+    /// Timeout for a coverage command's reply.
     pub coverage_timeout: Duration,
-    /// Items that a coverage reply may gather; beyond: `TOOBIG`.
+    /// Maximum items in a coverage reply. A larger reply fails with `TOOBIG`.
     pub coverage_items_max: usize,
-    /// Bytes that a coverage reply may gather; beyond: `TOOBIG`.
+    /// Maximum bytes in a coverage reply. A larger reply fails with `TOOBIG`.
     pub coverage_bytes_max: usize,
-    /// How many transfers there are at once, and how fast they are.
+    /// Concurrency and bandwidth limits of transfers.
     pub transfers: transfer::Limits,
     /// How long rows stay here after their partition went to another owner.
     pub retention: Duration,
-    /// How long the mark of a deleted key is kept at least.
+    /// Minimum time that a tombstone is kept.
     pub tombstone_grace: Duration,
-    /// When a version is too bad to go on with.
+    /// The thresholds at which a rollout rejects a new guest version.
     pub gate: Thresholds,
-    /// Commands in a thousand that may end otherwise than with the old version.
+    /// Commands per thousand whose result may differ from that of the old guest version.
     pub divergence_per_mille: u64,
-    /// Time of a command in a guest, percent of what it takes in the old version, that is too much.
+    /// Limit on a new guest version's time per command, as a percentage of the old version's.
     pub time_percent: u64,
-    /// How requests are read.
+    /// Size limits for parsing requests.
     pub requests: vnode_protocol::resp::codec::Limits,
 }
 

@@ -1,4 +1,4 @@
-//! What the data plane records for operators: slow commands, hot keys and counters.
+//! Diagnostics that the data plane records for operators: slow commands, hot keys and counters.
 
 pub mod counters;
 pub mod hot_keys;
@@ -10,15 +10,15 @@ use self::counters::{Refusals, ReplicaRequests};
 use self::hot_keys::HotKeys;
 use self::slow_log::SlowLog;
 
-/// Nothing in here affects how a command runs.
+/// A node's diagnostics. None of them affects how a command runs.
 pub struct Observations {
-    /// The commands that took longest.
+    /// The most recent slow commands.
     pub slow_log: SlowLog,
     /// The keys that this node's clients use most.
     pub hot_keys: HotKeys,
-    /// Requests that were malformed, or failed for lack of room or replicas.
+    /// Requests that were malformed, or failed for lack of mailbox space or replicas.
     pub refusals: Refusals,
-    /// By executor, so that they share no counter.
+    /// Replica request counters, one set per executor to avoid contention.
     pub replica_requests: Vec<Arc<ReplicaRequests>>,
 }
 

@@ -1,9 +1,9 @@
-//! Takes what commands publish to the subscribers of all nodes, and wakes the commands that wait.
+//! Delivers publications to the subscribers on all nodes, and wakes blocked commands.
 //!
-//! Nothing here is stored or acknowledged: a publication arrives at most once. Those of one tag
-//! keep their order while the tag keeps its leader.
+//! Nothing here is stored or acknowledged: a publication arrives at most once. Publications of one
+//! tag keep their order as long as the same node runs that tag's commands.
 //!
-//! - `subscription` is one client's topics, and `queue` what waits for a client or a peer.
+//! - `subscription` holds one client's topics, and `queue` the backlog of a client or a peer.
 //! - [`relay`] sends each notice to every other node.
 
 mod queue;
@@ -24,7 +24,7 @@ use vnode_ring::NodeName;
 use self::queue::Queue;
 pub use self::subscription::{Received, Subscription, Topic};
 
-/// What one node tells all others. Variant order is wire format.
+/// An event that one node broadcasts to all others. Variant order is wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Notice {
     /// A channel and a message.
@@ -33,14 +33,14 @@ pub enum Notice {
     Changed(u64),
 }
 
-/// The subscribers of each topic, by their numbers.
+/// The subscribers of each topic, by subscription id.
 type Subscribers = BTreeMap<Topic, BTreeMap<u64, Arc<Queue<Received>>>>;
 
 /// This node's subscribers and waiting commands.
 #[derive(Default)]
 pub struct PubSub {
     subscribers: RwLock<Subscribers>,
-    /// By the hash of a tag and the number of the waiting command.
+    /// Keyed by the hash of a tag and the id of the waiting command.
     waiters: Mutex<BTreeMap<(u64, u64), Arc<Notify>>>,
     waits: AtomicU64,
     waiting: AtomicU64,
@@ -51,7 +51,7 @@ pub struct PubSub {
     lost_notices: AtomicU64,
 }
 
-/// What the metrics show.
+/// Pub/sub statistics for the metrics.
 #[derive(Clone, Copy, Debug)]
 pub struct Figures {
     /// Publications of commands that ran on this node.
@@ -62,7 +62,7 @@ pub struct Figures {
     pub dropped_subscribers: u64,
     /// The channels and patterns of all subscribers.
     pub subscriptions: u64,
-    /// Commands that wait.
+    /// Commands that are blocked until a tag changes.
     pub waiting: u64,
 }
 
@@ -126,7 +126,7 @@ impl PubSub {
         receivers
     }
 
-    /// Follows the changes that vnodes announce of the tags with these hashes.
+    /// Registers for change notifications of the tags with these hashes.
     pub(crate) fn watch_tags(&self, hashes: BTreeSet<u64>) -> TagWatch<'_> {
         let (number, changes) = (self.waits.fetch_add(1, Ordering::Relaxed), Arc::default());
         let entries = hashes
@@ -142,7 +142,7 @@ impl PubSub {
         }
     }
 
-    /// The figures as they are now.
+    /// The current statistics.
     pub fn figures(&self) -> Figures {
         let subscriptions: usize = self.subscribers.read().values().map(BTreeMap::len).sum();
         Figures {
@@ -156,7 +156,7 @@ impl PubSub {
 }
 
 impl Notice {
-    /// About the memory that it takes in a queue.
+    /// The approximate memory that the notice takes in a queue.
     fn bytes(&self) -> usize {
         const OVERHEAD: usize = 64;
         match self {
@@ -166,7 +166,7 @@ impl Notice {
     }
 }
 
-/// One waiting command's interest in its tags.
+/// A blocked command's registration for changes to its tags.
 pub(crate) struct TagWatch<'a> {
     pubsub: &'a PubSub,
     number: u64,

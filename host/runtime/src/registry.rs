@@ -56,7 +56,7 @@ impl ServiceRegistry {
         self.slots.iter().map_while(OnceLock::get)
     }
 
-    /// The services that are not purged. Those that an operator has only removed are among them.
+    /// The services that are not purged, including those that an operator has only removed.
     pub fn services(&self) -> Services<'_> {
         let hosted = self.all().filter(|service| !service.is_retired());
         hosted.collect::<Vec<_>>().into_iter()
@@ -74,7 +74,7 @@ impl ServiceRegistry {
             .find(|one| !one.is_retired() && one.name().eq_ignore_ascii_case(name))
     }
 
-    /// Finds a service by the name of its rows.
+    /// Finds a service by its storage name.
     pub fn stored_as(&self, name: &str) -> Option<&Arc<Service>> {
         self.all()
             .find(|one| !one.is_retired() && one.storage_name() == name)
@@ -112,8 +112,8 @@ impl ServiceRegistry {
     }
 }
 
-/// Gives the services their names and settings in `map`, and retires those that it has purged or gives
-/// another placement. To be called before anything is routed by that map.
+/// Applies the names and settings in `map` to the services, and retires those that `map` has purged
+/// or given another placement. Call this before routing anything by that map.
 pub fn follow(runtime: &Runtime, map: &ClusterMap) {
     for service in runtime.services() {
         service.follow_name(map);
@@ -157,7 +157,7 @@ pub fn install(
         }
     }
     cells.add_service(index);
-    // First, so that no read takes its empty replicas for complete.
+    // Do this first, so that no read mistakes the new, empty replicas for complete ones.
     runtime.replica_state.add_service(Arc::clone(service));
     slot.get_or_init(|| Arc::clone(service));
     follow(runtime, view.map());

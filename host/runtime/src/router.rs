@@ -1,8 +1,8 @@
-//! From a command to the vnodes that run it, and from their replies to one reply.
+//! Routes a command to the vnodes that run it, and combines their replies into one.
 //!
-//! Routing is pure ([`route`]): the descriptor says where the keys are, the hash gives the range,
-//! and the view gives the node. A command with one key is one request, which the executor that read
-//! it sends on (`forward`). Every other command runs as a task that sends several requests and
+//! Routing is pure ([`route`]): the descriptor locates the keys, the hash gives the range, and the
+//! view gives the node. A command with one key is one request, which the executor that read it
+//! forwards (`forward`). Every other command runs as a task that sends several requests and
 //! aggregates their replies ([`call`], [`coverage`]).
 
 mod aggregation;
@@ -48,7 +48,7 @@ impl Router {
         }
     }
 
-    /// The cluster as this node knows it now.
+    /// This node's current view of the cluster.
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.views.borrow())
     }
@@ -87,7 +87,7 @@ impl Router {
     /// Refuses all later commands with `TRYAGAIN`.
     pub fn drain(&self) {
         self.draining.store(true, Ordering::Relaxed);
-        // Ends the waits of commands and subscribers.
+        // Wake blocked commands and subscribers, so that they notice the drain.
         self.republish();
     }
 

@@ -1,7 +1,7 @@
 //! Runs vnodes on the data threads, one [`executor`] for each core.
 //!
-//! A vnode belongs to no thread. It rests in its [`cell`] until an executor has commands for it.
-//! Other threads reach an executor through its [`inbox`], and work that may take long goes to the
+//! A vnode belongs to no thread. It stays in its [`cell`] until an executor has commands for it.
+//! Other threads reach an executor through its [`inbox`], and long-running work goes to the
 //! [`blocking_pool`].
 
 pub mod blocking_pool;
@@ -46,7 +46,7 @@ impl Topology {
         self.frozen.contains(&partition)
     }
 
-    /// Keeps only the partitions frozen that `stays` accepts. A change of owner thaws a cell.
+    /// Keeps frozen only the partitions that `stays` accepts. A change of owner unfreezes a cell.
     pub fn retain_frozen(&mut self, stays: impl Fn(PartitionId) -> bool) {
         self.frozen.retain(|partition| stays(*partition));
     }
@@ -70,8 +70,8 @@ impl Scheduler {
         }
     }
 
-    /// Held while a view is published or a service is installed, so that neither sees half of the
-    /// other.
+    /// Locks the topology. It is held while a view is published or a service is installed, so that
+    /// each is atomic to the other.
     pub fn topology(&self) -> MutexGuard<'_, Topology> {
         self.topology.lock()
     }
@@ -89,15 +89,15 @@ impl Scheduler {
         &self.inboxes
     }
 
-    /// Runs `ask` on every executor, between two of its passes, and returns the results.
-    pub(crate) async fn ask_executors<T: Send + 'static>(
+    /// Runs `query` on every executor, between two of its passes, and returns the results.
+    pub(crate) async fn query_executors<T: Send + 'static>(
         &self,
-        ask: impl FnOnce(&mut Executor) -> T + Clone + Send + 'static,
+        query: impl FnOnce(&mut Executor) -> T + Clone + Send + 'static,
     ) -> Vec<T> {
         let send = |inbox: &Arc<Inbox>| {
-            let ((answer, answered), ask) = (oneshot::channel(), ask.clone());
+            let ((answer, answered), query) = (oneshot::channel(), query.clone());
             inbox.send(Message::Inspect(Box::new(move |executor| {
-                drop(answer.send(ask(executor)));
+                drop(answer.send(query(executor)));
             })));
             answered
         };
@@ -127,12 +127,12 @@ impl Scheduler {
         cell % self.inboxes.len().max(1)
     }
 
-    /// Has an executor check a cell for work.
+    /// Makes an executor check a cell for work.
     pub fn wake(&self, cell: usize) {
         self.send(cell, Message::Look(cell));
     }
 
-    /// Routes requests again that were taken out of a cell's mailbox.
+    /// Reroutes requests that were taken out of a cell's mailbox.
     pub fn send_all(&self, cell: usize, requests: impl IntoIterator<Item = Box<Request>>) {
         for request in requests {
             self.send(cell, Message::Request(request));

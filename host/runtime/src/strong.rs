@@ -2,7 +2,7 @@
 //!
 //! - [`Controller`] turns each view into the layouts of the services.
 //! - [`control`] is the task that ticks busy vnodes and commits their proposals.
-//! - `routing` takes commands to primaries, and carries the protocol's messages.
+//! - `routing` routes commands to primaries, and carries the protocol's messages.
 //! - `fullness` chooses the primaries while stores are full.
 //! - [`health`] sums up the ranges for operators.
 
@@ -33,13 +33,13 @@ use crate::replication::state::member_number;
 use crate::scheduler::inbox::Message;
 use crate::scheduler::vnodes::with_vnode;
 
-/// Owns what this node knows about itself as a member of in-sync sets.
+/// This node's state as a member of in-sync sets.
 #[derive(Default)]
 pub struct Controller {
     state: Mutex<State>,
     /// Wakes the control task.
     wake: Arc<Notify>,
-    /// Its copies have been in sync since it started.
+    /// The node's copies have been in sync at some point since it started.
     has_caught_up: AtomicBool,
 }
 
@@ -48,7 +48,7 @@ struct State {
     /// Set once the node has registered its start.
     identity: Option<Identity>,
     is_stopping: bool,
-    is_unwell: bool,
+    is_unhealthy: bool,
     /// The members whose stores refuse new data.
     full: Vec<MemberId>,
     /// The number of [suspensions](control::suspend_if_alone) in force.
@@ -86,8 +86,8 @@ pub(crate) fn down(view: &View) -> Vec<MemberId> {
         .collect()
 }
 
-/// Gives the strong services their layouts under `view`, and tells their vnodes. The caller holds
-/// the scheduler's topology, and has not published the view yet.
+/// Gives the strong services their layouts under `view`, and notifies their vnodes. The caller
+/// holds the scheduler's topology, and has not published the view yet.
 pub fn follow(runtime: &Runtime, view: &View) {
     let (controller, map) = (&runtime.strong, view.map());
     let identity = controller
@@ -95,14 +95,14 @@ pub fn follow(runtime: &Runtime, view: &View) {
         .filter(|_| !map.groups().is_empty());
     let State {
         is_stopping,
-        is_unwell,
+        is_unhealthy,
         full,
         ..
     } = controller.state.lock().clone();
     let conditions = Conditions {
         down: down(view),
         can_reconfigure: view.claimant().is_some_and(|claimant| view.is_up(claimant)),
-        is_resigning: is_stopping || is_unwell,
+        is_resigning: is_stopping || is_unhealthy,
         is_sealing: identity.is_some() && map.is_sealing(),
     };
     let place = |n| {
@@ -135,7 +135,7 @@ pub fn follow(runtime: &Runtime, view: &View) {
         });
         service.coordination.set_restored(is_restored);
         if service.coordination.set_layout(layout, &controller.wake) {
-            // The ranges of a new ring are told when they begin to serve.
+            // The ranges of a new ring are notified when they begin to serve.
             for range in runtime.ring_size().partitions() {
                 notify(runtime, service, range, &Event::Changed);
             }
@@ -170,7 +170,7 @@ fn request(
     })
 }
 
-/// A request that tells a local vnode of an event, however late.
+/// A request that notifies a local vnode of an event. It never times out.
 fn notification(service: u16, range: PartitionId, event: &Event) -> Box<Request> {
     request(
         service,
@@ -180,7 +180,7 @@ fn notification(service: u16, range: PartitionId, event: &Event) -> Box<Request>
     )
 }
 
-/// Tells the local vnode of a range of an event.
+/// Notifies the local vnode of a range of an event.
 pub fn notify(runtime: &Runtime, service: &Service, range: PartitionId, event: &Event) {
     let cell = runtime.scheduler.cell(service.index.into(), range);
     runtime.scheduler.send(
@@ -189,14 +189,14 @@ pub fn notify(runtime: &Runtime, service: &Service, range: PartitionId, event: &
     );
 }
 
-/// Has the vnode of a cell that is about to be removed fail the replies that it holds.
+/// Fails the replies that a vnode holds, before its cell is removed.
 pub fn retire(runtime: &Runtime, cell: usize, vnode: &mut vnode::Vnode) {
     let mut replies = Replies::default();
     vnode.retire_copy(&mut replies);
     deliver(runtime, cell, replies);
 }
 
-/// Has an executor send what a vnode has produced out of turn.
+/// Makes an executor deliver the replies that a vnode produced outside a pass.
 pub fn deliver(runtime: &Runtime, cell: usize, replies: Replies) {
     runtime
         .scheduler
@@ -206,7 +206,7 @@ pub fn deliver(runtime: &Runtime, cell: usize, replies: Replies) {
 /// [`retire`] for a vnode that is still in its cell.
 ///
 /// # Errors
-/// When the node is stopping.
+/// The node is stopping.
 pub async fn retire_in_place(runtime: &Runtime, cell: usize) -> Result<(), Failure> {
     with_vnode(runtime, cell, |vnode| retire(runtime, cell, vnode)).await
 }

@@ -1,8 +1,8 @@
 //! Dispatches the timers, messages and HTTP requests of the ranges that this node leads.
 //!
-//! The dispatcher keeps nothing that matters. It takes due tasks from a vnode, tries each, and
-//! tells the vnode what happened. Whatever it drops is offered again when its lease ends, or by the
-//! range's next leader.
+//! The dispatcher has no durable state. It leases due tasks from a vnode, tries each, and reports
+//! the outcome to the vnode. A task that it drops is offered again when its lease expires, or by
+//! the range's next leader.
 //!
 //! - `attempt` tries one task, and `http` makes requests.
 //! - [`dead_letters`] lists, retries and discards the tasks that have failed too often.
@@ -36,7 +36,7 @@ use vnode_ring::{MapEvent, PartitionId, View};
 use crate::Runtime;
 use crate::router::submit::{Submission, submit};
 
-/// The pause before a range that did not answer is asked again.
+/// The pause before a range that did not answer is polled again.
 const RETRY_AFTER_MS: u64 = 100;
 /// The longest sleep while a task is pending, in case the wall clock jumps.
 const SLEEP_MAX_MS: u64 = 1_000;
@@ -72,14 +72,15 @@ pub async fn dispatch(runtime: Arc<Runtime>) {
         }
         tokio::select! {
             biased;
-            // The supervisor starts all loops again.
+            // The supervisor restarts all loops.
             Some(Err(error)) = loops.join_next() => std::panic::resume_unwind(error.into_panic()),
             changed = views.changed() => if changed.is_err() { return },
         }
     }
 }
 
-/// Has the map remember that a service may have tasks, since a later version may leave none.
+/// Records in the cluster map that a service may have tasks, since they can outlive the guest
+/// version that created them.
 async fn record_use((runtime, service): (Arc<Runtime>, Arc<Service>)) {
     let is_recorded = || {
         let view = runtime.view();
@@ -125,7 +126,7 @@ pub fn backlog(view: &View, service: &Service) -> Backlog {
 async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: Kind) {
     let (schedule, mut views) = (service.agenda.of(kind), runtime.router.views());
     let permits = Arc::new(Semaphore::new(limits_of(kind).0));
-    // The ranges that this node leads, each with the time since when it does.
+    // The ranges that this node leads, each with the time at which it began to lead.
     let mut led = BTreeMap::new();
     let (mut busy, mut polls) = (BTreeSet::new(), JoinSet::new());
     let mut last_ms = 0;
@@ -137,7 +138,8 @@ async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: K
             // The clock has gone back, which would prolong every lease and backoff.
             views.mark_changed();
         }
-        // With a read-only disk, other replicas serve its causal ranges, and tell it nothing.
+        // With a read-only disk, other replicas serve the causal ranges and do not update the local
+        // timer schedule, so poll them.
         let is_causal = service.mode() == Mode::Causal;
         if is_causal && runtime.peer_health.is_read_only() {
             led.keys()
@@ -184,9 +186,9 @@ async fn poll(
     service.agenda.allow_identities(has_identities(&runtime));
     let take = TaskRequest::Take(kind, limits_of(kind).1);
     let listing = match is_paused(&runtime, &service) {
-        // The range is indexed all the same, for the metrics and the limits of its queues.
+        // Index the range even while paused, for the metrics and the queue limits.
         true => (census::of_range(&runtime, &service, range).await).map(|_| Listing::default()),
-        false => ask(&runtime, &service, range, &take).await,
+        false => request_listing(&runtime, &service, range, &take).await,
     };
     let listing = listing.unwrap_or_else(|_| Listing {
         tasks: Vec::new(),
@@ -196,7 +198,7 @@ async fn poll(
         let permit = Arc::clone(&permits).acquire_owned().await;
         let (runtime, service) = (Arc::clone(&runtime), Arc::clone(&service));
         tokio::spawn(async move {
-            // An earlier leader may have tried it without leaving a record.
+            // An earlier leader may have tried the task without leaving a record.
             let is_repeat = task.task.attempts > 0 || task.task.set_ms < led_since_ms;
             attempt::run(&runtime, &service, task, is_repeat).await;
             drop(permit);
@@ -220,7 +222,7 @@ fn has_identities(runtime: &Runtime) -> bool {
     runtime.cluster.feature_level() >= FeatureLevel::V3
 }
 
-async fn ask(
+async fn request_listing(
     runtime: &Runtime,
     service: &Service,
     range: PartitionId,

@@ -10,7 +10,7 @@ use vnode_store::{Batch, Change, Changes, RowKey};
 /// Rows in order. `None` is a removal, which only a strong range's single source reports.
 pub(super) type Merged<'a> = BTreeMap<RowKey<'a>, Option<Cow<'a, [u8]>>>;
 
-/// Adds a row that has come out of a store, or been checked against its limits.
+/// Appends a row without checking its size. It must come from a store or be validated already.
 pub(super) fn append(batch: &mut Batch, row: RowKey<'_>, object: Option<&[u8]>) {
     match object {
         Some(object) => batch.pass_on(row, object),
@@ -20,7 +20,7 @@ pub(super) fn append(batch: &mut Batch, row: RowKey<'_>, object: Option<&[u8]>) 
 
 pub(super) fn merge<'a>(pages: impl Iterator<Item = &'a [u8]>) -> Result<Merged<'a>, ObjectError> {
     let mut pages = Vec::from_iter(pages);
-    // Replicas are nearly always equal.
+    // Replicas nearly always return identical pages.
     pages.dedup();
     let mut merged = Merged::new();
     for Change { row, object, .. } in pages.into_iter().flat_map(Changes::new) {
@@ -40,12 +40,12 @@ pub(super) fn merge<'a>(pages: impl Iterator<Item = &'a [u8]>) -> Result<Merged<
     Ok(merged)
 }
 
-/// Keeps siblings under any policy. The replica that restores them applies the guest's.
+/// Merges two objects and keeps their siblings. The restore applies the guest's conflict policy.
 fn merge_objects(ours: &[u8], theirs: &[u8]) -> Result<Vec<u8>, ObjectError> {
     let mut object = Object::decode(ours)?;
     object.merge(Object::decode(theirs)?);
     if object.versions().is_empty() {
-        // Under last-write, each replica had dropped the version that the other kept.
+        // Under last-write-wins, each replica dropped the version that the other one kept.
         object = Object::decode(ours)?;
         object.merge_latest(Object::decode(theirs)?);
     }

@@ -20,7 +20,7 @@ use vnode_ring::strong::encode;
 use vnode_ring::{HashId, MemberStatus, NodeName, ObjectError, ObjectRef, PartitionId, Role, View};
 use vnode_store::Batch;
 
-use super::ask;
+use super::call_range;
 use super::merge::{append, merge};
 use crate::replication::replicas::{self, To};
 use crate::replication::state::Survey;
@@ -31,7 +31,7 @@ const PAGE_WITHIN: Duration = Duration::from_secs(1);
 /// The limit on what an encoded position may allocate.
 const POSITION_BYTES_MAX: usize = 256 * 1024;
 
-/// Where a walk goes on. The default is its start.
+/// The position at which a walk resumes. The default is the start of the walk.
 #[derive(Clone, Debug, Default, Encode, Decode)]
 pub struct Position {
     from: Vec<u8>,
@@ -42,11 +42,11 @@ pub struct Position {
 struct OpenSpan {
     to_hash: u64,
     next_page: u64,
-    /// They are fixed by the first page. A strong range has none.
+    /// The vnodes to read from, fixed by the first page. Empty for a strong range.
     sources: Vec<Source>,
 }
 
-/// A vnode of a causal service.
+/// A vnode of a causal service that the walk reads from.
 #[derive(Clone, Debug, Encode, Decode)]
 struct Source {
     node: String,
@@ -55,12 +55,12 @@ struct Source {
 }
 
 impl Position {
-    /// As the client keeps it.
+    /// Encodes the position for the client, which passes it back with its next request.
     pub fn to_bytes(&self) -> Vec<u8> {
         encode(self)
     }
 
-    /// The inverse. No bytes are the start.
+    /// Decodes a position. Empty input means the start of the walk.
     pub fn from_bytes(bytes: &[u8]) -> Option<Position> {
         if bytes.is_empty() {
             return Some(Position::default());
@@ -90,7 +90,7 @@ impl Position {
     }
 }
 
-/// Some rows of a walk.
+/// One page of a walk's rows.
 #[derive(Default)]
 pub struct Page {
     /// The next rows, in order.
@@ -101,13 +101,13 @@ pub struct Page {
     pub next: Option<Position>,
 }
 
-/// Why there is no page.
+/// Why a page could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The walk has to start again.
     #[error("a replica has changed while a large tag was read")]
     Interrupted,
-    /// The same page can be asked for again.
+    /// A temporary failure; the same page can be requested again.
     #[error("{0}")]
     Unavailable(String),
     /// A stored object does not decode.
@@ -127,14 +127,14 @@ pub struct Walk<'a> {
     pub runtime: &'a Runtime,
     /// The service.
     pub service: &'a Arc<Service>,
-    /// Names the walk, if each tag is to be read atomically.
+    /// An id for the walk. Set it to read each tag atomically.
     pub reader: Option<u64>,
-    /// Says which nodes hold hints. A causal service needs one.
+    /// Lists the nodes that hold hints. Required for a causal service.
     pub survey: Option<&'a Survey>,
 }
 
 impl Walk<'_> {
-    /// About so many bytes of rows.
+    /// Reads a page of about `bytes` bytes of rows, starting at `at`.
     pub async fn page(&self, mut at: Position, bytes: usize) -> Result<Page, ReadError> {
         let (mut page, deadline) = (Page::default(), Instant::now() + PAGE_WITHIN);
         let mut has_advanced = false;
@@ -154,7 +154,8 @@ impl Walk<'_> {
         Ok(page)
     }
 
-    /// Adds one page of the vnodes to `out`, unless it fails, and returns the next position.
+    /// Reads one page from the vnodes into `out` and returns the next position. On failure, `out`
+    /// is unchanged.
     async fn step(&self, at: &Position, out: &mut Page) -> Result<Option<Position>, ReadError> {
         let (view, placement) = (self.runtime.view(), &self.service.placement);
         let size = view.ring().size();
@@ -171,7 +172,7 @@ impl Walk<'_> {
             watch: self.reader.zip(at.open.as_ref().map(|open| open.next_page)),
         };
         let sources = match at.open.as_ref().filter(|open| open.next_page > 0) {
-            Some(open) if open.sources.iter().all(|one| one.is_in(&view)) => open.sources.clone(),
+            Some(open) if open.sources.iter().all(|one| one.is_valid_in(&view)) => open.sources.clone(),
             Some(_) => return Err(ReadError::Interrupted),
             None => self.sources(&view, range)?,
         };
@@ -205,7 +206,7 @@ impl Walk<'_> {
         let Some(from) = next else {
             if let Some((reader, _)) = read.watch {
                 let unwatch = BackupRequest::Unwatch(reader);
-                drop(self.ask_all(range, &sources, &unwatch).await);
+                drop(self.call_sources(range, &sources, &unwatch).await);
             }
             let next = read.to_hash.checked_add(1).filter(|_| !is_whole);
             return Ok(next.map(Position::at));
@@ -249,7 +250,7 @@ impl Walk<'_> {
         }
     }
 
-    /// The page of each source.
+    /// Reads one page from each source.
     async fn read(
         &self,
         view: &View,
@@ -259,10 +260,10 @@ impl Walk<'_> {
     ) -> Result<Vec<RowPage>, ReadError> {
         let request = BackupRequest::Read(read.clone());
         let owners = sources.iter().filter(|source| source.is_owner).count();
-        // If all owners are up and none is complete, nobody has more than they and the hints.
+        // If all owners are up, they and the hints have every row, even if no owner is complete.
         let mut is_enough = sources.is_empty() || owners >= usize::from(self.service.n());
         let mut pages = Vec::new();
-        for (answer, is_owner) in self.ask_all(range, sources, &request).await? {
+        for (answer, is_owner) in self.call_sources(range, sources, &request).await? {
             let BackupAnswer::Page(page, is_complete) = answer else {
                 return Err(ReadError::Interrupted);
             };
@@ -279,8 +280,8 @@ impl Walk<'_> {
         }
     }
 
-    /// Each answer, with whether it is from an owner.
-    async fn ask_all(
+    /// Sends the request to every source. Returns each answer and whether it came from an owner.
+    async fn call_sources(
         &self,
         range: PartitionId,
         sources: &[Source],
@@ -290,22 +291,22 @@ impl Walk<'_> {
             runtime, service, ..
         } = *self;
         if sources.is_empty() {
-            let answer = ask(runtime, service, range, request, service.consistency()).await?;
+            let answer = call_range(runtime, service, range, request, service.consistency()).await?;
             return Ok(vec![(answer, true)]);
         }
         let mut answers = Vec::new();
-        // Hints first: those that are handed off meanwhile are then found at their owners.
+        // Read the fallbacks first, so that hints handed off meanwhile are found at their owners.
         for is_owner in [false, true] {
             let sources = sources.iter().filter(|one| one.is_owner == is_owner);
-            let asked = sources.map(|source| self.ask_source(range, source, request));
-            for answer in join_all(asked.collect()).await {
+            let requests = sources.map(|source| self.call_source(range, source, request));
+            for answer in join_all(requests.collect()).await {
                 answers.push((answer?, is_owner));
             }
         }
         Ok(answers)
     }
 
-    async fn ask_source(
+    async fn call_source(
         &self,
         range: PartitionId,
         source: &Source,
@@ -331,8 +332,8 @@ impl Walk<'_> {
 }
 
 impl Source {
-    /// Whether it can still be asked.
-    fn is_in(&self, view: &View) -> bool {
+    /// Whether this source is still up and has the same role in `view`.
+    fn is_valid_in(&self, view: &View) -> bool {
         let partition = PartitionId::from_id(self.partition);
         NodeName::new(&self.node).is_ok_and(|node| {
             view.is_up(&node)

@@ -1,4 +1,4 @@
-//! What is different for clients of Redis Cluster, on a ring with hash slots.
+//! Special handling of Redis Cluster clients, on a ring with hash slots.
 //!
 //! A connection is *slot-aware* once it has sent a command that only such a client sends. It is then
 //! redirected to the node of each key, and its coverage reads see only this node's slots. All other
@@ -17,19 +17,19 @@ use crate::client::{Task, slots};
 use crate::registry::command_table::CommandTable;
 use crate::router::route;
 
-/// After a change, nodes may disagree for so long about a slot, and would redirect in circles.
+/// How long nodes may disagree about a slot after a route change. Redirecting then could loop.
 const ROUTES_AGREE_WITHIN: Duration = Duration::from_secs(1);
 
-/// The libraries that resend a whole pipeline, to all nodes, after one `CLUSTERDOWN`. They ask for
-/// the slots on another connection than they send commands on, so only their name gives them away.
+/// The libraries that resend a whole pipeline, to all nodes, after one `CLUSTERDOWN`. They fetch
+/// the slots on a separate connection, so they can only be recognised by name.
 const RESEND_PIPELINES: [&str; 2] = ["redis-py", "valkey-py"];
 
 fn has_slots(runtime: &Runtime) -> bool {
     runtime.view().ring().hash() == HashId::Slots
 }
 
-/// The `TRYAGAIN` that a cluster client gets in place of a `CLUSTERDOWN`. To such a client that word
-/// says that no node has run anything, whereas here only one range is unavailable.
+/// Rewrites `CLUSTERDOWN` as `TRYAGAIN` for a cluster client. Such a client takes `CLUSTERDOWN` to
+/// mean that no node has run anything, whereas here only one range is unavailable.
 #[inline]
 pub(super) fn reword(runtime: &Runtime, session: &Session, reply: &[u8]) -> Option<Vec<u8>> {
     let reason = reply.strip_prefix(b"-CLUSTERDOWN ")?;
@@ -39,15 +39,15 @@ pub(super) fn reword(runtime: &Runtime, session: &Session, reply: &[u8]) -> Opti
 }
 
 impl Task {
-    /// Whether this connection expects only this node's slots to be here.
+    /// Whether the client expects this node to serve only its own slots.
     #[inline]
     pub(super) fn is_slot_aware(&self) -> bool {
         self.connection.state.borrow().session.is_slot_aware
             && self.executor.borrow().view.ring().hash() == HashId::Slots
     }
 
-    /// The `MOVED` for a command whose slot is on another node. There is none while the cluster
-    /// changes or a member is down: forwarding the command is always right.
+    /// The `MOVED` error for a command whose slot is on another node. `None` while the cluster
+    /// changes or a member is down, because forwarding the command is always correct.
     pub(super) fn redirection(
         &self,
         (table, target): (&CommandTable, GuestCommand),

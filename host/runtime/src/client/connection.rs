@@ -1,8 +1,8 @@
-//! What a client's connection holds: replies in the order of the requests, and what is on its way to the socket.
+//! The output side of a client connection: replies in request order, and bytes not yet written.
 //!
-//! Replies come in any order, since requests with different keys run in parallel; each waits here for its turn. Memory
-//! is bounded: no more is read while too many commands are under way or too many replies wait for the client.
-//! The task that reads requests is in `client`.
+//! Replies arrive in any order, since requests with different keys run in parallel, and each waits
+//! here for the earlier ones. Memory is bounded: reading pauses while too many commands are in
+//! flight or too many replies are unsent. The task that reads requests is in `client`.
 
 mod pipeline;
 mod state;
@@ -30,25 +30,25 @@ use crate::scheduler::signal::Signal;
 
 pub(crate) use crate::client::connection::state::Pending;
 
-/// So long a reply waits for those that its client asked for together with it: one write is cheaper than two, for both sides. An
-/// executor that has nothing else to do looks as often, so it may be twice as long.
+/// How long a reply may wait for the other replies of its batch, since one write is cheaper than
+/// two for both sides. An idle executor polls at this interval, so the wait can be twice as long.
 pub(crate) const HOLD: Duration = Duration::from_millis(2);
 
-/// What the connection's task and the executor share.
+/// The state shared by a connection's task and its executor.
 pub(crate) struct Connection {
     pub(crate) id: u64,
     pub(crate) writer: PeerStream<OwnedWriteHalf>,
     pub(crate) state: RefCell<State>,
-    /// Something happened that the task may wait for.
+    /// Wakes the connection's task when its state has changed.
     pub(crate) progress: Signal,
     /// The task waits for replies rather than for requests.
     waits: Cell<bool>,
-    /// The task has requests in hand that it has not sent off.
+    /// The task has parsed requests that it has not dispatched yet.
     pub(crate) dispatching: Cell<bool>,
     dirty: Cell<bool>,
-    /// The executor that this client is to go to.
+    /// The executor that this connection should move to.
     pub(crate) moves_to: Cell<Option<usize>>,
-    /// Of its executor, which counts what is read and written.
+    /// The executor's inbox, which counts the bytes read and written.
     inbox: Arc<Inbox>,
 }
 
@@ -59,7 +59,7 @@ impl Connection {
         self.state.borrow_mut().received(bytes);
     }
 
-    /// Writes what is there. What the client does not take now is written when it does.
+    /// Writes the buffered replies. The rest is written when the socket becomes writable again.
     pub(crate) fn flush(&self) {
         let mut state = self.state.borrow_mut();
         if !state.release(self.dispatching.get()) {
@@ -85,14 +85,14 @@ impl Connection {
         self.state.borrow().is_full(&runtime.limits)
     }
 
-    /// Whether the task has to look after a flush. Most of the time it waits for requests and is left alone.
-    fn wants_to_know(&self) -> bool {
+    /// Whether the task must be woken after a flush. Usually it only waits for requests.
+    fn needs_wakeup(&self) -> bool {
         let state = self.state.borrow();
         self.waits.get() || state.closing || state.dead || state.blocked_since.is_some()
     }
 
-    /// Says whether the task waits for replies rather than for requests. A request that is not whole yet has time from
-    /// when it is read again.
+    /// Records whether the task waits for replies rather than for requests. The timeout of a
+    /// partial request restarts when reading resumes.
     pub(crate) fn set_waits(&self, waits: bool) {
         if self.waits.replace(waits) && !waits {
             let mut state = self.state.borrow_mut();
@@ -102,7 +102,7 @@ impl Connection {
         }
     }
 
-    /// Waits until the executor has done something for this connection, or the client took something.
+    /// Waits until the executor signals progress, or the blocked socket becomes writable.
     pub(crate) async fn progressed(&self) {
         self.set_waits(true);
         let blocked = self.state.borrow().blocked_since.is_some();
@@ -113,7 +113,7 @@ impl Connection {
         self.set_waits(false);
     }
 
-    /// Whether nothing of it is under way, neither here nor to the client.
+    /// Whether the connection is open and has no pending commands or unsent replies.
     pub(crate) fn is_quiet(&self) -> bool {
         let state = self.state.borrow();
         state.slots.is_empty() && state.out.is_empty() && !self.dirty.get() && !state.closing
@@ -135,8 +135,8 @@ pub struct Connections {
     tally: Tally,
     opened: u32,
     stopped: bool,
-    /// Clients that are still sending, though their connections are over.
-    pub(crate) heard_out: usize,
+    /// The number of finished connections whose clients are still sending.
+    pub(crate) lingering: usize,
 }
 
 impl Connections {
@@ -150,7 +150,7 @@ impl Connections {
             dirty: Vec::new(),
             opened: 0,
             stopped: false,
-            heard_out: 0,
+            lingering: 0,
         }
     }
 
@@ -161,7 +161,7 @@ impl Connections {
     ) -> Rc<Connection> {
         self.opened = self.opened.wrapping_add(1);
         let entry = self.live.vacant_entry();
-        // A place is used again; the number of the opening tells its users apart.
+        // Slab keys are reused, so the id also includes a count of opened connections.
         let id = (u64::from(self.opened) << 32) | entry.key() as u64;
         let connection = Rc::new(Connection {
             id,
@@ -190,7 +190,7 @@ impl Connections {
             .filter(|connection| connection.id == id)
     }
 
-    /// Puts a reply into the order of its connection, if that is still there.
+    /// Stores a reply in its slot, if its connection is still open.
     pub(crate) fn deliver(&mut self, id: u64, seq: u32, reply: &[u8]) {
         let Some(connection) = self.get(id).cloned() else {
             return;
@@ -210,7 +210,7 @@ impl Connections {
         self.tally.count(service, target.command, ended);
         self.runtime.observations.refusals.count_reply(reply);
         service.traffic.saw_value(reply.len());
-        // Only many replies that are each larger than any value get here; a single one always fits.
+        // Only many replies that each exceed any stored value hit this limit; one always fits.
         let held = state.buffered();
         let held_max = self.runtime.limits.output_buffer_bytes_max;
         let excess = held.saturating_sub(held_max.saturating_mul(OVERSHOOT_MAX));
@@ -218,7 +218,7 @@ impl Connections {
             tracing::warn!(
                 client = state.session.client.id,
                 held,
-                "a client was dropped that asked for more than it took (output_buffer_bytes_max)"
+                "dropped a client whose unread replies exceed output_buffer_bytes_max"
             );
             state.drop_replies();
         }
@@ -226,32 +226,32 @@ impl Connections {
         self.touch(&connection);
     }
 
-    /// The connection has something to write at the end of this pass, or soon after.
+    /// Marks the connection for a flush at the end of this pass, or soon after.
     pub(crate) fn touch(&mut self, connection: &Rc<Connection>) {
         if !connection.dirty.replace(true) {
             self.dirty.push(Rc::clone(connection));
         }
     }
 
-    /// How many there are.
+    /// The number of open connections.
     pub(crate) fn count(&self) -> usize {
         self.live.len()
     }
 
-    /// How many connections have something to write, now or when more has come.
+    /// The number of connections with unflushed replies, including held ones.
     pub(crate) fn count_dirty(&self) -> usize {
         self.dirty.len()
     }
 
-    /// Writes to every connection that got something, unless that is better held back.
+    /// Flushes every connection with new replies, unless they are held for the rest of their batch.
     pub(crate) fn flush(&mut self, now: Instant) {
         self.log_slow_commands();
         self.dirty.retain(|connection| {
-            if !connection.wants_to_know() && connection.state.borrow_mut().holds(now) {
+            if !connection.needs_wakeup() && connection.state.borrow_mut().holds(now) {
                 return true;
             }
             connection.flush();
-            if connection.wants_to_know() {
+            if connection.needs_wakeup() {
                 connection.progress.give();
             }
             let state = connection.state.borrow();
@@ -262,7 +262,7 @@ impl Connections {
         });
     }
 
-    /// Passes the slow ones of the commands that were answered in this pass to the slow log.
+    /// Adds the slow commands that were answered in this pass to the slow log.
     fn log_slow_commands(&self) {
         if self.dirty.is_empty() {
             return;
@@ -279,16 +279,16 @@ impl Connections {
         }
     }
 
-    /// Ends connections whose client neither finishes its request nor takes its replies.
+    /// Closes connections that are stuck on a partial request or on unread replies.
     pub(crate) fn check_timeouts(&mut self) {
-        let patience = self.runtime.limits.request_read_timeout;
+        let timeout = self.runtime.limits.request_read_timeout;
         for (_, connection) in &self.live {
             let mut state = connection.state.borrow_mut();
             let partial = state.partial_since.filter(|_| !connection.waits.get());
             let stuck = [partial, state.blocked_since]
                 .into_iter()
                 .flatten()
-                .any(|since| since.elapsed() > patience);
+                .any(|since| since.elapsed() > timeout);
             if stuck {
                 state.dead = true;
                 connection.progress.give();
@@ -296,7 +296,8 @@ impl Connections {
         }
     }
 
-    /// Has the clients that `which` picks by their turn move to another executor, each as soon as nothing of it is under way.
+    /// Moves the connections whose position `which` selects to another executor, each once it is
+    /// idle.
     pub(crate) fn move_to(&mut self, executor: usize, which: impl Fn(usize) -> bool) {
         let live = self.live.iter().enumerate();
         for (_, (_, connection)) in live.filter(|(nth, _)| which(*nth)) {
@@ -305,7 +306,7 @@ impl Connections {
         }
     }
 
-    /// Reads no more requests; those under way are answered.
+    /// Stops reading requests. Commands in flight are still answered.
     pub(crate) fn stop_reading(&mut self) {
         self.stopped = true;
         for (_, connection) in &self.live {
@@ -314,7 +315,7 @@ impl Connections {
         }
     }
 
-    /// Whether nothing is under way and every reply is written.
+    /// Whether no command is in flight and every reply is written.
     pub(crate) fn idle(&self) -> bool {
         self.live.iter().all(|(_, connection)| {
             let state = connection.state.borrow();
@@ -327,7 +328,7 @@ impl Connections {
         self.end(|_| true);
     }
 
-    /// Ends the connections that `which` picks.
+    /// Closes the connections that `which` selects.
     pub fn end(&mut self, mut which: impl FnMut(&Session) -> bool) {
         for (_, connection) in &self.live {
             let mut state = connection.state.borrow_mut();
@@ -338,7 +339,7 @@ impl Connections {
         }
     }
 
-    /// Ends the connections whose rights a change to the users has taken.
+    /// Closes the connections whose login was revoked by a change to the users.
     pub(crate) fn end_revoked(&mut self) {
         for (_, connection) in &self.live {
             let mut state = connection.state.borrow_mut();
@@ -349,11 +350,11 @@ impl Connections {
         }
     }
 
-    /// Looks at every session.
+    /// Calls `each` with the session of every open connection.
     pub fn sessions(&self, mut each: impl FnMut(&Session)) {
         for (_, connection) in &self.live {
             let state = connection.state.borrow();
-            // One that was ended is gone for everybody else, even before its task has noticed.
+            // Skip a killed connection, even if its task has not exited yet.
             if !state.dead {
                 each(&state.session);
             }

@@ -1,4 +1,4 @@
-//! What becomes of a client's requests: built-ins are answered, commands of guests go to their vnodes.
+//! Dispatches a client's requests: answers built-ins and sends guest commands to their vnodes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +22,7 @@ use crate::client::info_details::is_info;
 use crate::client::key_order::KeyUse;
 use crate::client::transaction::Taken;
 use crate::client::{
-    Found, Parsed, Place, Task, Time, cluster_client, node_commands, shows_clients, slots,
+    ParsedRequests, Parsed, Place, Task, Time, cluster_client, node_commands, needs_client_list, slots,
 };
 use crate::observe::hot_keys;
 use crate::observe::slow_log::SlowTimer;
@@ -34,29 +34,29 @@ use crate::router::reply::Reply;
 use crate::router::route::{self, Route};
 use crate::scheduler::inbox::Message;
 
-/// What became of a request.
+/// The result of dispatching a request.
 enum Dispatched {
-    /// It is on its way, or answered.
+    /// The request was submitted or answered.
     Sent,
-    /// The client said goodbye.
-    Goodbye,
-    /// It has to wait, and so has all that comes after it. Its reply may not be wanted.
+    /// The connection must close, as after `QUIT`.
+    Close,
+    /// The request must wait, and so must all later ones. The flag suppresses its reply.
     Waits(Waits, CommandArgs, bool),
 }
 
-/// What a request waits for.
+/// Why a request has to wait.
 enum Waits {
-    /// That an earlier command on its key is answered, which it might overtake.
+    /// It could overtake an earlier command on the same key.
     Others(GuestCommand, Place),
-    /// That vnodes say what a command of the node shows.
+    /// It is a node command that needs data from vnodes.
     Vnodes(NodeCommand),
-    /// That several vnodes run it, or that its tag changes.
+    /// It runs on several vnodes, or may block until its tag changes.
     Replies(GuestCommand),
-    /// That replicas have the writes of the connection: `WAIT`.
+    /// `WAIT`: waits for replicas to have the connection's writes.
     Replicas,
-    /// That the queued commands have run: `EXEC`.
+    /// `EXEC`: waits for the queued commands to run.
     Transaction,
-    /// That the credentials of an `AUTH` or `HELLO` are verified.
+    /// `AUTH` or `HELLO`: waits for the credentials to be verified.
     Login(Box<Credentials>),
 }
 
@@ -66,8 +66,8 @@ fn is_wait(words: codec::Words<'_>) -> bool {
 }
 
 impl Task {
-    /// Sends requests off in order; false when the client said goodbye.
-    pub(crate) async fn dispatch_all(&self, chunk: &Bytes, found: &mut Found) -> bool {
+    /// Dispatches requests in order. Returns false if the connection must close.
+    pub(crate) async fn dispatch_all(&self, chunk: &Bytes, found: &mut ParsedRequests) -> bool {
         let mut time = Time::now(&self.runtime);
         for request in found.requests.drain(..) {
             let (buffer, ranges) = match &request {
@@ -80,13 +80,13 @@ impl Task {
             if self.connection.is_full(&self.runtime) {
                 self.wait_until(|connection| !connection.is_full(&self.runtime))
                     .await;
-                // Time that the client itself took is not taken from its commands.
+                // Time spent waiting for a slow client does not count against its commands.
                 time = Time::now(&self.runtime);
             }
             if is_info(codec::Words::new(ranges, buffer))
                 && self.connection.state.borrow().session.authenticated
             {
-                // Boxed, or the task of every connection would have to be as large.
+                // Boxed to keep the future of every connection's task small.
                 Box::pin(self.prepare_info(codec::Words::new(ranges, buffer))).await;
                 time = Time::now(&self.runtime);
             }
@@ -97,13 +97,13 @@ impl Task {
             if self.connection.state.borrow().dead {
                 return false;
             }
-            let clients = match shows_clients(codec::Words::new(ranges, buffer)) {
+            let clients = match needs_client_list(codec::Words::new(ranges, buffer)) {
                 true => self.clients().await,
                 false => Vec::new(),
             };
             match self.dispatch(buffer, ranges, &clients, time) {
                 Dispatched::Sent => {}
-                Dispatched::Goodbye => return false,
+                Dispatched::Close => return false,
                 Dispatched::Waits(waits, words, silent) => {
                     self.wait(waits, words, silent).await;
                     time = Time::now(&self.runtime);
@@ -113,7 +113,7 @@ impl Task {
         true
     }
 
-    /// Sends one command off, or answers it, unless that takes a wait.
+    /// Submits or answers one command, unless it has to wait.
     fn dispatch(
         &self,
         buffer: &Bytes,
@@ -159,7 +159,7 @@ impl Task {
                 drop(state);
                 match self.after(after) {
                     true => Dispatched::Sent,
-                    false => Dispatched::Goodbye,
+                    false => Dispatched::Close,
                 }
             }
             Next::Node(NodeCommand::Subscription) => {
@@ -213,7 +213,7 @@ impl Task {
         }
     }
 
-    /// Waits until all before a request is answered, and sends it off or answers it.
+    /// Waits until all earlier requests are answered, then submits or answers this one.
     async fn wait(&self, waits: Waits, words: CommandArgs, silent: bool) {
         self.settled().await;
         if self.connection.state.borrow().dead {
@@ -222,14 +222,14 @@ impl Task {
         let reply = match waits {
             Waits::Others(target, place) => {
                 let command_table = self.executor.borrow().command_table();
-                // Nothing is under way that it could overtake; those after it may overtake it.
+                // Nothing is in flight now; this only records the command for later ones.
                 self.overtakes(&command_table, target, &place, &words);
                 let time = Time::now(&self.runtime);
                 return self.submit(&command_table, target, place, words, time, silent);
             }
             Waits::Vnodes(NodeCommand::Replicas) => {
                 let held = self
-                    .meanwhile(node_commands::held(&self.runtime, &words))
+                    .meanwhile(node_commands::inspect_replicas(&self.runtime, &words))
                     .await;
                 held.map_or_else(Reply::from, Reply::Whole)
             }
@@ -259,7 +259,7 @@ impl Task {
                 return self.call(command, None, silent).await;
             }
             Waits::Replicas => {
-                // Boxed, or the task of every connection would have to be as large.
+                // Boxed to keep the future of every connection's task small.
                 let counted = Box::pin(self.wait_for_replicas(&words));
                 Reply::Whole(self.meanwhile(counted).await)
             }
@@ -267,7 +267,7 @@ impl Task {
         self.answer(reply, silent);
     }
 
-    /// Runs a command through the coordinator and answers it.
+    /// Runs a command through `router::call` and answers it.
     async fn call(&self, command: WithOptions, token: Option<Token>, silent: bool) {
         let command_table = self.executor.borrow().command_table();
         let writes = command_table
@@ -280,7 +280,7 @@ impl Task {
         let form = command_table
             .details(command.target)
             .resp2_form(command.words.len());
-        // Boxed, or the task of every connection would have to be as large.
+        // Boxed to keep the future of every connection's task small.
         let timer = Box::new(SlowTimer::start(
             &self.runtime,
             command.target,
@@ -313,7 +313,7 @@ impl Task {
         }
     }
 
-    /// Fits an error to the client's library.
+    /// Adapts an error reply to the client's library.
     pub(super) fn reword(&self, reply: &mut Vec<u8>) {
         let session = &self.connection.state.borrow().session;
         if let Some(reworded) = cluster_client::reword(&self.runtime, session, reply) {
@@ -326,7 +326,7 @@ impl Task {
         timer.stop(&self.runtime, &client.addr, &client.name);
     }
 
-    /// Puts a reply that is at hand into its turn.
+    /// Queues an immediately available reply, unless `silent`.
     pub(super) fn answer(&self, reply: Reply, silent: bool) {
         if !silent {
             self.connection.state.borrow_mut().answer(reply);
@@ -345,7 +345,7 @@ impl Task {
         route::locate(&self.runtime, command_table, target, words)
     }
 
-    /// Does what a built-in left to do; false when this connection ends.
+    /// Performs a built-in's follow-up action. Returns false if this connection must close.
     fn after(&self, after: After) -> bool {
         match after {
             After::Continue => true,
@@ -376,7 +376,7 @@ impl Task {
         if !self.connection.state.borrow().session.authenticated {
             return Vec::new();
         }
-        let asked = self.runtime.scheduler.ask_executors(|executor| {
+        let asked = self.runtime.scheduler.query_executors(|executor| {
             let mut here = Vec::new();
             executor
                 .connections()
@@ -393,8 +393,9 @@ impl Task {
         clients
     }
 
-    /// Whether a command might run before an earlier one on the same key. If not, remembers what it is that others might overtake:
-    /// what hears other replicas first, and all that may be sent on from a partition's old owner.
+    /// Whether a command could run before an earlier one on the same key. If not, records the
+    /// command if later ones could overtake it: it reads other replicas first, or may be forwarded
+    /// by a partition's old owner.
     fn overtakes(
         &self,
         command_table: &CommandTable,

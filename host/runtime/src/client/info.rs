@@ -1,4 +1,4 @@
-//! What built-in commands report about the whole node, which the data plane does not know.
+//! Node-wide facts that built-in commands report and that the server supplies to the data plane.
 
 use vnode_protocol::resp::facts::{Counters, Facts};
 use vnode_protocol::resp::session::ClientInfo;
@@ -10,15 +10,15 @@ use crate::registry::command_table::CommandTable;
 pub struct Identity<'a> {
     /// The node's name.
     pub node: &'a str,
-    /// Differs with each start.
+    /// An id that changes with each start.
     pub run_id: &'a str,
-    /// The process.
+    /// The operating system's process id.
     pub process_id: u32,
     /// The port of the RESP listener.
     pub tcp_port: u16,
 }
 
-/// Implemented by the server.
+/// The source of node-wide facts, implemented by the server.
 pub trait NodeInfo: Send + Sync {
     /// Identifies this run.
     fn identity(&self) -> Identity<'_>;
@@ -32,7 +32,7 @@ pub trait NodeInfo: Send + Sync {
     /// Names and values for `CONFIG GET`.
     fn settings(&self) -> Vec<(String, String)>;
 
-    /// The figures of `INFO`.
+    /// The counters that `INFO` reports.
     fn counters(&self, commands: &CommandTable) -> Counters;
 
     /// The reply to `VNODE.STATUS`.

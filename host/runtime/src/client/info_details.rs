@@ -25,7 +25,7 @@ impl Task {
         let (runtime, needs) = (&*self.runtime, info_needs(words));
         let mut keyspace = None;
         if needs.keyspace {
-            // Earlier writes of the same pipeline count.
+            // Wait, so that the count includes earlier writes of the same pipeline.
             self.settled().await;
             keyspace = Some(self.meanwhile(keyspace_details(runtime)).await);
         }

@@ -6,27 +6,27 @@
 
 use std::collections::BTreeMap;
 
-/// So many keys are remembered of a connection; then it is waited until all its commands are answered.
-const LOOKING_KEYS_MAX: usize = 64 * 1024;
+/// Maximum keys tracked per connection. At the limit, it waits until all its commands are answered.
+const TRACKED_KEYS_MAX: usize = 64 * 1024;
 
 /// How a command uses its key.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct KeyUse {
-    /// It may not be in flight together with another command on that key.
+    /// The command must not be in flight together with another command on the same key.
     pub(crate) is_exclusive: bool,
     pub(crate) read_quorum: u8,
-    /// It has further keys.
+    /// The command has more than one key.
     pub(crate) several: bool,
 }
 
-/// The commands of a connection that may run later than they were sent off.
+/// Tracks a connection's in-flight commands that later commands could overtake.
 #[derive(Default)]
 pub(crate) struct KeyOrder {
     /// By the hash of the key.
     keys: BTreeMap<u64, KeyUse>,
-    /// The key of the last one, unless an earlier one has it too.
+    /// The key hash of the latest command, unless an earlier command has the same key.
     only_one: Option<u64>,
-    /// One of them has several keys.
+    /// Some tracked command has several keys.
     several: bool,
     /// The version of the routes by which the commands in flight were sent.
     routes: Option<u64>,
@@ -38,28 +38,28 @@ impl KeyOrder {
         let meets = self.keys.get(&hash).is_some_and(|earlier| {
             earlier.is_exclusive || next.is_exclusive || earlier.read_quorum != next.read_quorum
         });
-        let full = self.keys.len() >= LOOKING_KEYS_MAX;
+        let full = self.keys.len() >= TRACKED_KEYS_MAX;
         meets || self.several || full || (next.several && !self.keys.is_empty())
     }
 
-    /// Whether a command that is sent by this version of the routes has to wait for those before
-    /// it, which may have gone to another node.
+    /// Whether the routes have changed since the in-flight commands were sent. If so, the next
+    /// command must wait for them, since they may have gone to another node.
     pub(crate) fn changes_routes(&mut self, version: u64) -> bool {
         *self.routes.get_or_insert(version) != version
     }
 
-    /// Whether the command that was remembered last is the only one on that key.
+    /// Whether the most recently added command is the only tracked one on that key.
     pub(crate) fn is_only_one(&self, hash: u64) -> bool {
         self.only_one == Some(hash)
     }
 
-    /// Remembers a command that nothing blocks.
+    /// Tracks a command that is not blocked.
     pub(crate) fn add(&mut self, hash: u64, next: KeyUse) {
         self.only_one = self.keys.insert(hash, next).is_none().then_some(hash);
         self.several |= next.several;
     }
 
-    /// Every command has been answered.
+    /// Resets the tracking, once every command has been answered.
     pub(crate) fn clear(&mut self) {
         self.keys.clear();
         self.only_one = None;
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_that_never_pauses_is_paused_before_too_many_of_its_keys_are_remembered() {
+    fn commands_block_once_the_tracked_key_limit_is_reached() {
         let mut key_order = KeyOrder::default();
         let sent = (0..).take_while(|key| {
             let goes = !key_order.blocks(*key, KeyUse::default());
@@ -82,13 +82,13 @@ mod tests {
             }
             goes
         });
-        assert_eq!(sent.count(), LOOKING_KEYS_MAX);
+        assert_eq!(sent.count(), TRACKED_KEYS_MAX);
         key_order.clear();
         assert!(!key_order.blocks(0, KeyUse::default()));
     }
 
     #[test]
-    fn only_reads_with_one_quorum_and_route_are_in_flight_together() {
+    fn only_reads_with_the_same_quorum_and_route_overlap_on_a_key() {
         let using = |is_exclusive, read_quorum| KeyUse {
             is_exclusive,
             read_quorum,

@@ -1,4 +1,4 @@
-//! Who is behind a RESP connection: `AUTH`, the check of each command, and revocation.
+//! Authentication of a RESP connection: `AUTH`, the check of each command, and revocation.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -25,14 +25,14 @@ use crate::scheduler::inbox::Message;
 /// The login of one connection.
 #[derive(Default)]
 pub(crate) struct Login {
-    /// The version of the users that the rest is true for.
+    /// The version of the user list that the other fields were checked against.
     version: Option<u64>,
     is_required: bool,
     caller: Option<Caller>,
 }
 
 impl Login {
-    /// Catches up with the users. Returns false if the connection has lost its rights and must end.
+    /// Rechecks the login against the current users. Returns false if the connection must close.
     #[inline]
     pub(crate) fn refresh(&mut self, access: &AccessControl, session: &mut Session) -> bool {
         let version = Some(access.version());
@@ -87,7 +87,7 @@ impl Login {
     }
 }
 
-/// Takes the users of a new cluster map, and ends the connections that have lost their rights.
+/// Applies the users of a new cluster map, and closes the connections whose login was revoked.
 pub fn follow_users(runtime: &Runtime, users: &Users) {
     if runtime.access.follow(users) {
         for inbox in runtime.scheduler.inboxes() {
@@ -125,7 +125,7 @@ impl Task {
         next
     }
 
-    /// The words as sent by this connection's user.
+    /// Tags the arguments with this connection's user.
     #[inline]
     pub(super) fn with_caller(&self, words: CommandArgs) -> CommandArgs {
         words.sent_by(self.connection.state.borrow().login.name())
@@ -181,7 +181,7 @@ impl Task {
     fn adopt(&self, caller: Caller) -> bool {
         let state = &mut *self.connection.state.borrow_mut();
         if state.login.name() != Some(caller.name()) {
-            // They were allowed for another user.
+            // The subscriptions were authorized for the previous user.
             self.subscription.take();
         }
         state.session.user = Some(Arc::clone(caller.name()));

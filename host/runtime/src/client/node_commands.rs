@@ -17,7 +17,7 @@ use crate::client::slots;
 use crate::replication::replicas;
 
 /// VNODE.REPLICAS: `[[node, partition, kind, [value ...], version] ...]`.
-pub(crate) async fn held(runtime: &Runtime, words: &CommandArgs) -> Result<Vec<u8>, Failure> {
+pub(crate) async fn inspect_replicas(runtime: &Runtime, words: &CommandArgs) -> Result<Vec<u8>, Failure> {
     let service = service_of(runtime, words)?;
     let replicas = replicas::inspect(runtime, service, words.get(1)).await?;
     let replicas = replicas.into_iter().map(|replica| {
@@ -38,7 +38,7 @@ pub(crate) async fn held(runtime: &Runtime, words: &CommandArgs) -> Result<Vec<u
     Ok(out)
 }
 
-/// The service of `key [SERVICE service]`; the first one without a name.
+/// The service named in `key [SERVICE service]`, or the first service if none is named.
 pub(super) fn service_of<'a>(
     runtime: &'a Runtime,
     words: &CommandArgs,
@@ -50,7 +50,7 @@ pub(super) fn service_of<'a>(
             .and_then(|name| runtime.registry.service(name)),
         _ => {
             return Err(Failure::Usage(
-                "syntax error; after the key goes SERVICE name or nothing".into(),
+                "syntax error; expected SERVICE name or nothing after the key".into(),
             ));
         }
     };
@@ -60,7 +60,7 @@ pub(super) fn service_of<'a>(
     })
 }
 
-/// Runs one of the others: a RESP3 value, errors included.
+/// Runs a node command that needs no wait. Returns a RESP3 value, which may be an error.
 pub(crate) fn run(
     runtime: &Runtime,
     info: &dyn NodeInfo,
@@ -70,11 +70,11 @@ pub(crate) fn run(
     let mut out = Vec::new();
     let value = match command {
         NodeCommand::Preflist => replicas(runtime, words),
-        // It has to wait, so it is run elsewhere.
+        // These commands are handled in `dispatch`.
         NodeCommand::Wished
         | NodeCommand::Replicas
         | NodeCommand::Subscription
-        | NodeCommand::Watch => Err(Failure::Usage("nothing is asked here".into())),
+        | NodeCommand::Watch => Err(Failure::Usage("this command cannot run in this context".into())),
         NodeCommand::Publish => {
             let receivers = runtime.pubsub.publish_one(words.get(1), words.get(2));
             Ok(Value::Int(i64::try_from(receivers).unwrap_or(i64::MAX)))
@@ -91,7 +91,7 @@ pub(crate) fn run(
     out
 }
 
-/// `[[partition, node, kind] ...]`, in the order in which replicas are asked.
+/// `VNODE.PREFLIST`: `[[partition, node, kind] ...]`, in preference order.
 fn replicas(runtime: &Runtime, words: &CommandArgs) -> Result<Value, Failure> {
     let service = service_of(runtime, words)?;
     let placement = &service.placement;

@@ -1,14 +1,16 @@
-//! Replies on their way to one client.
+//! The output buffer of one socket.
 //!
-//! They lie in chunks, so that a long backlog is neither moved when a part of it is written nor copied when it grows.
+//! It is a queue of chunks, so a long backlog is neither moved after a partial write nor copied
+//! when it grows.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Result};
 
-/// A chunk takes no further reply when it has so many bytes. Also what a quiet connection keeps.
+/// A chunk of this size takes no more replies. Also the capacity that an idle connection keeps.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// So many bytes for another node are written at once, and not at the end of the pass: it begins with them while this one goes on.
+/// Output for a peer is written as soon as it reaches this size, not at the end of the pass, so
+/// that the peer can start on it early.
 pub(crate) const EAGER_BYTES: usize = 32 * 1024;
 
 /// Bytes for one socket, in order.
@@ -17,13 +19,13 @@ pub(crate) struct Outbox {
     /// Chunks before the last, oldest first.
     full: VecDeque<Vec<u8>>,
     last: Vec<u8>,
-    /// Of the oldest chunk, so many bytes are written.
+    /// Bytes of the oldest chunk that are already written.
     written: usize,
     full_bytes: usize,
 }
 
 impl Outbox {
-    /// Where the next reply is appended, whole.
+    /// The buffer to which the next reply is appended in one piece.
     pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
         if self.last.len() >= CHUNK_BYTES {
             let chunk = std::mem::replace(&mut self.last, Vec::with_capacity(CHUNK_BYTES));
@@ -74,8 +76,8 @@ impl Outbox {
         self.len() == 0
     }
 
-    /// Gives `write` what waits, oldest first, until nothing does or `write` takes no more for now. `write` says how much
-    /// it took. Returns whether it took anything.
+    /// Passes the buffered bytes to `write`, oldest first, until none are left or it would block.
+    /// `write` returns how many bytes it accepted. Returns whether any were written.
     pub(crate) fn write(&mut self, mut write: impl FnMut(&[u8]) -> Result<usize>) -> Result<bool> {
         let mut took = false;
         loop {
@@ -111,7 +113,7 @@ mod tests {
     #[derive(Clone, Debug)]
     enum Step {
         Reply(usize),
-        /// The socket has so much room.
+        /// The socket accepts this many bytes.
         Write(usize),
     }
 
@@ -126,7 +128,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_appended_comes_out_once_and_in_order(steps in steps()) {
+        fn appended_bytes_are_written_once_and_in_order(steps in steps()) {
             let mut outbox = Outbox::default();
             let (mut sent, mut received) = (Vec::new(), Vec::<u8>::new());
             let mut fill = 0_u8;
@@ -159,14 +161,14 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_that_takes_nothing_is_an_error() {
+    fn zero_length_write_is_an_error() {
         let mut outbox = Outbox::default();
         outbox.tail().push(b'+');
         assert!(outbox.write(|_| Ok(0)).is_err());
     }
 
     #[test]
-    fn a_long_backlog_leaves_no_memory_behind() {
+    fn memory_is_released_after_a_long_backlog_is_written() {
         let mut outbox = Outbox::default();
         for _ in 0..1000 {
             outbox.tail().extend([0; 1000]);

@@ -11,7 +11,7 @@ use crate::client::node_commands;
 use crate::registry::command_table::CommandTable;
 
 /// The built-ins that any user may run: they show no stored data, and change only their own
-/// connection. One that is neither here nor in [`check_builtin`] needs an admin.
+/// connection. A built-in listed neither here nor in [`check_builtin`] needs an admin.
 #[rustfmt::skip]
 const FOR_ANY_USER: &[&str] = &[
     "ping", "echo", "select", "time", "info", "wait", "multi", "exec", "discard", "unwatch",
@@ -23,7 +23,7 @@ const FOR_ANY_USER: &[&str] = &[
     "readonly", "readwrite", "vnode.preflist", "vnode.ring", "vnode.status", "vnode.help",
 ];
 
-/// Checks a request whose arity is right.
+/// Authorizes a request whose arity has been checked.
 #[inline]
 pub(super) fn check(
     runtime: &Runtime,
@@ -44,10 +44,10 @@ pub(super) fn check(
     }
 }
 
-/// Checks a command of a guest.
+/// Authorizes a guest command.
 ///
 /// # Errors
-/// Says what the caller lacks.
+/// Names the permission that the caller lacks.
 pub fn check_command(
     runtime: &Runtime,
     caller: &Caller,

@@ -30,13 +30,13 @@ pub(super) fn run(runtime: &Runtime, words: &CommandArgs) -> Result<Value, Failu
     })
 }
 
-/// Whether a subcommand is one by which a client library learns the slots.
+/// Whether the subcommand is `CLUSTER SLOTS` or `CLUSTER SHARDS`, which return the slot map.
 pub(super) fn gives_slots(words: &CommandArgs) -> bool {
     let is = |name: &[u8]| words.get(1).eq_ignore_ascii_case(name);
     is(b"slots") || is(b"shards")
 }
 
-/// Tells for each range whether the slot map gives it to this node.
+/// Returns a predicate: whether the slot map assigns a range to this node.
 pub(crate) fn own_ranges<'a>(
     runtime: &'a Runtime,
     view: &'a View,
@@ -56,7 +56,8 @@ pub(super) fn range_of(view: &View, slot: u16) -> PartitionId {
     size.range_of(u64::from(slot) << BITS_BELOW_SLOT)
 }
 
-/// Services may run a slot on different nodes. Redis clients most likely use the one with `GET`.
+/// The service that the slot map describes. Services may run a slot on different nodes, and Redis
+/// clients most likely use the service that has `GET`.
 pub(super) fn routed_service<'a>(runtime: &'a Runtime, view: &View) -> Option<&'a Service> {
     let (served, names) = (runtime.served(view), view.map().services().short_names());
     let with_get = served
@@ -106,7 +107,7 @@ pub(super) fn runner_of(view: &View, service: &Service, mut range: PartitionId) 
         .then_some(runner)
 }
 
-/// A member that listens on all interfaces is named by the host that its peers use.
+/// The host and port for clients. A wildcard address is replaced by the host that peers use.
 pub(super) fn client_address(addresses: &Addresses) -> (String, u16) {
     let resp = addresses.resp.parse::<SocketAddr>().ok();
     let host = match resp.map(|resp| resp.ip()).filter(|ip| !ip.is_unspecified()) {

@@ -1,4 +1,4 @@
-//! `SUBSCRIBE`, `PSUBSCRIBE` and their opposites, and the messages that follow, as in Redis.
+//! Redis-compatible `(P)SUBSCRIBE` and `(P)UNSUBSCRIBE`, and the delivery of published messages.
 
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use vnode_protocol::resp::{Protocol, write};
 use crate::client::Task;
 use crate::pubsub::{Received, Subscription, Topic};
 
-/// What a RESP2 client may send while it subscribes, since it could not tell replies from messages.
+/// The commands that a subscribed RESP2 client may send. It cannot tell replies from messages.
 const ALLOWED: [&str; 6] = [
     "subscribe",
     "psubscribe",
@@ -25,7 +25,7 @@ impl Task {
         self.subscription.borrow().clone()
     }
 
-    /// Answers a subscriber's command if its subscription changes what that does.
+    /// Answers a command that behaves differently while subscribed. Returns whether it did.
     pub(super) fn intercept(&self, words: Words<'_>) -> bool {
         let name = String::from_utf8_lossy(words.get(0).unwrap_or_default()).to_lowercase();
         if name == "reset" {
@@ -52,7 +52,7 @@ impl Task {
         true
     }
 
-    /// Runs one of the four commands, which confirm each topic separately.
+    /// Runs `(P)SUBSCRIBE` or `(P)UNSUBSCRIBE`, and confirms each topic separately.
     pub(super) fn change_subscription(&self, words: &CommandArgs) {
         let name = words.get(0).to_ascii_lowercase();
         let (is_pattern, adds) = (name.starts_with(b"p"), !name.ends_with(b"unsubscribe"));
@@ -109,7 +109,7 @@ impl Task {
             None => state.drop_replies(),
         }
         drop(state);
-        // At once, so that a client that reads nothing is noticed before the next batch.
+        // Flush now, so that a client that is not reading is detected before the next batch.
         self.connection.flush();
         self.finish_batch();
     }

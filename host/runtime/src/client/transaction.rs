@@ -17,11 +17,11 @@ use crate::router::options::{RequestOptions, WithOptions};
 use crate::router::reply::{self, Reply};
 use crate::router::transaction::{self, Command, Watch};
 
-/// The limits on what one connection queues and watches.
+/// Per-connection limits on queued commands and watched keys.
 const COMMANDS_MAX: usize = 65_536;
 const BYTES_MAX: usize = 16 << 20;
 const WATCHED_MAX: usize = 1024;
-/// What a queued word costs besides its bytes.
+/// The memory overhead of one queued argument.
 const WORD_BYTES: usize = 32;
 
 /// The built-ins that may be queued. They run after the guest's commands have committed.
@@ -45,7 +45,7 @@ const BUILTINS: [&str; 12] = [
 pub(super) struct Queue {
     commands: Vec<(Target, CommandArgs)>,
     bytes: usize,
-    /// A command was refused, so that none may run.
+    /// A command was rejected, so the whole transaction must abort.
     has_failed: bool,
     watches: Vec<Watch>,
     watched_keys: usize,
@@ -53,11 +53,11 @@ pub(super) struct Queue {
     has_missed_watch: bool,
 }
 
-/// What became of a request that belongs to a transaction.
+/// The result of a request sent during a transaction.
 pub(super) enum Taken {
-    /// This is its reply.
+    /// The request was answered with this reply.
     Answered(Vec<u8>),
-    /// The transaction is to run.
+    /// The request was `EXEC`, so the transaction must run.
     Exec,
 }
 
@@ -117,8 +117,8 @@ impl Task {
         self.transaction.take()
     }
 
-    /// Takes a request of a client that [has a transaction](Self::has_transaction), unless it runs
-    /// as usual.
+    /// Handles a request of a client that [has a transaction](Self::has_transaction). Returns
+    /// `None` if the request should run as usual.
     pub(super) fn take_for_transaction(&self, words: Words<'_>, now_ms: u64) -> Option<Taken> {
         let name = words.get(0).unwrap_or_default();
         let is = |text: &str| name.eq_ignore_ascii_case(text.as_bytes()) && words.len() == 1;
@@ -187,7 +187,7 @@ impl Task {
         added.map_or_else(Reply::from, |()| Reply::Whole(encoded(write::ok)))
     }
 
-    /// A key that is watched already keeps its earlier stamp.
+    /// Adds watches. A key that is already watched keeps its earlier watch version.
     async fn add_watches(&self, words: &CommandArgs) -> Result<(), Failure> {
         let (mut keys, watched) = {
             let queue = self.transaction.borrow();
@@ -298,7 +298,7 @@ impl Task {
         replies
     }
 
-    /// Runs a built-in whose turn has come, and appends its reply.
+    /// Runs a queued built-in and appends its reply.
     pub(super) fn run_builtin(&self, words: &CommandArgs, table: &CommandTable, out: &mut Vec<u8>) {
         let (buffer, mut end) = (words.iter().collect::<Vec<_>>().concat(), 0);
         let range = |word: &[u8]| {
@@ -316,7 +316,7 @@ impl Task {
                 command,
                 words,
             )),
-            // A guest that was deployed meanwhile has taken the name.
+            // A newly deployed guest has taken over the command's name.
             Next::Guest(_) => write::error(out, "ERR", "not run: the command has changed"),
         }
     }

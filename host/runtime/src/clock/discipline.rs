@@ -6,30 +6,30 @@ use std::iter::once;
 
 /// Clocks that differ by no more than this agree.
 pub(super) const TOLERANCE_MS: u64 = 2_000;
-/// A step of most system clocks is followed once it has lasted as long as the time before it had
-/// been in use, within these bounds.
-const PATIENCE_MIN_MS: u64 = 10_000;
-const PATIENCE_MAX_MS: u64 = 300_000;
-/// How long a new time is in doubt, as between a boot and the first answer of NTP.
+/// A step in a majority of system clocks is followed once it has lasted as long as the previous
+/// time was in use, clamped to these bounds.
+const STEP_DELAY_MIN_MS: u64 = 10_000;
+const STEP_DELAY_MAX_MS: u64 = 300_000;
+/// How long a new time stays provisional, as between a boot and the first NTP reply.
 const PROBATION_MS: u64 = 60_000;
 
 /// The clocks of another member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub(super) system: i64,
-    /// The time that it uses, if it trusts that.
+    /// The time that the member uses, if that is trusted.
     pub(super) time: Option<i64>,
 }
 
-/// Why a node uses its time.
+/// The evidence for a node's time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Basis {
     /// Nothing is known but the system clock.
     #[default]
     Unchecked,
-    /// No majority agrees on a time. This one is a peer's, or the node has waited long enough.
+    /// No majority agrees on a time. The node took a peer's time, or kept its own after a timeout.
     Assumed,
-    /// The system clocks of a majority have shown it.
+    /// A majority of system clocks agreed on this time.
     Confirmed,
 }
 
@@ -37,11 +37,11 @@ enum Basis {
 pub(super) struct Discipline {
     time: i64,
     basis: Basis,
-    /// The uptime at which the time last leapt.
+    /// The uptime at which the time last jumped.
     since_ms: u64,
-    /// The confirmed time before that leap.
+    /// The confirmed time before the last jump.
     previous: Option<i64>,
-    /// Another time that a majority shows, and the uptime at which that began.
+    /// A different time that a majority agrees on, and the uptime at which it first did.
     step: Option<(i64, u64)>,
 }
 
@@ -67,14 +67,15 @@ impl Discipline {
         };
     }
 
-    /// Follows a step that is explained by a sleep, in which the monotonic clock stood still.
+    /// Follows a step that is explained by a suspend, during which the monotonic clock stood still.
     pub(super) fn note_sleep(&mut self, slept_ms: i64, system: i64) {
         if agree(self.time.saturating_add(slept_ms), system) {
             self.time = system;
         }
     }
 
-    /// Takes in this node's system clock, and those of the `peers` among `others` that answered.
+    /// Updates the time from this node's system clock and the `peers` that answered, out of
+    /// `others`.
     pub(super) fn update(&mut self, uptime_ms: u64, system: i64, peers: &[Sample], others: usize) {
         let systems = || once(system).chain(peers.iter().map(|peer| peer.system));
         let has_majority =
@@ -89,7 +90,7 @@ impl Discipline {
         }
     }
 
-    /// Follows the time that a majority shows, unless that may be a passing mistake.
+    /// Follows the time that a majority agrees on, unless that may be a transient error.
     fn consider(&mut self, shown: i64, uptime_ms: u64, peers: &[Sample], others: usize) {
         if !agree(shown, self.time) {
             let earlier = self.step.filter(|(step, _)| agree(*step, shown));
@@ -99,7 +100,7 @@ impl Discipline {
             let follows = !is_confirmed
                 || 2 * times.filter(|time| agree(*time, shown)).count() > others
                 || self.previous.is_some_and(|time| agree(time, shown))
-                || uptime_ms.saturating_sub(began_ms) >= self.patience_ms(shown, began_ms);
+                || uptime_ms.saturating_sub(began_ms) >= self.step_delay_ms(shown, began_ms);
             if !follows {
                 return;
             }
@@ -108,12 +109,12 @@ impl Discipline {
         (self.time, self.basis, self.step) = (shown, Basis::Confirmed, None);
     }
 
-    fn patience_ms(&self, shown: i64, began_ms: u64) -> u64 {
+    fn step_delay_ms(&self, shown: i64, began_ms: u64) -> u64 {
         let age_ms = began_ms.saturating_sub(self.since_ms);
-        // Going back expires nothing.
+        // A step backwards is safer to follow, since it expires no rows.
         match shown < self.time && age_ms < PROBATION_MS {
             true => 0,
-            false => age_ms.clamp(PATIENCE_MIN_MS, PATIENCE_MAX_MS),
+            false => age_ms.clamp(STEP_DELAY_MIN_MS, STEP_DELAY_MAX_MS),
         }
     }
 
@@ -137,7 +138,7 @@ mod tests {
     const YEAR: i64 = 365 * 86_400_000;
     const HOUR_MS: u64 = 3_600_000;
 
-    /// Nodes that all hear each other.
+    /// Simulated nodes that can all reach each other.
     struct Cluster {
         nodes: Vec<Discipline>,
         uptime_ms: u64,
@@ -178,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_of_a_minority_is_never_followed() {
+    fn clock_step_on_a_minority_of_nodes_is_never_followed() {
         for step in [YEAR, -YEAR, 3000] {
             for systems in [&[step, 0, 0][..], &[0, step], &[step, step, 0, 0, 0]] {
                 let right = vec![0; systems.len()];
@@ -213,13 +214,13 @@ mod tests {
     }
 
     #[test]
-    fn a_step_of_all_clocks_is_followed_once_it_has_lasted_and_its_correction_at_once() {
+    fn step_of_all_clocks_is_followed_after_a_delay_but_undone_immediately() {
         for (count, step) in [(1, YEAR), (1, -YEAR), (3, YEAR), (3, -YEAR)] {
             let (right, wrong) = (vec![0; count], vec![step; count]);
             let mut cluster = Cluster::start(&right);
             cluster.run(&right, HOUR_MS);
             for _ in 0..2 {
-                assert_eq!(cluster.run(&wrong, PATIENCE_MAX_MS), right);
+                assert_eq!(cluster.run(&wrong, STEP_DELAY_MAX_MS), right);
                 assert_eq!(cluster.run(&right, 1000), right);
             }
             assert_eq!(cluster.run(&wrong, HOUR_MS), wrong);
@@ -228,8 +229,8 @@ mod tests {
     }
 
     #[test]
-    fn the_first_correction_after_a_start_is_followed_soon() {
-        for (first, within_ms) in [(YEAR, 1000), (-YEAR, PATIENCE_MIN_MS + 1000)] {
+    fn first_clock_correction_after_startup_is_followed_quickly() {
+        for (first, within_ms) in [(YEAR, 1000), (-YEAR, STEP_DELAY_MIN_MS + 1000)] {
             let mut cluster = Cluster::start(&[first]);
             cluster.run(&[first], 5000);
             assert_eq!(cluster.run(&[0], within_ms), [0]);
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sleep_is_counted_once() {
+    fn machine_suspend_advances_the_time_only_once() {
         let mut node = Discipline::default();
         for _ in 0..2 {
             node.note_sleep(60_000, 60_000);
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn small_steps_are_followed_but_do_not_add_up() {
+    fn small_clock_steps_are_followed_but_do_not_accumulate() {
         let mut cluster = Cluster::start(&[0; 3]);
         assert_eq!(cluster.run(&[1500, 0, 0], 1000), [1500, 0, 0]);
         for system in (3000..60_000).step_by(1500) {

@@ -1,6 +1,6 @@
 //! Reads the key counters of this node's replicas, and runs the scans that fill them.
 //!
-//! Nothing is counted before somebody asks. Scans run off the executors, one step at a time.
+//! Counting starts at the first request. Scans run off the executors, one step at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -19,21 +19,21 @@ use crate::blocking::run_blocking;
 
 /// How long an answer waits for the scans that it has started. They run without pauses meanwhile.
 const SCAN_WAIT: Duration = Duration::from_millis(300);
-/// After that, the pause after a step as a multiple of its duration: a fifth of a core at most.
+/// After `SCAN_WAIT`, the pause after a step as a multiple of its duration: at most 20% of a core.
 const PAUSE_FACTOR: u32 = 4;
 /// The pause after a round in which every vnode was busy.
 const RETRY_AFTER: Duration = Duration::from_millis(1);
-/// After so many such rounds in a row, the scans wait for the next request.
+/// After this many consecutive rounds without progress, scans stop until the next request.
 const IDLE_ROUNDS_MAX: u32 = 1000;
 
 /// The cell of a vnode, and one of its ranges.
 type Place = (usize, PartitionId);
 
-/// The counters that this node's replicas have handed out.
+/// The key counters of this node's replicas.
 #[derive(Default)]
 pub(super) struct Counters {
     known: Mutex<BTreeMap<Place, Weak<KeyCounter>>>,
-    /// Those that were asked for and are not complete.
+    /// The ranges whose count was requested but is not complete yet.
     wanted: watch::Sender<BTreeSet<Place>>,
 }
 
@@ -56,7 +56,7 @@ pub async fn answer(runtime: &Runtime, queries: &[Query]) -> Answer {
     read_all(runtime, queries).0
 }
 
-/// The counts as they are now, and the places that need a scan.
+/// The current counts, and the ranges that need a scan.
 fn read_all(runtime: &Runtime, queries: &[Query]) -> (Answer, Vec<Place>) {
     let (mut answer, mut missing) = (Answer::new(), Vec::new());
     for query in queries {
@@ -105,7 +105,7 @@ fn read(
     Some((place, count))
 }
 
-/// Scans the ranges that are asked for, in turns, for as long as the node runs.
+/// Scans the requested ranges round-robin, for as long as the node runs.
 pub async fn scan(runtime: Arc<Runtime>) {
     let counters = &runtime.keyspace.counters;
     let mut wanted = counters.wanted.subscribe();

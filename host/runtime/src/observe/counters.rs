@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use vnode_ring::Role;
 
-/// Requests that were malformed, or failed for lack of room or replicas.
+/// Counts requests that were malformed, or failed for lack of mailbox space or replicas.
 #[derive(Default)]
 pub struct Refusals {
     full_mailbox: AtomicU64,
@@ -45,14 +45,14 @@ impl Refusals {
     }
 }
 
-/// How a replica has answered a quorum read or write.
+/// The outcome of one replica's part in a quorum read or write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaOutcome {
-    /// It has answered, if only that it lacks the key.
+    /// The replica answered, even if only that it lacks the key.
     Ok,
-    /// It has failed or cannot be reached.
+    /// The replica failed or was unreachable.
     Error,
-    /// It was silent until the deadline.
+    /// The replica did not answer before the deadline.
     Timeout,
 }
 
@@ -71,14 +71,14 @@ impl ReplicaOutcome {
 pub struct ReplicaRequests([[AtomicU64; 3]; 2]);
 
 impl ReplicaRequests {
-    /// Only the executor calls this, so it needs no atomic addition.
+    /// Counts one request. Only the owning executor calls this, so no atomic add is needed.
     pub(crate) fn count(&self, role: Role, outcome: ReplicaOutcome) {
         if let Some(counter) = self.of(role, outcome) {
             counter.store(counter.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         }
     }
 
-    /// The requests so far.
+    /// The number of requests with this role and outcome.
     pub fn get(&self, role: Role, outcome: ReplicaOutcome) -> u64 {
         let counter = self.of(role, outcome);
         counter.map_or(0, |counter| counter.load(Ordering::Relaxed))

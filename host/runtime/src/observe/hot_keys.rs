@@ -16,33 +16,33 @@ use crate::Runtime;
 use crate::registry::command_table::CommandTable;
 use crate::router::route;
 
-/// One command in so many is sampled.
+/// One in this many commands is sampled.
 const SAMPLE_ONE_IN: u64 = 64;
-/// Keys of one summary.
+/// Maximum number of keys in one summary.
 const KEYS_MAX: usize = 256;
-/// Longer keys are counted by their beginning.
+/// Longer keys are truncated to this length before they are counted.
 const KEY_BYTES_MAX: usize = 256;
-/// Further keys of one command are not counted.
+/// Maximum number of keys counted per command.
 const KEYS_PER_COMMAND_MAX: usize = 64;
 const WINDOW_MS: u64 = 10_000;
-/// A single sample says nothing about a rate.
+/// Minimum samples for a key to be reported, since a single sample gives no rate.
 const SAMPLES_MIN: u64 = 2;
 
-/// The position of a service, and a key.
+/// A service index and a key.
 type Key = (usize, Vec<u8>);
 
 /// A key with its estimated rate.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HotKey {
-    /// The position of its service.
+    /// The index of the key's service.
     pub service: usize,
-    /// The key, or its beginning.
+    /// The key, truncated if it is long.
     pub key: Vec<u8>,
     /// Commands per second.
     pub per_second: f64,
 }
 
-/// The samples of one node.
+/// The sampled key counts of one node.
 #[derive(Default)]
 pub struct HotKeys {
     windows: Mutex<Windows>,
@@ -51,7 +51,7 @@ pub struct HotKeys {
 }
 
 impl HotKeys {
-    /// The keys that stand out, in no order. `now_ms` is the node's steady clock.
+    /// The hot keys, in no particular order. `now_ms` is the node's steady clock.
     pub fn rates(&self, now_ms: u64) -> Vec<HotKey> {
         self.windows.lock().rates(now_ms)
     }
@@ -70,7 +70,7 @@ pub(crate) fn offer(
     }
 }
 
-/// The same for a command that runs as a task. Its words agree with the arity.
+/// Like [`offer`], for a command that runs as a task. Its arity must have been checked.
 pub(crate) fn offer_call(
     runtime: &Runtime,
     table: &CommandTable,
@@ -98,7 +98,7 @@ struct Windows {
     current: BTreeMap<Key, u64>,
     previous: BTreeMap<Key, u64>,
     current_since_ms: u64,
-    /// The start of the time that both cover.
+    /// The start of the period that the two summaries cover.
     since_ms: u64,
 }
 
@@ -157,7 +157,7 @@ mod tests {
     const START: u64 = 1_000_000;
 
     #[test]
-    fn a_hot_key_stands_out_from_any_number_of_others_in_bounded_memory() {
+    fn hot_key_is_found_among_many_cold_keys_in_bounded_memory() {
         let mut windows = Windows::default();
         for nth in 0..100_000_u64 {
             let key = if nth % 20 == 0 { 0 } else { nth };

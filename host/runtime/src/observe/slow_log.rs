@@ -1,7 +1,7 @@
-//! The commands of this node's clients that took longest, and `SLOWLOG`.
+//! The log of slow commands from this node's clients, and `SLOWLOG`.
 //!
-//! Only commands of guests and `EXEC` are timed. Built-ins, `AUTH` and `HELLO` among them, never
-//! get here.
+//! Only guest commands and `EXEC` are timed. Built-ins, including `AUTH` and `HELLO`, are never
+//! logged.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +19,7 @@ use crate::Runtime;
 /// The limits of an entry, as in Redis.
 pub(crate) const WORDS_MAX: usize = 32;
 const WORD_BYTES_MAX: usize = 128;
-/// Entries of `SLOWLOG GET` without a count.
+/// How many entries `SLOWLOG GET` returns without a count.
 const GET_DEFAULT: usize = 10;
 
 /// One slow command.
@@ -27,11 +27,11 @@ const GET_DEFAULT: usize = 10;
 pub struct SlowEntry {
     /// Counts up from 0, also across resets.
     pub id: u64,
-    /// When it was answered, in milliseconds since 1970.
+    /// When the command was answered, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The time from its arrival to its reply.
+    /// The time from the command's arrival to its reply.
     pub took: Duration,
-    /// Its name and arguments, shortened.
+    /// The command's name and arguments, truncated.
     pub words: Vec<Vec<u8>>,
     /// The client's address.
     pub address: String,
@@ -39,7 +39,7 @@ pub struct SlowEntry {
     pub client_name: String,
 }
 
-/// The latest slow commands. It keeps none until it is configured.
+/// The latest slow commands. Nothing is recorded until the log is configured.
 pub struct SlowLog {
     threshold_us: AtomicU64,
     kept: Mutex<Kept>,
@@ -144,7 +144,7 @@ fn int(number: impl TryInto<i64>) -> Value {
 /// Times a command that runs as a task.
 pub struct SlowTimer {
     begun: Instant,
-    /// `None` for a command that may wait for a key, as `BLPOP` does: waiting is not slowness.
+    /// `None` for a blocking command such as `BLPOP`, whose wait does not count as slow.
     words: Option<CommandArgs>,
 }
 
@@ -177,7 +177,7 @@ impl SlowTimer {
     }
 }
 
-/// Copies what an entry keeps of a command that has `count` words.
+/// Copies the arguments of a command that has `count` of them, truncated and with secrets redacted.
 pub(crate) fn shorten<'a>(mut words: impl Iterator<Item = &'a [u8]>, count: usize) -> Vec<Vec<u8>> {
     let name = words.next().unwrap_or_default();
     let mut kept = vec![shorten_word(name)];

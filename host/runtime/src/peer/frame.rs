@@ -1,6 +1,6 @@
-//! What executors of different nodes say to each other: commands one way, replies the other.
+//! The frames of data links between nodes: commands in one direction, replies in the other.
 //!
-//! Owns the layout, in bytes, of what passes over a link of the purpose `Requests` once both sides have greeted each other.
+//! This is the byte layout of a link with the purpose `Requests`, after the handshake.
 //! Numbers are little-endian. A frame is its length after the length field (u32), then:
 //!
 //! ```text
@@ -10,21 +10,21 @@
 //!             n:u8 r:u8 w:u8 pr:u8 pw:u8 dw:u8 node_confirms:u8  timeout_ms:u32  count:u32  (word:text)*
 //!             [caller:text]                                                  with flag 2; flag 1 is "traced"
 //!             [witness:u64]                                                  with flag 4
-//!             (end  id:u64  reply:text)*                                     replies that go out when this is done
+//!             (end  id:u64  reply:text)*                                     delegated replies, sent after it has run
 //! reply     = 2:u8  id:u64  answer
 //! stale     = 3:u8  id:u64  epoch:u64
-//! end       = executor:u16  link:u64                                          what a node calls its own end of a link
+//! end       = executor:u16  link:u64                                          a node's id for its end of a link
 //! text      = length:u32  bytes
 //! ```
 //!
-//! An id is the sender's own; its upper 16 bits tell the receiver how many commands wait there, and whether the answer may take its
-//! time (see [`id`]).
+//! The sender chooses the id. Its upper 16 bits carry the sender's number of pending commands, and
+//! whether the answer may be delayed for batching (see [`id`]).
 //!
-//! An answer is a RESP3 value, or what `vnode::replica` says of objects; if the request was traced, the version of the vnode's guest
-//! may come first (`vnode::trace::sign`).
+//! An answer is a RESP3 value, or a replica answer in the format of `vnode::replica`. If the
+//! request was traced, the vnode's guest version may come first (`vnode::trace::sign`).
 //!
-//! A command's words stay where they were read: a [`CommandArgs`] is ranges of the buffer. That is why this is laid out by hand and
-//! not encoded like the other messages between nodes.
+//! A command's arguments are not copied: a [`CommandArgs`] holds ranges of the read buffer. That is
+//! why these frames have a custom layout, unlike the other messages between nodes.
 
 use std::ops::Range;
 
@@ -34,7 +34,7 @@ use vnode::args::CommandArgs;
 use vnode::request::{Consistency, Entrusted, LinkEnd, ReplyTo, Request, Work};
 use vnode_ring::{PartitionId, Role};
 
-/// Longest frame, bytes: a request or a reply of the largest size, and a head.
+/// Maximum frame size in bytes: the largest request or reply, plus a header.
 pub(crate) const FRAME_BYTES_MAX: usize = 1 << 30;
 
 const SERVICES: u8 = 0;
@@ -48,74 +48,75 @@ const HAS_CALLER: u8 = 2;
 /// Sent only from feature level 2.
 const HAS_WITNESS: u8 = 4;
 
-/// Not a frame of this layout.
+/// A malformed frame, with the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct BadFrame(&'static str);
 
-/// A service and its commands, by their positions at the sender.
+/// A service's name and its command names, in the sender's order.
 pub(crate) type ServiceNames = (String, Vec<String>);
 
-/// A command as it came over a link.
+/// A command decoded from a data link.
 #[derive(Debug)]
 pub(crate) struct Command {
     pub(crate) id: u64,
     /// The epoch at which the sender chose this node.
     pub(crate) epoch: u64,
-    /// Its service and command are positions at the sender, and nobody waits for its reply yet.
+    /// The request. Its service and command indexes are the sender's, and `reply_to` is not set
+    /// yet.
     pub(crate) request: Box<Request>,
     /// The sender's digest of the command's key; see `router::witness`.
     pub(crate) witness: Option<u64>,
-    /// Replies that the receiver waits for, and gives out itself once this is done.
+    /// Delegated replies: the receiver passes them to its own clients once this command is done.
     pub(crate) entrusted: Vec<Entrusted>,
 }
 
-/// What a node says that sends commands.
+/// A frame from the node that sends commands.
 #[derive(Debug)]
-pub(crate) enum Asked {
+pub(crate) enum RequestFrame {
     Services(LinkEnd, Vec<ServiceNames>),
     Command(Command),
 }
 
-/// What a node says that serves them.
+/// A frame from the node that serves commands.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Answer<'a> {
     /// The reply to a command.
     Reply(u64, &'a [u8]),
-    /// The node does not have that role for the partition at its epoch.
+    /// The command id and the node's epoch, at which it does not have that role for the partition.
     Stale(u64, u64),
 }
 
-/// Frames that have come as a whole. The words of their commands share one buffer.
+/// A run of complete frames. The arguments of their commands share one buffer.
 #[derive(Debug)]
-pub(crate) struct GuestBacktrace(Bytes);
+pub(crate) struct Frames(Bytes);
 
-/// Takes the frames off the front of the buffer that are there as a whole.
+/// Removes the complete frames from the front of the buffer.
 ///
 /// # Errors
-/// When what is there is no frame. Nothing after it can be understood.
-pub(crate) fn take(buffer: &mut BytesMut) -> Result<GuestBacktrace, BadFrame> {
+/// A frame's length is over the limit. Nothing after it can be decoded.
+pub(crate) fn take(buffer: &mut BytesMut) -> Result<Frames, BadFrame> {
     let mut end = 0;
     while let Some(head) = buffer.get(end..).and_then(<[u8]>::first_chunk::<4>) {
         let length = u32::from_le_bytes(*head) as usize;
         if length > FRAME_BYTES_MAX {
-            return Err(BadFrame("a frame is longer than any may be"));
+            return Err(BadFrame("frame exceeds the maximum length"));
         }
         if buffer.len() - end - 4 < length {
             break;
         }
         end += 4 + length;
     }
-    Ok(GuestBacktrace(buffer.split_to(end).freeze()))
+    Ok(Frames(buffer.split_to(end).freeze()))
 }
 
-impl GuestBacktrace {
-    /// What the sender of commands says, in order, up to the first frame whose fields are not what the layout says. They came at `arrived`.
-    pub(crate) fn asked(&self, arrived: Instant) -> impl Iterator<Item = Result<Asked, BadFrame>> {
-        self.read(move |reader| reader.asked(arrived))
+impl Frames {
+    /// Decodes the frames as requests that arrived at `arrived`. Callers stop at the first error.
+    pub(crate) fn requests(&self, arrived: Instant) -> impl Iterator<Item = Result<RequestFrame, BadFrame>> {
+        self.read(move |reader| reader.request_frame(arrived))
     }
 
-    /// What their receiver says, in the same way.
+    /// Decodes the frames as answers. Callers stop at the first error.
     pub(crate) fn answers(&self) -> impl Iterator<Item = Result<Answer<'_>, BadFrame>> {
         self.read(Reader::answer)
     }
@@ -144,15 +145,15 @@ impl GuestBacktrace {
     }
 }
 
-/// Bytes that the frame at the front of the buffer still lacks, at least 1.
-pub(crate) fn lacks(buffer: &[u8]) -> usize {
+/// How many bytes are missing from the first frame in the buffer; at least 1.
+pub(crate) fn missing_bytes(buffer: &[u8]) -> usize {
     let whole = buffer
         .first_chunk::<4>()
         .map_or(4, |head| u32::from_le_bytes(*head) as usize + 4);
     whole.saturating_sub(buffer.len()).max(1)
 }
 
-/// Reads the fields of one frame, which lies before `end`.
+/// Reads the fields of one frame, which stops at offset `end`.
 struct Reader<'a> {
     bytes: &'a Bytes,
     at: usize,
@@ -160,7 +161,7 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn asked(&mut self, arrived: Instant) -> Result<Asked, BadFrame> {
+    fn request_frame(&mut self, arrived: Instant) -> Result<RequestFrame, BadFrame> {
         match self.array()? {
             [SERVICES] => {
                 let end = self.link_end()?;
@@ -174,10 +175,10 @@ impl<'a> Reader<'a> {
                         .collect::<Result<_, _>>()?;
                     services.push((name, commands));
                 }
-                Ok(Asked::Services(end, services))
+                Ok(RequestFrame::Services(end, services))
             }
-            [COMMAND] => Ok(Asked::Command(self.command(arrived)?)),
-            _ => Err(BadFrame("a node that sends commands says something else")),
+            [COMMAND] => Ok(RequestFrame::Command(self.command(arrived)?)),
+            _ => Err(BadFrame("unexpected frame type; expected a command or a service list")),
         }
     }
 
@@ -193,7 +194,7 @@ impl<'a> Reader<'a> {
                 let [id, epoch] = self.u64s()?;
                 Ok(Answer::Stale(id, epoch))
             }
-            _ => Err(BadFrame("a node that serves commands says something else")),
+            _ => Err(BadFrame("unexpected frame type; expected a reply")),
         }
     }
 
@@ -203,7 +204,7 @@ impl<'a> Reader<'a> {
         let role = match self.array()? {
             [0] => Role::Primary,
             [1] => Role::Fallback,
-            _ => return Err(BadFrame("a command is for no known role")),
+            _ => return Err(BadFrame("unknown role in a command frame")),
         };
         let work = match self.array()? {
             [0] => Work::Command,
@@ -224,7 +225,7 @@ impl<'a> Reader<'a> {
             [15] => Work::Watch,
             [16] => Work::Backup,
             [17] => Work::Rows,
-            _ => return Err(BadFrame("a request is for no known work")),
+            _ => return Err(BadFrame("unknown request type in a command frame")),
         };
         let [flags] = self.array()?;
         let traced = flags & TRACED != 0;
@@ -239,7 +240,7 @@ impl<'a> Reader<'a> {
             words: self.words(flags)?,
             now_ms,
             id: request,
-            // As one of many it would not be told which version ran it.
+            // Run it alone: a batched guest call does not report which version ran it.
             alone: traced,
             role,
             trace: traced.then(Box::default),
@@ -303,11 +304,11 @@ impl<'a> Reader<'a> {
         Ok(words)
     }
 
-    /// A number of things that take four bytes or more each.
+    /// Reads an item count, and checks it against the remaining bytes (at least four per item).
     fn count(&mut self) -> Result<usize, BadFrame> {
         let count = u32::from_le_bytes(self.array()?) as usize;
         if count > self.rest().len() / 4 {
-            return Err(BadFrame("a frame announces more than it has"));
+            return Err(BadFrame("item count exceeds the frame's length"));
         }
         Ok(count)
     }
@@ -316,7 +317,7 @@ impl<'a> Reader<'a> {
         let length = u32::from_le_bytes(self.array()?) as usize;
         let end = self.at.saturating_add(length);
         if end > self.end {
-            return Err(BadFrame("a text goes beyond its frame"));
+            return Err(BadFrame("string length exceeds the frame's length"));
         }
         let range = self.at..end;
         self.at = end;
@@ -342,11 +343,11 @@ impl<'a> Reader<'a> {
         Ok(array)
     }
 
-    /// Several of them, whose length is looked at once.
+    /// Reads several arrays with one bounds check.
     fn arrays<const N: usize, const COUNT: usize>(&mut self) -> Result<[[u8; N]; COUNT], BadFrame> {
         let (arrays, _) = self.rest().as_chunks();
         let arrays = arrays.first_chunk();
-        let arrays = arrays.ok_or(BadFrame("a frame ends early"))?;
+        let arrays = arrays.ok_or(BadFrame("frame is truncated"))?;
         self.at += N * COUNT;
         Ok(*arrays)
     }
@@ -383,7 +384,7 @@ fn put_end(out: &mut Vec<u8>, end: LinkEnd) {
     out.extend_from_slice(&end.link.to_le_bytes());
 }
 
-/// Appends the sender's services, and what it calls its end of the link.
+/// Appends the sender's services and the id of its end of the link.
 pub(crate) fn put_services(out: &mut Vec<u8>, end: LinkEnd, services: &[ServiceNames]) {
     frame(out, SERVICES, |out| {
         put_end(out, end);
@@ -398,45 +399,45 @@ pub(crate) fn put_services(out: &mut Vec<u8>, end: LinkEnd, services: &[ServiceN
     });
 }
 
-/// Commands of one link that can have a name at the same time.
+/// Maximum number of pending commands on one link.
 pub(crate) const PLACES: usize = 1 << 16;
 
-/// In the name of a command: its answer may come a little later, with others.
+/// Flag in a command id: the answer may be delayed briefly, to be batched with others.
 const PATIENT: u64 = 1 << 63;
 
-/// The name of a command on its link: where the sender keeps it, which user of that place it is, how many commands wait there, and
-/// whether its answer may take its time.
+/// Builds a command's id on its link from the sender's slot, a sequence number that guards against
+/// slot reuse, the number of pending commands, and whether the answer may be delayed.
 pub(crate) fn id(place: usize, nth: u32, waiting: usize, patient: bool) -> u64 {
     let waiting = (waiting as u64).min(0x7fff);
     let patient = if patient { PATIENT } else { 0 };
     patient | (waiting << 48) | (u64::from(nth) << 16) | (place as u64 & 0xffff)
 }
 
-/// The place and its user.
+/// The slot and the sequence number in a command id.
 #[allow(
     clippy::cast_possible_truncation,
-    reason = "the bits beyond are others"
+    reason = "the higher bits belong to other fields"
 )]
 pub(crate) fn place(id: u64) -> (usize, u32) {
     ((id & 0xffff) as usize, (id >> 16) as u32)
 }
 
-/// How many commands waited at the sender with this one.
+/// How many commands were pending at the sender when it sent this one.
 pub(crate) fn waiting(id: u64) -> usize {
     usize::from((id >> 48) as u16 & 0x7fff)
 }
 
-/// The same name, of a command whose answer may take its time.
+/// Sets the flag in a command id that allows a delayed answer.
 pub(crate) fn patiently(id: u64) -> u64 {
     id | PATIENT
 }
 
-/// Whether the answer may come a little later, with others.
+/// Whether the answer may be delayed briefly, to be batched with others.
 pub(crate) fn is_patient(id: u64) -> bool {
     id & PATIENT != 0
 }
 
-/// Appends a command, named `id` on this link, and the replies that go out when it is done.
+/// Appends a command with this `id`, and the delegated replies to send once it is done.
 pub(crate) fn put_command(
     out: &mut Vec<u8>,
     id: u64,
@@ -473,7 +474,7 @@ pub(crate) fn put_command(
             Work::Watch => 15,
             Work::Backup => 16,
             Work::Rows => 17,
-            // It never leaves its node.
+            // A notification is never sent to another node.
             Work::Notify => u8::MAX,
         };
         let caller = request.words.caller();
@@ -500,7 +501,7 @@ pub(crate) fn put_command(
     });
 }
 
-/// Appends the reply to the command of that name.
+/// Appends the reply to the command with this id.
 pub(crate) fn put_reply(out: &mut Vec<u8>, id: u64, reply: &[u8]) {
     frame(out, REPLY, |out| {
         out.extend(id.to_le_bytes());
@@ -508,7 +509,7 @@ pub(crate) fn put_reply(out: &mut Vec<u8>, id: u64, reply: &[u8]) {
     });
 }
 
-/// Appends that the command of that name went to the wrong node.
+/// Appends the answer that the command with this id went to the wrong node.
 pub(crate) fn put_stale(out: &mut Vec<u8>, id: u64, epoch: u64) {
     frame(out, STALE, |out| {
         out.extend(id.to_le_bytes());
@@ -559,8 +560,8 @@ mod tests {
         })
     }
 
-    /// Takes frames that come in parts of that length.
-    fn in_chunks(bytes: &[u8], chunk: usize) -> Vec<GuestBacktrace> {
+    /// Decodes frames from input that arrives in chunks of this length.
+    fn in_chunks(bytes: &[u8], chunk: usize) -> Vec<Frames> {
         let mut buffer = BytesMut::new();
         let take = |part| {
             buffer.extend_from_slice(part);
@@ -570,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_says_where_whose_and_how_many() {
+    fn command_id_encodes_slot_sequence_and_pending_count() {
         for (at, nth, count) in [(0, 0, 1), (PLACES - 1, u32::MAX, 5), (7, 9, 32_767)] {
             for patient in [false, true] {
                 let name = id(at, nth, count, patient);
@@ -582,7 +583,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever was written is read again, however the bytes come.
+        /// Frames survive a round trip, however the input is split.
         #[test]
         fn frames_are_read_as_they_were_written(
             words in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..50), 0..10),
@@ -610,9 +611,9 @@ mod tests {
             put_reply(&mut answers, 6, &reply);
             put_stale(&mut answers, 7, 12);
             let (came, taken) = (Instant::now(), in_chunks(&bytes, chunk));
-            let asked: Result<Vec<_>, _> = taken.iter().flat_map(|frames| frames.asked(came)).collect();
-            let asked = asked.unwrap();
-            let [Asked::Services(of, named), Asked::Command(command)] = &asked[..] else { panic!("{asked:?}") };
+            let requests: Result<Vec<_>, _> = taken.iter().flat_map(|frames| frames.requests(came)).collect();
+            let requests = requests.unwrap();
+            let [RequestFrame::Services(of, named), RequestFrame::Command(command)] = &requests[..] else { panic!("{requests:?}") };
             prop_assert_eq!((of, named), (&end, &services));
             prop_assert_eq!((command.id, command.epoch, command.witness), (5, 9, witness));
             let read = &command.request;
@@ -624,18 +625,18 @@ mod tests {
             prop_assert!(read.words.iter().eq(words.iter().map(Vec::as_slice)));
             prop_assert_eq!(&command.entrusted, &entrusted);
             let taken = in_chunks(&answers, chunk);
-            let answered: Result<Vec<_>, _> = taken.iter().flat_map(GuestBacktrace::answers).collect();
+            let answered: Result<Vec<_>, _> = taken.iter().flat_map(Frames::answers).collect();
             prop_assert_eq!(answered.unwrap(), [Answer::Reply(6, &reply), Answer::Stale(7, 12)]);
         }
 
-        /// No bytes panic, nor make room for what is not there.
+        /// Arbitrary input causes no panic, and no allocation for data that is not there.
         #[test]
-        fn any_bytes_are_a_frame_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn frame_decoder_never_panics_on_arbitrary_bytes(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let mut framed = BytesMut::from(&u32::try_from(bytes.len()).unwrap().to_le_bytes()[..]);
             framed.extend_from_slice(&bytes);
             for mut buffer in [framed, BytesMut::from(&bytes[..])] {
                 if let Ok(frames) = take(&mut buffer) {
-                    frames.asked(Instant::now()).take_while(Result::is_ok).for_each(drop);
+                    frames.requests(Instant::now()).take_while(Result::is_ok).for_each(drop);
                     frames.answers().take_while(Result::is_ok).for_each(drop);
                 }
             }
@@ -643,15 +644,15 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_that_goes_the_wrong_way_is_refused() {
-        let (mut asked, mut answered) = (Vec::new(), Vec::new());
-        put_services(&mut asked, LinkEnd::default(), &[]);
+    fn frame_sent_in_the_wrong_direction_is_rejected() {
+        let (mut requests, mut answered) = (Vec::new(), Vec::new());
+        put_services(&mut requests, LinkEnd::default(), &[]);
         put_stale(&mut answered, 1, 2);
         let whole = |bytes: &[u8]| take(&mut bytes.into()).unwrap();
-        assert!(whole(&asked).answers().next().unwrap().is_err());
+        assert!(whole(&requests).answers().next().unwrap().is_err());
         assert!(
             whole(&answered)
-                .asked(Instant::now())
+                .requests(Instant::now())
                 .next()
                 .unwrap()
                 .is_err()
@@ -659,7 +660,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endless_frame_is_refused_before_it_comes() {
+    fn oversized_frame_is_rejected_from_its_length_prefix() {
         let mut buffer = BytesMut::from(&[0xff, 0xff, 0xff, 0xff][..]);
         assert!(take(&mut buffer).is_err());
     }

@@ -1,4 +1,4 @@
-//! What each member last reported about its own problems.
+//! Each member's latest report of its own problems.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use tokio::time::Instant;
 use vnode_ring::{Holder, NodeName, PartitionId, View};
 use vnode_store::{Engine, Health, MemoryBudget};
 
-/// An older report is ignored: its problems are over, or its node is gone and others see that.
+/// Older reports are ignored: either the problems are over, or liveness shows that the node is
+/// down.
 const FRESH: Duration = Duration::from_secs(4);
 
 /// The problems of one node.
@@ -18,7 +19,7 @@ const FRESH: Duration = Duration::from_secs(4);
 pub struct PeerReport {
     /// The reporting node.
     pub node: NodeName,
-    /// Its disk refuses writes.
+    /// The node's store refuses writes.
     pub read_only: bool,
     /// Each problem with its remedy.
     pub problems: Vec<(String, String)>,
@@ -38,7 +39,7 @@ impl PeerHealth {
         }
     }
 
-    /// Whether the store refuses what is written: its disk or memory is full, or its disk failed.
+    /// Whether the local store refuses writes: its disk or memory is full, or its disk has failed.
     pub fn is_read_only(&self) -> bool {
         matches!(self.engine.health(), Health::ReadOnly { .. })
             || self
@@ -60,8 +61,8 @@ impl PeerHealth {
         reports.values().map(|(_, report)| report.clone()).collect()
     }
 
-    /// The replica that has seen every acknowledged write to a range: the first primary whose disk
-    /// takes writes.
+    /// The replica that has seen every acknowledged write to a range: the first owner whose disk
+    /// accepts writes.
     pub fn leader(&self, view: &View, range: PartitionId, n: u16) -> Option<Holder> {
         let mut primaries = view.holders(range, n).iter().filter(|one| one.is_primary());
         let writable = primaries.find(|holder| !self.is_full(view, holder));

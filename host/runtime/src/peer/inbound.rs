@@ -1,7 +1,7 @@
-//! Commands that other nodes send on, and the replies to them.
+//! Incoming data links: commands forwarded by other nodes, and the replies to them.
 //!
-//! A link is one connection of one executor of another node. Its commands are staged for their vnodes like those of clients;
-//! replies go back as they come, each with the name of its command.
+//! A link is one connection from one executor of another node. Its commands are staged for their
+//! vnodes like those of clients. Replies go back in any order, each with the id of its command.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -21,45 +21,45 @@ use vnode_ring::View;
 use crate::Runtime;
 use crate::client::connection::HOLD;
 use crate::client::outbox::{EAGER_BYTES, Outbox};
-use crate::peer::frame::{self, Asked, Command, ServiceNames};
+use crate::peer::frame::{self, RequestFrame, Command, ServiceNames};
 use crate::peer::names::PeerNames;
 use crate::peer::net::{self, Detached, OwnedReadHalf, OwnedWriteHalf};
 use crate::scheduler::executor::Executor;
 use crate::scheduler::inbox::{Inbox, Message};
 use crate::scheduler::signal::Signal;
 
-/// Commands of one link under way; beyond, no more is read from it.
+/// Maximum commands in flight on one link. At the limit, reading from it pauses.
 const COMMANDS_MAX: usize = 64 * 1024;
-/// Bytes of replies that wait for a link; beyond, no more is read from it.
+/// Maximum bytes of unsent replies on one link. At the limit, reading from it pauses.
 const OUT_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Room for one read.
+/// Buffer space reserved for one read.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Commands of one link that wait for their service to be installed; beyond: `TRYAGAIN`.
+/// Maximum commands per link that wait for their service to be installed. More get `TRYAGAIN`.
 const EARLY_MAX: usize = 1024;
-/// How often those are tried again.
+/// How often commands that wait for their service are retried.
 const EARLY_RETRY: Duration = Duration::from_millis(10);
 
-/// So long a link may be left unread because it is to move. It brings the commands of many clients.
+/// How long reading may pause for a link to move. Short, since a link carries many clients.
 const MOVES_WITHIN: Duration = Duration::from_millis(10);
 
-/// A link from another node on its way to an executor.
+/// An incoming data link that is being handed to an executor.
 pub struct Arriving {
-    /// Who is at the other end.
+    /// The peer's name.
     node: String,
-    /// The connection; the node has been greeted.
+    /// The connection, after the handshake.
     stream: PeerStream<Detached>,
-    /// What the node has said of its services, and of its end.
+    /// The services that the peer has announced.
     names: Vec<ServiceNames>,
     end: LinkEnd,
-    /// What was read of its next frame.
+    /// The bytes already read of the next frame.
     unread: BytesMut,
-    /// When something was read last.
+    /// The time of the last read.
     read: Instant,
 }
 
 impl Arriving {
-    /// One over which nothing was said yet.
+    /// A new link on which no frame has been exchanged yet.
     pub fn new(node: String, stream: PeerStream<Detached>) -> Arriving {
         Arriving {
             node,
@@ -76,23 +76,23 @@ impl Arriving {
 pub(crate) struct Inbound {
     id: u64,
     node: String,
-    /// Position of the node in the present view, if it is a member as far as this one knows.
+    /// The peer's position in the current view, if that view lists it as a member.
     member: Cell<Option<usize>>,
-    /// What it calls its end.
+    /// The peer's id for its end of the link.
     end: Cell<LinkEnd>,
     writer: PeerStream<OwnedWriteHalf>,
     out: RefCell<Outbox>,
-    under_way: Cell<usize>,
-    /// Its task reads no more until some of that is done.
+    in_flight: Cell<usize>,
+    /// The link's task has paused reading until the backlog shrinks.
     waits: Cell<bool>,
     blocked: Cell<bool>,
     dead: Cell<bool>,
     dirty: Cell<bool>,
-    /// Since when there is something to write, all of which may take its time.
+    /// Since when replies have been held for batching.
     held_since: Cell<Option<Instant>>,
-    /// Of what there is to write something is wanted now.
-    hurries: Cell<bool>,
-    /// The executor that it is to go to, until when.
+    /// Some buffered reply must be sent without delay.
+    is_urgent: Cell<bool>,
+    /// The executor that the link should move to, and the deadline for the move.
     moves_to: Cell<Option<(usize, Instant)>>,
     progress: Signal,
 }
@@ -106,28 +106,28 @@ impl Inbound {
         }
     }
 
-    /// Whether the node had better get its answers a little later, with others.
+    /// Whether to delay the buffered replies briefly, to batch them with later ones.
     fn holds(&self, now: Instant) -> bool {
         let since = self.held_since.get().unwrap_or(now);
-        let holds = !self.hurries.get() && now.saturating_duration_since(since) < HOLD;
+        let holds = !self.is_urgent.get() && now.saturating_duration_since(since) < HOLD;
         self.held_since.set(holds.then_some(since));
-        self.hurries.set(self.hurries.get() && holds);
+        self.is_urgent.set(self.is_urgent.get() && holds);
         holds
     }
 
-    fn meet(&self, view: &View) {
+    fn locate_peer(&self, view: &View) {
         let mut members = view.nodes().iter();
         self.member
             .set(members.position(|node| node.as_str() == self.node));
     }
 
-    /// Whether nothing of it is under way, neither here nor to its node.
+    /// Whether the link has no commands in flight and no unsent replies.
     fn is_quiet(&self) -> bool {
-        self.under_way.get() == 0 && self.out.borrow().is_empty() && !self.dirty.get()
+        self.in_flight.get() == 0 && self.out.borrow().is_empty() && !self.dirty.get()
     }
 
     fn is_full(&self) -> bool {
-        self.under_way.get() >= COMMANDS_MAX || self.out.borrow().len() > OUT_BYTES_MAX
+        self.in_flight.get() >= COMMANDS_MAX || self.out.borrow().len() > OUT_BYTES_MAX
     }
 }
 
@@ -143,7 +143,7 @@ impl InboundLinks {
     fn open(&mut self, node: String, writer: PeerStream<OwnedWriteHalf>) -> Rc<Inbound> {
         self.opened = self.opened.wrapping_add(1);
         let entry = self.live.vacant_entry();
-        // A place is used again; the number of the opening tells its users apart.
+        // Slab keys are reused, so the id also includes a count of opened links.
         let id = (u64::from(self.opened) << 32) | entry.key() as u64;
         let link = Rc::new(Inbound {
             id,
@@ -152,13 +152,13 @@ impl InboundLinks {
             end: Cell::default(),
             writer,
             out: RefCell::default(),
-            under_way: Cell::new(0),
+            in_flight: Cell::new(0),
             waits: Cell::new(false),
             blocked: Cell::new(false),
             dead: Cell::new(false),
             dirty: Cell::new(false),
             held_since: Cell::new(None),
-            hurries: Cell::new(false),
+            is_urgent: Cell::new(false),
             moves_to: Cell::new(None),
             progress: Signal::default(),
         });
@@ -166,10 +166,10 @@ impl InboundLinks {
         link
     }
 
-    /// Knows the members by this view from now on.
+    /// Updates each peer's position for a new view.
     pub(crate) fn adopt(&self, view: &View) {
         for (_, link) in &self.live {
-            link.meet(view);
+            link.locate_peer(view);
         }
     }
 
@@ -184,31 +184,31 @@ impl InboundLinks {
         }
     }
 
-    /// Where a node waits for the reply to a command, if it sent that over one of these links. Nodes are known by their position in the view.
+    /// The peer's end of `link`, if that link comes from the node at position `node` of the view.
     pub(crate) fn end_at(&self, node: usize, link: u64) -> Option<LinkEnd> {
         let link = self.get(link)?;
         (link.member.get() == Some(node)).then(|| link.end.get())
     }
 
-    /// Sends the reply to a command, if its link is still there.
+    /// Sends the reply to a command, if its link is still open.
     pub(crate) fn deliver(&mut self, link: u64, id: u64, reply: &[u8]) {
         let write = |out: &mut Vec<u8>| frame::put_reply(out, id, reply);
-        // Who hears of an error has others to ask.
+        // Errors are never delayed, so that the sender can try another replica.
         let patient = frame::is_patient(id) && !reply.starts_with(b"-");
         self.answer(link, patient, write);
     }
 
-    /// The node at the other end needs no reply to one of its commands any more.
-    pub(crate) fn forgo(&self, link: u64) {
+    /// Counts one command of a link as done without a reply, since the peer no longer needs one.
+    pub(crate) fn skip_reply(&self, link: u64) {
         if let Some(link) = self.get(link) {
-            link.under_way.set(link.under_way.get().saturating_sub(1));
+            link.in_flight.set(link.in_flight.get().saturating_sub(1));
             if link.waits.get() {
                 link.progress.give();
             }
         }
     }
 
-    /// Says that a command went to the wrong node.
+    /// Answers that a command went to the wrong node.
     pub(crate) fn deliver_stale(&mut self, link: u64, id: u64, epoch: u64) {
         self.answer(link, false, |out| frame::put_stale(out, id, epoch));
     }
@@ -221,8 +221,8 @@ impl InboundLinks {
         write(out.tail());
         let staged = out.len();
         drop(out);
-        link.hurries.set(link.hurries.get() || !patient);
-        link.under_way.set(link.under_way.get().saturating_sub(1));
+        link.is_urgent.set(link.is_urgent.get() || !patient);
+        link.in_flight.set(link.in_flight.get().saturating_sub(1));
         if staged >= EAGER_BYTES && !link.blocked.get() {
             link.flush();
         }
@@ -231,7 +231,7 @@ impl InboundLinks {
         }
     }
 
-    /// Writes to every link that got something, unless all of it may wait for more.
+    /// Flushes every link with new replies, unless they are all held for batching.
     pub(crate) fn flush(&mut self, now: Instant) {
         self.dirty.retain(|link| {
             if link.holds(now) {
@@ -246,7 +246,7 @@ impl InboundLinks {
         });
     }
 
-    /// Whether something waits to be written.
+    /// Whether any link has unflushed replies.
     pub(crate) fn has_dirty(&self) -> bool {
         !self.dirty.is_empty()
     }
@@ -257,13 +257,13 @@ impl InboundLinks {
         live.all(|(_, link)| link.is_quiet() || link.dead.get())
     }
 
-    /// How many there are.
+    /// The number of open links.
     pub(crate) fn count(&self) -> usize {
         self.live.len()
     }
 
-    /// Has the links that `which` picks by their turn move to another executor, each when nothing of it is under way. One that does not
-    /// come to that soon stays.
+    /// Moves the links whose position `which` selects to another executor, each once it is idle. A
+    /// link that is not idle within `MOVES_WITHIN` stays.
     pub(crate) fn move_to(&mut self, executor: usize, which: impl Fn(usize) -> bool) {
         let live = self.live.iter().enumerate();
         for (_, (_, link)) in live.filter(|(nth, _)| which(*nth)) {
@@ -273,7 +273,7 @@ impl InboundLinks {
         }
     }
 
-    /// Ends every link.
+    /// Closes every link.
     pub(crate) fn close_all(&mut self) {
         for (_, link) in &self.live {
             link.dead.set(true);
@@ -282,7 +282,7 @@ impl InboundLinks {
     }
 }
 
-/// Takes a link in and serves it.
+/// Attaches an incoming link to this executor and starts its task.
 pub(crate) fn accept(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, arriving: Arriving) {
     let Arriving {
         node,
@@ -295,7 +295,7 @@ pub(crate) fn accept(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, arriv
     let stream = match stream.map(net::attach) {
         Ok(stream) => stream,
         Err(error) => {
-            tracing::warn!(%error, %node, "a link from a node could not be taken");
+            tracing::warn!(%error, %node, "failed to attach an incoming data link to its executor");
             return;
         }
     };
@@ -303,7 +303,7 @@ pub(crate) fn accept(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, arriv
     let (link, runtime) = {
         let mut now = executor.borrow_mut();
         let link = now.inbound.open(node, writer);
-        link.meet(&now.view);
+        link.locate_peer(&now.view);
         link.end.set(end);
         (link, Arc::clone(&now.runtime))
     };
@@ -328,9 +328,9 @@ struct Task {
     names: RefCell<PeerNames>,
     /// Commands for services that this node is about to run, with the epochs of their senders.
     early: RefCell<VecDeque<(Box<Request>, u64)>>,
-    /// When those are tried again.
+    /// When the commands in `early` are next retried.
     retry_at: Cell<Instant>,
-    /// When something was read last.
+    /// The time of the last read.
     read: Cell<Instant>,
 }
 
@@ -354,7 +354,7 @@ impl Task {
         }
     }
 
-    /// Serves the node until the link ends, or is to move on to the executor with this index.
+    /// Serves the peer until the link closes or has to move. Returns the executor to move to.
     async fn serve(
         &self,
         reader: &mut PeerStream<OwnedReadHalf>,
@@ -371,7 +371,7 @@ impl Task {
             let full = link.is_full() || moves.is_some();
             link.waits.set(full);
             let blocked = link.blocked.get();
-            buffer.reserve(READ_BYTES.max(frame::lacks(buffer).min(buffer.len())));
+            buffer.reserve(READ_BYTES.max(frame::missing_bytes(buffer).min(buffer.len())));
             tokio::select! {
                 biased;
                 read = reader.read_buf(buffer), if !full => match read {
@@ -379,13 +379,13 @@ impl Task {
                     Ok(_) => {
                         let now = Instant::now();
                         let read = self.read.replace(now);
-                        let came = self.executor.borrow_mut().pauses.came(now, read);
-                        if came < now && has_ended(reader, buffer).await {
+                        let arrived = self.executor.borrow_mut().stalls.earliest_arrival(now, read);
+                        if arrived < now && has_ended(reader, buffer).await {
                             return None;
                         }
-                        if let Err(error) = self.take(buffer, (came, now)) {
+                        if let Err(error) = self.take(buffer, (arrived, now)) {
                             let node = &link.node;
-                            tracing::warn!(%error, %node, "a link from a node is closed");
+                            tracing::warn!(%error, %node, "closing an incoming data link after a bad frame");
                             return None;
                         }
                         self.inbox.wake();
@@ -402,22 +402,24 @@ impl Task {
         None
     }
 
-    /// Takes whole frames out of the buffer, which may have come as early as that and were read now.
+    /// Processes the complete frames in the buffer. They were read at `now`, but may have arrived
+    /// as early as `arrived`.
     fn take(
         &self,
         buffer: &mut BytesMut,
-        (came, now): (Instant, Instant),
+        (arrived, now): (Instant, Instant),
     ) -> Result<(), frame::BadFrame> {
-        for asked in frame::take(buffer)?.asked(now) {
-            match asked? {
-                Asked::Services(end, names) => {
+        for frame in frame::take(buffer)?.requests(now) {
+            match frame? {
+                RequestFrame::Services(end, names) => {
                     self.link.end.set(end);
                     *self.names.borrow_mut() = PeerNames::new(names);
                 }
-                Asked::Command(mut command) => {
-                    // Rows are welcome however late. A command whose sender has given it up must not undo what came after.
+                RequestFrame::Command(mut command) => {
+                    // Late rows are harmless, but a command that its sender has timed out must not
+                    // overwrite later writes. So its timeout starts at its earliest arrival.
                     if command.request.work.is_named() {
-                        command.request.arrived = came;
+                        command.request.arrived = arrived;
                     }
                     self.command(command);
                 }
@@ -435,9 +437,9 @@ impl Task {
             witness,
             entrusted,
         } = command;
-        link.under_way.set(link.under_way.get() + 1);
+        link.in_flight.set(link.in_flight.get() + 1);
         let mut executor = self.executor.borrow_mut();
-        executor.crowd = executor.crowd.max(frame::waiting(id));
+        executor.peer_backlog = executor.peer_backlog.max(frame::waiting(id));
         let to = ReplyTo::Peer {
             executor: u16::try_from(executor.index).unwrap_or(u16::MAX),
             link: link.id,
@@ -451,13 +453,13 @@ impl Task {
             && link.member.get().is_none()
             && epoch <= executor.view.map().epoch()
         {
-            // It was removed and does not know so yet. What it holds may be of keys that were deleted since.
+            // The sender was removed without knowing it. Its rows may include keys deleted since.
             let failure = Failure::Usage(format!("{} is no member of this cluster", link.node));
             return executor.replies.fail(reply_to, &failure);
         }
         request.reply_to = reply_to;
         let mut early = self.early.borrow_mut();
-        // It must not overtake one that waits.
+        // A command must not overtake an earlier one that waits for the same service.
         let waits = match early
             .iter()
             .any(|(other, _)| other.service == request.service)
@@ -534,8 +536,8 @@ fn refuse_early(executor: &mut Executor, request: Box<Request>) {
     executor.replies.fail(request.reply_to, &failure);
 }
 
-/// Reads all that is there, and says whether the link ends with it: then its node has given up whatever it had asked, and keeps hints
-/// of the rows.
+/// Reads all available input, and returns whether the peer has closed the link. If so, the peer has
+/// abandoned its commands and keeps its rows as hints.
 async fn has_ended(reader: &mut PeerStream<OwnedReadHalf>, buffer: &mut BytesMut) -> bool {
     loop {
         buffer.reserve(READ_BYTES);
@@ -555,7 +557,7 @@ mod tests {
 
     use super::*;
 
-    /// A link to nobody in particular, and the socket at its other end.
+    /// An incoming link from a dummy peer, and the socket at its other end.
     async fn link(links: &mut InboundLinks) -> (Rc<Inbound>, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let there = TcpStream::connect(listener.local_addr().unwrap()).await;
@@ -565,10 +567,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_link_that_was_full_is_read_again_once_it_is_not() {
+    async fn full_link_resumes_reading_after_a_reply_is_sent() {
         let mut links = InboundLinks::default();
         let (link, _there) = link(&mut links).await;
-        link.under_way.set(COMMANDS_MAX);
+        link.in_flight.set(COMMANDS_MAX);
         link.waits.set(link.is_full());
         links.deliver(link.id, 1, b"+OK\r\n");
         assert!(!link.is_full());
@@ -577,18 +579,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reply_that_is_not_needed_any_more_makes_room() {
+    async fn full_link_resumes_reading_after_a_reply_is_skipped() {
         let mut links = InboundLinks::default();
         let (link, _there) = link(&mut links).await;
-        link.under_way.set(COMMANDS_MAX);
+        link.in_flight.set(COMMANDS_MAX);
         link.waits.set(link.is_full());
-        links.forgo(link.id);
+        links.skip_reply(link.id);
         assert!(!link.is_full());
         link.progress.given().await;
     }
 
     #[tokio::test]
-    async fn an_answer_that_may_take_its_time_waits_for_one_that_is_wanted() {
+    async fn delayable_reply_is_held_until_an_urgent_reply_or_a_timeout() {
         let mut links = InboundLinks::default();
         let (link, _there) = link(&mut links).await;
         link.writer.socket().writable().await.unwrap();
@@ -606,7 +608,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn many_replies_are_written_before_the_pass_ends() {
+    async fn large_output_is_written_without_waiting_for_a_flush() {
         let mut links = InboundLinks::default();
         let (link, mut there) = link(&mut links).await;
         link.writer.socket().writable().await.unwrap();

@@ -1,15 +1,15 @@
-//! Translates the numbers by which another node knows its services and commands into ours.
+//! Translates a peer's service and command numbers into the local ones.
 
 use vnode::request::Request;
 
 use super::frame::ServiceNames;
 use crate::registry::ServiceRegistry;
 
-/// What the node at the other end of a link has announced.
+/// The service and command names that the peer of a link has announced.
 pub(super) struct PeerNames {
-    /// The storage names of its services with their commands, by its numbers.
+    /// The storage names of the peer's services with their commands, indexed by the peer's numbers.
     announced: Vec<ServiceNames>,
-    /// The same as ours, filled on first use.
+    /// The local numbers for each announced service, filled on first use.
     known: Vec<Option<Known>>,
 }
 

@@ -1,6 +1,7 @@
 //! Socket operations of the data plane.
 //!
-//! A connection belongs to one thread's runtime. To move, it is detached there and attached here.
+//! A connection belongs to one thread's runtime. To move it, detach it on the old thread and attach
+//! it on the new one.
 
 use std::io::Result;
 use std::pin::pin;
@@ -9,30 +10,30 @@ use std::task::{Context, Poll, Waker};
 use tokio::io::Interest;
 pub use vnode_cluster::net::{Detached, OwnedReadHalf, OwnedWriteHalf, TcpListener, TcpStream};
 
-/// Takes a connection off this thread.
+/// Detaches a connection from this thread's runtime.
 pub fn detach(stream: TcpStream) -> Result<Detached> {
     stream.into_std()
 }
 
-/// Serves a connection from this thread on.
+/// Attaches a connection to this thread's runtime.
 pub fn attach(stream: Detached) -> Result<TcpStream> {
     TcpStream::from_std(stream)
 }
 
-/// Accepts on this thread.
+/// Attaches a listener to this thread's runtime.
 pub fn listen(listener: std::net::TcpListener) -> Result<TcpListener> {
     TcpListener::from_std(listener)
 }
 
-/// The two directions of a connection.
+/// Splits a connection into its read and write halves.
 pub fn split(stream: TcpStream) -> (OwnedReadHalf, OwnedWriteHalf) {
     stream.into_split()
 }
 
-/// Both directions as one connection again.
+/// Joins the two halves of a connection again.
 ///
 /// # Errors
-/// They are of different ones.
+/// The halves belong to different connections.
 pub fn unite(reader: OwnedReadHalf, writer: OwnedWriteHalf) -> Result<TcpStream> {
     reader.reunite(writer).map_err(std::io::Error::other)
 }
@@ -47,10 +48,11 @@ pub(crate) fn has_hung_up(half: &OwnedWriteHalf) -> bool {
     }
 }
 
-/// Has the system forget with the connection what the other side has not got. It would go on sending that for minutes.
+/// Sets zero linger, so that closing the socket discards unsent data. Otherwise the kernel would
+/// keep retransmitting it for minutes.
 ///
 /// # Errors
-/// The connection is gone already.
+/// The connection is already closed.
 pub fn forget_with(half: &OwnedWriteHalf) -> Result<()> {
     half.as_ref().set_zero_linger()
 }

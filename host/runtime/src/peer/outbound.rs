@@ -1,7 +1,7 @@
-//! Commands for vnodes of other nodes: one link from this executor to each node, made when it is needed.
+//! Outgoing data links: one from this executor to each other node, opened on demand.
 //!
-//! Everything that one pass sends to a node goes out in one write. A command waits here for its reply, with its words, so
-//! that it can be sent elsewhere when the node answers that it is the wrong one.
+//! Everything that one pass sends to a node goes out in one write. A command is kept here with its
+//! arguments until its reply arrives, so that it can be rerouted if it went to the wrong node.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -28,20 +28,20 @@ use crate::replication::quorum::SendOptions;
 use crate::scheduler::executor::Executor;
 use crate::scheduler::inbox::Inbox;
 use crate::scheduler::signal::Signal;
-use crate::{PATIENCE, Runtime};
+use crate::{REPLY_GRACE, Runtime};
 
-/// Commands that wait for one node; beyond: `BUSY`.
+/// Maximum pending commands for one node. Further ones get `BUSY`.
 const COMMANDS_MAX: usize = frame::PLACES;
-/// Bytes that wait to be written to one node; beyond: `BUSY`.
+/// Maximum unsent bytes for one node. Further commands get `BUSY`.
 const OUT_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Room for one read.
+/// Buffer space reserved for one read.
 const READ_BYTES: usize = 64 * 1024;
-/// After a link broke, commands for its node are refused for so long before it is tried again.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How long after a link failure its commands are refused, before the next attempt to connect.
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// A command that was sent on.
+/// A forwarded command that waits for its reply.
 struct Pending {
-    /// Tells the users of one place apart.
+    /// A sequence number that guards against the reuse of a slot.
     nth: u32,
     request: Box<Request>,
 }
@@ -49,25 +49,25 @@ struct Pending {
 /// A link to another node.
 pub(crate) struct Outbound {
     node: NodeName,
-    /// What this end of the present connection is called.
+    /// The id of this end of the current connection.
     end: Cell<LinkEnd>,
     out: RefCell<Outbox>,
     pending: RefCell<Slab<Pending>>,
     sent: Cell<u32>,
     writer: RefCell<Option<Rc<PeerStream<OwnedWriteHalf>>>>,
-    /// Its task is there.
+    /// The link's task is running.
     running: Cell<bool>,
-    /// When it last broke or could not be made; none once it is there again.
+    /// When the link last broke or failed to connect; `None` once it is connected again.
     broken_at: Cell<Option<Instant>>,
-    /// Until when commands that need the node wait, because it is stopping in good order.
+    /// Until when commands for the node are held, because it is shutting down gracefully.
     stopping_until: Cell<Option<Instant>>,
     blocked: Cell<bool>,
     dirty: Cell<bool>,
-    /// Nobody needs it any more.
+    /// The link is no longer needed.
     over: Cell<bool>,
-    /// When the node last said anything.
-    heard: Cell<Instant>,
-    /// The node owes answers and says nothing, so the connection is given up.
+    /// When data last arrived from the node.
+    last_received: Cell<Instant>,
+    /// The node has overdue replies and sends nothing, so the connection is being dropped.
     silent: Cell<bool>,
     progress: Signal,
 }
@@ -87,18 +87,18 @@ impl Outbound {
             blocked: Cell::new(false),
             dirty: Cell::new(false),
             over: Cell::new(false),
-            heard: Cell::new(Instant::now()),
+            last_received: Cell::new(Instant::now()),
             silent: Cell::new(false),
             progress: Signal::default(),
         })
     }
 
-    /// Whether it lately broke and is not to be tried again yet.
-    fn pauses(&self) -> bool {
-        self.broken_at.get().is_some_and(|at| at.elapsed() < PAUSE)
+    /// Whether the link broke recently and must not reconnect yet.
+    fn is_backing_off(&self) -> bool {
+        self.broken_at.get().is_some_and(|at| at.elapsed() < RECONNECT_BACKOFF)
     }
 
-    /// Stages a command for the next write, which may be now. Returns how many wait for their replies.
+    /// Buffers a command, and flushes if the buffer is large. Returns the number of pending ones.
     fn push(&self, request: Box<Request>, epoch: u64, options: &SendOptions) -> usize {
         let nth = self.sent.get().wrapping_add(1);
         self.sent.set(nth);
@@ -123,7 +123,7 @@ impl Outbound {
         waiting
     }
 
-    /// The command of that name, which is answered now.
+    /// Removes and returns the pending command with this id.
     fn answered(&self, id: u64) -> Option<Box<Request>> {
         let mut pending = self.pending.borrow_mut();
         let (place, nth) = frame::place(id);
@@ -131,14 +131,14 @@ impl Outbound {
         Some(pending.remove(place).request)
     }
 
-    /// Whether nobody waits any more for something that was sent or is to be.
+    /// Whether any pending command has passed its deadline.
     fn has_late(&self) -> bool {
         let now = Instant::now();
         let pending = self.pending.borrow();
         pending.iter().any(|(_, one)| one.request.is_late(now))
     }
 
-    /// Takes out the commands that wait for a reply, in the order in which they were sent: not that of their places.
+    /// Removes all pending commands, and returns them in send order rather than slot order.
     fn take_all(&self) -> Vec<Box<Request>> {
         let mut pending: Vec<Pending> = self.pending.borrow_mut().drain().collect();
         let behind = |one: &Pending| self.sent.get().wrapping_sub(one.nth);
@@ -154,7 +154,7 @@ impl Outbound {
         let mut out = self.out.borrow_mut();
         match out.write(|bytes| writer.try_write(bytes, OwnedWriteHalf::try_write)) {
             Ok(_) => self.blocked.set(!out.is_empty()),
-            // The task reads the end of the connection and mends what is to be mended.
+            // The link's task sees the failure on its next read and cleans up.
             Err(_) => self.blocked.set(false),
         }
         if self.blocked.get() {
@@ -167,9 +167,9 @@ impl Outbound {
 #[derive(Default)]
 pub(crate) struct OutboundLinks {
     links: BTreeMap<NodeName, Rc<Outbound>>,
-    /// Those that are connected, by the names of their ends.
+    /// The connected links, by the id of their local end.
     open: BTreeMap<u64, Rc<Outbound>>,
-    /// By the position of the node in the present view.
+    /// The links, indexed by the node's position in the current view.
     by_node: Vec<Option<Rc<Outbound>>>,
     dirty: Vec<Rc<Outbound>>,
     /// Links whose task is to be started.
@@ -177,7 +177,8 @@ pub(crate) struct OutboundLinks {
 }
 
 impl OutboundLinks {
-    /// Keeps a link for each other member. Returns the commands of nodes that are gone or not up any more.
+    /// Keeps a link for each other member that is up. Returns the pending commands of the nodes
+    /// that were removed or are down.
     pub(crate) fn adopt(&mut self, view: &View) -> Vec<(NodeName, Box<Request>)> {
         let mut lost = Vec::new();
         self.links.retain(|node, link| {
@@ -205,7 +206,8 @@ impl OutboundLinks {
         lost
     }
 
-    /// Whether there is no link to the node at that position of the view since it broke. Whoever can do without that node does.
+    /// Whether the link to the node at this position of the view broke and has not reconnected.
+    /// Callers avoid such a node where they can.
     pub(crate) fn is_broken(&self, node: usize) -> bool {
         let link = self.by_node.get(node).and_then(Option::as_ref);
         link.is_some_and(|link| link.broken_at.get().is_some())
@@ -217,7 +219,7 @@ impl OutboundLinks {
         link.is_some_and(|link| link.stopping_until.get().is_some())
     }
 
-    /// Sends commands again to the nodes that have not stopped in time.
+    /// Clears the stopping mark of nodes that have not stopped in time, so they get commands again.
     pub(crate) fn expire_stopping(&self, now: Instant) {
         for link in self.links.values() {
             link.stopping_until
@@ -225,7 +227,7 @@ impl OutboundLinks {
         }
     }
 
-    /// Notes that a node takes no more commands for now. Returns whether it has answered all.
+    /// Marks a node as stopping. Returns whether it has answered all commands sent to it.
     pub(crate) fn mark_stopping(&self, node: &NodeName, until: Instant) -> bool {
         self.links.get(node).is_none_or(|link| {
             link.stopping_until.set(Some(until));
@@ -247,25 +249,26 @@ impl OutboundLinks {
         let Some(link) = self.links.get(node) else {
             return false;
         };
-        if !link.pauses() && !link.running.replace(true) {
+        if !link.is_backing_off() && !link.running.replace(true) {
             self.wanted.push(Rc::clone(link));
         }
         link.writer.borrow().is_some() && link.broken_at.get().is_none()
     }
 
-    /// Has links made again that broke, though nobody waits for their nodes: they are not asked until then.
-    pub(crate) fn mend(&mut self) {
+    /// Reconnects broken links. Routing avoids their nodes, so no command would reconnect them.
+    pub(crate) fn reconnect(&mut self) {
         for link in self.links.values() {
-            if link.broken_at.get().is_some() && !link.pauses() && !link.running.replace(true) {
+            if link.broken_at.get().is_some() && !link.is_backing_off() && !link.running.replace(true) {
                 self.wanted.push(Rc::clone(link));
             }
         }
     }
 
-    /// Sends a command to the node at that position of the view, in the next flush. Returns how many wait for that node.
+    /// Queues a command for the node at this position of the view, to be sent in the next flush.
+    /// Returns the number of commands pending for that node.
     ///
     /// # Errors
-    /// Gives it back, and says why, when it was not and will not be sent.
+    /// Returns the command and the reason if it cannot be sent.
     pub(crate) fn send(
         &mut self,
         node: usize,
@@ -277,7 +280,7 @@ impl OutboundLinks {
             let partition = request.partition;
             return Err(Box::new((request, Failure::NobodyUp { partition })));
         };
-        if link.pauses() {
+        if link.is_backing_off() {
             let node = link.node.to_string();
             return Err(Box::new((request, Failure::Unreachable { node })));
         }
@@ -296,19 +299,20 @@ impl OutboundLinks {
         Ok(waiting)
     }
 
-    /// The command that was sent over the link whose end has that name, if nobody has answered it yet. It is answered now.
+    /// Removes and returns the pending command `id` of the link with this local end, if there is
+    /// one.
     pub(crate) fn answered(&self, link: u64, id: u64) -> Option<Box<Request>> {
         let link = self.open.get(&link)?;
         let request = link.answered(id)?;
-        link.heard.set(Instant::now());
+        link.last_received.set(Instant::now());
         Some(request)
     }
 
-    /// Tells nodes to which there is a link how services and commands are called from now on.
+    /// Sends the current service and command names over every connected link.
     pub(crate) fn announce(&mut self, names: &[frame::ServiceNames]) {
         for link in self.links.values() {
             if link.writer.borrow().is_none() {
-                // They are the first that goes over it.
+                // The names are sent first when the link connects.
                 continue;
             }
             frame::put_services(link.out.borrow_mut().tail(), link.end.get(), names);
@@ -318,7 +322,7 @@ impl OutboundLinks {
         }
     }
 
-    /// Writes to every link that got something.
+    /// Flushes every link with new output.
     pub(crate) fn flush(&mut self) {
         for link in self.dirty.drain(..) {
             link.dirty.set(false);
@@ -350,20 +354,21 @@ impl OutboundLinks {
             .all(|link| link.pending.borrow().is_empty())
     }
 
-    /// Takes out the commands for which the time is over.
+    /// Removes and returns the commands that have timed out.
     pub(crate) fn late(&mut self, now: Instant) -> Vec<Box<Request>> {
         let mut late = Vec::new();
         for link in self.links.values() {
             let mut pending = link.pending.borrow_mut();
-            // The node that has it gives up first, and knows more of why.
-            let before = now.checked_sub(PATIENCE).unwrap_or(now);
+            // Let the remote node time out first, since its error is more specific.
+            let before = now.checked_sub(REPLY_GRACE).unwrap_or(now);
             let places: Vec<usize> = pending
                 .iter()
                 .filter(|(_, pending)| pending.request.is_late(before))
                 .map(|(place, _)| place)
                 .collect();
-            // It has not, and says nothing else either: the network may be cut. What is on its way must not arrive when that is mended.
-            if !places.is_empty() && link.heard.get().elapsed() >= PATIENCE {
+            // No timeout error and no other data came back, so the network may be partitioned. Drop
+            // the connection, so that stale commands do not arrive when it heals.
+            if !places.is_empty() && link.last_received.get().elapsed() >= REPLY_GRACE {
                 link.silent.set(true);
                 link.progress.give();
             }
@@ -376,7 +381,7 @@ impl OutboundLinks {
         late
     }
 
-    /// Ends every link.
+    /// Closes every link.
     pub(crate) fn close_all(&mut self) {
         for link in self.links.values() {
             link.over.set(true);
@@ -397,14 +402,14 @@ pub(crate) fn start(
     tokio::task::spawn_local(async move {
         let runtime = Arc::clone(&executor.borrow().runtime);
         let happened = match connect(&runtime, &greeter, &link.node).await {
-            // Some of what was asked meanwhile has been given up, and would be sent with the rest.
+            // Some buffered commands were abandoned while connecting, and must not be sent.
             Ok(_) if link.over.get() || link.silent.get() || link.has_late() => Happened::No,
             Ok(stream) => {
                 serve(&executor, &inbox, &link, stream).await;
                 Happened::Perhaps
             }
             Err(error) => {
-                tracing::debug!(node = %link.node, %error, "no link for commands");
+                tracing::debug!(node = %link.node, %error, "failed to open a data link");
                 Happened::No
             }
         };
@@ -440,12 +445,12 @@ async fn connect(
     Ok(stream)
 }
 
-/// What is known of a command whose node does not answer any more.
+/// Whether a command may have run on a node that no longer answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Happened {
-    /// It was never sent.
+    /// The command was never sent.
     No,
-    /// It may have happened.
+    /// The command may have run.
     Perhaps,
 }
 
@@ -457,11 +462,11 @@ async fn serve(
 ) {
     let (mut reader, writer) = stream.split(net::split);
     if let Err(error) = net::forget_with(writer.socket()) {
-        tracing::debug!(node = %link.node, %error, "a link for commands ended at once");
+        tracing::debug!(node = %link.node, %error, "data link closed right after connecting");
         return;
     }
     {
-        // What is staged already goes behind the names of the services.
+        // The service names must precede the commands that are already buffered.
         let mut now = executor.borrow_mut();
         let end = LinkEnd {
             executor: u16::try_from(now.index).unwrap_or(u16::MAX),
@@ -476,7 +481,7 @@ async fn serve(
         *link.writer.borrow_mut() = Some(Rc::new(writer));
     }
     link.flush();
-    link.heard.set(Instant::now());
+    link.last_received.set(Instant::now());
     link.silent.set(false);
     if link.broken_at.take().is_some() {
         executor.borrow_mut().routes.change();
@@ -488,20 +493,20 @@ async fn serve(
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
     while !link.over.get() && !link.silent.get() {
         if let Err(error) = read(link, &mut reader, &mut buffer).await {
-            tracing::debug!(node = %link.node, %error, "a link for commands ended");
+            tracing::debug!(node = %link.node, %error, "outgoing data link closed");
             return;
         }
-        let heard = hear(&mut executor.borrow_mut(), link, &mut buffer);
-        if let Err(error) = heard {
-            tracing::warn!(node = %link.node, %error, "a link for commands is closed");
+        let processed = process_answers(&mut executor.borrow_mut(), link, &mut buffer);
+        if let Err(error) = processed {
+            tracing::warn!(node = %link.node, %error, "closing an outgoing data link after a bad frame");
             return;
         }
         inbox.wake();
     }
 }
 
-/// Takes in what the node has answered.
-fn hear(now: &mut Executor, link: &Outbound, buffer: &mut BytesMut) -> Result<(), frame::BadFrame> {
+/// Processes the answers in the buffer.
+fn process_answers(now: &mut Executor, link: &Outbound, buffer: &mut BytesMut) -> Result<(), frame::BadFrame> {
     for answer in frame::take(buffer)?.answers() {
         match answer? {
             Answer::Reply(id, reply) => {
@@ -519,19 +524,19 @@ fn hear(now: &mut Executor, link: &Outbound, buffer: &mut BytesMut) -> Result<()
     Ok(())
 }
 
-/// Reads something, and writes meanwhile what the socket did not take at once.
+/// Waits for input, and meanwhile writes any output that the socket did not accept earlier.
 async fn read(
     link: &Outbound,
     reader: &mut PeerStream<OwnedReadHalf>,
     buffer: &mut BytesMut,
 ) -> std::io::Result<()> {
-    buffer.reserve(READ_BYTES.max(frame::lacks(buffer).min(buffer.len())));
+    buffer.reserve(READ_BYTES.max(frame::missing_bytes(buffer).min(buffer.len())));
     loop {
         let blocked = link.blocked.get();
         tokio::select! {
             biased;
             read = reader.read_buf(buffer) => {
-                link.heard.set(Instant::now());
+                link.last_received.set(Instant::now());
                 return match read? {
                     0 => Err(std::io::ErrorKind::UnexpectedEof.into()),
                     _ => Ok(()),
@@ -550,7 +555,7 @@ async fn read(
     }
 }
 
-/// Waits until the socket takes more.
+/// Waits until the socket is writable.
 async fn writable(link: &Outbound) -> std::io::Result<()> {
     let writer = link.writer.borrow().clone();
     match writer {
@@ -565,7 +570,7 @@ mod tests {
     use crate::scheduler::cell::tests::request;
 
     #[test]
-    fn what_waits_for_a_node_is_taken_back_in_the_order_in_which_it_was_sent() {
+    fn pending_commands_are_drained_in_send_order() {
         let link = Outbound::new(NodeName::new("node2@test").unwrap());
         link.sent.set(u32::MAX - 2);
         for id in 0..4 {

@@ -22,72 +22,72 @@ use crate::replication::state::Manifest;
 use crate::replication::{handover, lineage};
 use crate::router::remote_coverage::PageRpc;
 
-/// Time for a node to say something that it knows.
-const SAY_WITHIN: Duration = Duration::from_secs(1);
-/// Time for an RPC that may wait for a disk.
+/// Timeout for an RPC that is answered from memory.
+const QUERY_WITHIN: Duration = Duration::from_secs(1);
+/// Timeout for an RPC that may wait for a disk.
 const RPC_WITHIN: Duration = Duration::from_secs(3);
 
 /// A request. Variant order is wire format; a node answers an unknown variant with an error.
 #[derive(Serialize, Deserialize)]
 pub enum Rpc {
-    /// For a page of a coverage command.
+    /// Requests a page of a coverage command.
     Page(PageRpc),
     /// Acquires or renews a transfer permit.
     Receive(Receive),
-    /// To fill a partition again from its other replicas.
+    /// Refills a partition from its other replicas.
     Repair(PartitionId),
-    /// How much each partition holds that the node owns.
+    /// Requests the size of each partition that the node owns.
     Holdings,
-    /// For a part of a component.
+    /// Requests a chunk of a guest component.
     Component(ComponentRpc),
-    /// What two versions of a service, by their digests, have done.
+    /// Requests the statistics of two guest versions of a service, given by their digests.
     Samples(String, [String; 2]),
-    /// What the claimant thinks of the rollout of a service.
+    /// Requests the claimant's verdict on the rollout of a service.
     Gate(String),
-    /// How the versions of a rollout of a service, by its number, have compared.
+    /// Requests the comparison of the old and new guest versions in a service's rollout, by its id.
     Compared(String, u64),
-    /// What it moves.
+    /// Requests the node's transfers in progress.
     Transfers,
-    /// How its vnodes are.
+    /// Requests the status of the node's vnodes.
     Vnodes,
-    /// To know what is wrong with the asker.
+    /// Reports the sender's health problems.
     Hear(PeerReport),
-    /// Which of its replicas are complete. Release 0.1.0 knows none of the requests from here on.
+    /// Requests the list of complete replicas. Release 0.1.0 knows no variant from here on.
     Report,
-    /// To compare the histories of the two stores.
+    /// Compares the lineages of the two nodes' stores.
     Lineage(lineage::Summary, lineage::Action),
-    /// To expect a partition with these complete replicas.
+    /// Announces an incoming partition, and which of its replicas are complete.
     Manifest(Manifest),
-    /// Which rows of a restored copy it holds unchanged.
+    /// Checks which rows of a restored copy the node holds unchanged.
     Verify(Verify),
-    /// To fetch and compile a component that is about to be deployed.
+    /// Makes the node fetch and compile a component that is about to be deployed.
     Prepare(Release),
-    /// Whether it runs a service as the map of this epoch says.
+    /// Checks whether the node runs a service as the cluster map of this epoch specifies.
     Applied(String, u64),
-    /// What the guard of a service's rollout, by its number, has found.
+    /// Requests the findings of the guard of a service's rollout, by the rollout's id.
     Findings(String, u64),
-    /// For keys that a rolled-back version wrote.
+    /// Requests the keys that a rolled-back guest version wrote.
     Undo(UndoRpc),
-    /// To take part in the handover of this node's ranges.
+    /// Announces a stage in the handover of the sender's ranges.
     Handover(NodeName, handover::Stage),
-    /// To pass these on to its subscribers and waiting commands.
+    /// Delivers notices to the node's subscribers and waiting commands.
     Notices(Vec<Notice>),
-    /// How many keys these replicas have.
+    /// Requests the key counts of these replicas.
     KeyCounts(Vec<Query>),
-    /// For its clock, hot keys or guest logs.
+    /// Requests the node's clock, hot keys or guest logs.
     Observe(observe::Observe),
-    /// The epoch of the map whose users it enforces.
+    /// Requests the epoch of the cluster map whose users the node enforces.
     Epoch,
 }
 
-/// Asks another node for something that it knows. `None` when it does not answer soon, or does not understand.
+/// Makes a read-only RPC with a short timeout. Returns `None` on a timeout or any other failure.
 pub async fn query<T: for<'a> Deserialize<'a>>(
     runtime: &Runtime,
     node: &NodeName,
-    ask: &Rpc,
+    rpc: &Rpc,
 ) -> Option<T> {
-    let deadline = Instant::now() + SAY_WITHIN;
-    let answer = runtime.cluster.ask_vnodes(node, to_bytes(ask), deadline);
+    let deadline = Instant::now() + QUERY_WITHIN;
+    let answer = runtime.cluster.ask_vnodes(node, to_bytes(rpc), deadline);
     from_bytes(&answer.await.ok()?).ok()
 }
 
@@ -95,36 +95,36 @@ pub async fn query<T: for<'a> Deserialize<'a>>(
 pub async fn call_optional<T: for<'a> Deserialize<'a>>(
     runtime: &Runtime,
     node: &NodeName,
-    ask: &Rpc,
+    rpc: &Rpc,
 ) -> Result<Option<T>, String> {
-    call_optional_within(runtime, node, ask, RPC_WITHIN).await
+    call_optional_within(runtime, node, rpc, RPC_WITHIN).await
 }
 
-/// The same with another time limit.
+/// Like [`call_optional`], with the timeout `within`.
 pub async fn call_optional_within<T: for<'a> Deserialize<'a>>(
     runtime: &Runtime,
     node: &NodeName,
-    ask: &Rpc,
+    rpc: &Rpc,
     within: Duration,
 ) -> Result<Option<T>, String> {
     let answer = runtime
         .cluster
-        .ask_vnodes(node, to_bytes(ask), Instant::now() + within)
+        .ask_vnodes(node, to_bytes(rpc), Instant::now() + within)
         .await;
     let answer = from_bytes::<Result<T, String>>(&answer.map_err(|error| error.to_string())?);
     Ok(answer.map_err(|failure| failure.to_string())?.ok())
 }
 
-/// Asks another node for something that it does or says why not.
+/// Makes an RPC that performs an action. The inner error is the peer's reason for refusing.
 pub async fn request(
     runtime: &Runtime,
     node: &NodeName,
-    ask: &Rpc,
+    rpc: &Rpc,
     deadline: Instant,
 ) -> Result<Result<(), String>, Failure> {
     match runtime
         .cluster
-        .ask_vnodes(node, to_bytes(ask), deadline)
+        .ask_vnodes(node, to_bytes(rpc), deadline)
         .await
     {
         Ok(answer) => from_bytes(&answer),
@@ -132,15 +132,15 @@ pub async fn request(
     }
 }
 
-/// As it goes over the link.
+/// Encodes an RPC request or response.
 pub fn to_bytes<T: Serialize>(value: &T) -> Vec<u8> {
-    // No bytes are refused by whoever reads them.
+    // If encoding fails, the receiver rejects the empty message.
     bincode::serde::encode_to_vec(value, bincode::config::standard()).unwrap_or_default()
 }
 
-/// From what came over the link.
+/// Decodes an RPC request or response.
 pub fn from_bytes<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, Failure> {
-    /// Far above any page; a length inside foreign bytes must not make room for what is not there.
+    /// Far above any page. It keeps a bogus length in the input from causing a huge allocation.
     const BYTES_MAX: usize = 64 * 1024 * 1024;
     let config = bincode::config::standard().with_limit::<BYTES_MAX>();
     match bincode::serde::decode_from_slice(bytes, config) {

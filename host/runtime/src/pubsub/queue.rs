@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// What may wait for one subscriber or peer.
+/// Maximum bytes queued for one subscriber or peer.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
-/// A batch ends with the item that takes it past so many bytes.
+/// A batch ends with the first item that takes it past this size.
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) struct Queue<T> {
@@ -49,7 +49,7 @@ impl<T> Queue<T> {
         true
     }
 
-    /// Waits for the next items. Cancelling it loses none.
+    /// Waits for the next items. Cancel-safe.
     pub(super) async fn next_batch(&self) -> Vec<T> {
         loop {
             let (mut batch, mut taken) = (Vec::new(), 0);

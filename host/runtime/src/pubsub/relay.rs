@@ -1,4 +1,4 @@
-//! Sends this node's notices to the other members, each at its own pace and in order.
+//! Sends this node's notices to the other members in order, with a separate queue for each.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

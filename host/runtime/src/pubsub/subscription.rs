@@ -1,4 +1,4 @@
-//! The topics of one client, and the publications that wait for it.
+//! One client's subscribed topics and its queue of undelivered publications.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::Runtime;
 const TOPICS_MAX: usize = 4096;
 const NAME_BYTES_MAX: usize = 1024;
 
-/// What a client subscribes to. Channels sort before patterns.
+/// A channel or pattern that a client subscribes to. Channels sort before patterns.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
     /// One channel.
@@ -31,11 +31,11 @@ impl Topic {
 
 /// A publication for one subscriber.
 pub struct Received {
-    /// Why it gets it.
+    /// The subscribed topic that matched.
     pub topic: Topic,
-    /// Where it was published.
+    /// The channel that the message was published on.
     pub channel: Arc<[u8]>,
-    /// Its content.
+    /// The message payload.
     pub message: Arc<[u8]>,
 }
 
@@ -48,7 +48,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// A subscription to nothing yet.
+    /// Creates a subscription without topics.
     pub fn new(runtime: &Arc<Runtime>) -> Subscription {
         Subscription {
             number: runtime.pubsub.subscriptions.fetch_add(1, Ordering::Relaxed),
@@ -61,7 +61,7 @@ impl Subscription {
     /// Adds a topic.
     ///
     /// # Errors
-    /// Names the limit that it would exceed.
+    /// Names the limit that the topic would exceed.
     pub fn add(&self, topic: &Topic) -> Result<(), String> {
         let mut topics = self.topics.lock();
         if topic.name().len() > NAME_BYTES_MAX {
@@ -81,7 +81,7 @@ impl Subscription {
         Ok(())
     }
 
-    /// Removes a topic, if it has it.
+    /// Removes a topic, if it is subscribed.
     pub fn remove(&self, topic: &Topic) {
         self.topics.lock().remove(topic);
         let mut subscribers = self.runtime.pubsub.subscribers.write();
@@ -93,12 +93,12 @@ impl Subscription {
         }
     }
 
-    /// Its topics.
+    /// The subscribed topics.
     pub fn topics(&self) -> Vec<Topic> {
         self.topics.lock().iter().cloned().collect()
     }
 
-    /// Their number.
+    /// The number of subscribed topics.
     pub fn count(&self) -> usize {
         self.topics.lock().len()
     }

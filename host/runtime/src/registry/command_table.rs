@@ -1,8 +1,8 @@
-//! What clients may ask this node for: the commands of every service, as the version has them that is in force.
+//! An immutable snapshot of the commands that clients may call, from each service's active version.
 //!
-//! While versions change, the old one is in force until every partition is to run the new one. A command that only the new one
-//! has is known from the start, and refused where not all replicas run that yet: whoever of them serves next could not.
-//! A snapshot.
+//! During a rollout, the old guest version stays active until every partition is assigned the new
+//! one. A command that only the new version has is known from the start, but is refused for a range
+//! until all its replicas run that version, since any of them may have to serve it next.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub struct CommandTable {
     size: RingSize,
 }
 
-/// A service as clients see it.
+/// The guest versions of a service that clients can call.
 #[derive(Clone)]
 struct Offer {
     guest_version: Arc<GuestVersion>,
@@ -32,16 +32,16 @@ struct Offer {
     n: u16,
 }
 
-/// A version on its way.
+/// A guest version that is being rolled out.
 #[derive(Clone)]
 struct Next {
     guest_version: Arc<GuestVersion>,
-    /// Where it is to run.
+    /// The partitions that are assigned this version.
     moved: BTreeSet<PartitionId>,
 }
 
 impl CommandTable {
-    /// What these services offer at this map.
+    /// Builds the table for these services and this cluster map.
     pub fn new(services: &[Arc<Service>], map: &ClusterMap) -> CommandTable {
         let size = map.ring().size();
         let offers: Vec<Offer> = services
@@ -73,7 +73,7 @@ impl CommandTable {
         }
         let may_shorten = |service: &Descriptor, spec: &CommandSpec| {
             let (service, name) = (service.name.as_str(), spec.name.as_str());
-            // Until the cluster has adopted services, the first to have a name gets it.
+            // Until the cluster has adopted services, a short name goes to the first that has it.
             let is_unadopted = map.services().get(service).is_none();
             match owners.get(name) {
                 Some(owner) => *owner == service,
@@ -92,7 +92,7 @@ impl CommandTable {
         }
     }
 
-    /// The same for a ring of another size.
+    /// Returns this table for a ring of another size.
     #[must_use]
     pub fn at_size(mut self, size: RingSize) -> CommandTable {
         self.size = size;
@@ -100,7 +100,7 @@ impl CommandTable {
         self
     }
 
-    /// Size of the ring by which commands are sent.
+    /// The size of the ring by which commands are routed.
     pub fn ring_size(&self) -> RingSize {
         self.size
     }
@@ -110,18 +110,18 @@ impl CommandTable {
         &self.catalog
     }
 
-    /// The version of a service that is in force.
+    /// The active guest version of a service.
     pub fn guest_version(&self, service: usize) -> Option<&Arc<GuestVersion>> {
         self.offers.get(service).map(|offer| &offer.guest_version)
     }
 
-    /// What a command is.
+    /// The specification of a command.
     pub fn spec(&self, target: GuestCommand) -> Option<&CommandSpec> {
         let guest_version = self.offers.get(target.service)?.of(number(target))?;
         guest_version.command(number(target))
     }
 
-    /// Its counted keys and RESP2 forms.
+    /// A command's counted keys and RESP2 forms.
     #[inline]
     pub fn details(&self, target: GuestCommand) -> Details {
         let mut versions = self
@@ -140,16 +140,17 @@ impl CommandTable {
         offer.is_some_and(|offer| offer.versions().any(|one| one.may_wait(number(target))))
     }
 
-    /// How many replicas a command has and waits for, unless its client wishes otherwise.
+    /// A command's replica count and quorums, unless its client overrides them.
     pub fn consistency(&self, target: GuestCommand) -> Option<Consistency> {
         let guest_version = self.offers.get(target.service)?.of(number(target))?;
         Some(guest_version.consistency(number(target)))
     }
 
-    /// Refuses a command of the version to come where not all replicas of the range run that; without a range, unless all do.
+    /// Checks that a command can run during a rollout.
     ///
     /// # Errors
-    /// Says so.
+    /// Only the new version has the command, and some replica of `range` does not run that version
+    /// yet. Without a range, all partitions must run it.
     pub fn check_active(
         &self,
         target: GuestCommand,
@@ -174,7 +175,7 @@ impl CommandTable {
         match serves {
             true => Ok(()),
             false => Err(Failure::NotActive(format!(
-                "the command comes with version {}, which not all replicas run yet; `host guest show` tells how far it is",
+                "the command comes with version {}, which not all replicas run yet; `host guest show` shows the rollout's progress",
                 next.guest_version.guest.descriptor().version
             ))),
         }
@@ -223,19 +224,20 @@ impl Offer {
         }
     }
 
-    /// The version that says what a command is.
+    /// The guest version that defines a command.
     fn of(&self, command: u16) -> Option<&Arc<GuestVersion>> {
         self.versions()
             .find(|guest_version| guest_version.position(command).is_some())
     }
 
-    /// The version in force, and then the one on its way.
+    /// The active version, followed by the one being rolled out, if any.
     fn versions(&self) -> impl Iterator<Item = &Arc<GuestVersion>> {
         let next = self.next.as_ref().map(|next| &next.guest_version);
         std::iter::once(&self.guest_version).chain(next)
     }
 
-    /// The service with its commands under their numbers. Those that no version at hand has keep their places and are never found.
+    /// The service's descriptor, with each command at the index of its number. Commands that
+    /// neither version has keep their index, but cannot be looked up.
     fn descriptor(&self, service: &Service) -> Arc<Descriptor> {
         let own = self.guest_version.guest.descriptor();
         let known = service.commands();

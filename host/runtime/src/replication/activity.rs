@@ -1,7 +1,7 @@
 //! Decides which services anti-entropy compares, so that idle ones cost next to nothing.
 //!
 //! Replicas diverge through writes and through changes of the cluster. A service is compared for a
-//! while after either, and otherwise once in a long while, for what happens to disks.
+//! while after either, and otherwise only rarely, to detect disk corruption.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(super) struct Activity {
     view: Option<Arc<View>>,
     /// When all services last counted as active.
     all_at: Instant,
-    /// When each was last active, by index.
+    /// When each service was last active, by service index.
     services: BTreeMap<u16, Instant>,
 }
 

@@ -1,9 +1,10 @@
-//! Active anti-entropy: replicas that differ are brought together even if nobody reads what differs.
+//! Active anti-entropy: repairs diverged replicas, even if the affected keys are never read.
 //!
-//! The owner of a range's first partition compares its own replica with each other one, all ranges in turn: the roots of two
-//! hash trees, then their leaves, then the rows of the leaves that differ, as in Dynamo (§4.7) and riak_kv (`riak_kv_index_hashtree`,
-//! `riak_kv_exchange_fsm`). Writes that are under way make trees differ for a moment, so leaves are asked for a second time and
-//! only those that differ both times are looked into. Differing objects are merged in both directions.
+//! The owner of a range's first partition compares its replica with each other one, for all ranges
+//! in turn: the roots of two hash trees, then their leaves, then the rows of the differing leaves,
+//! as in Dynamo (§4.7) and riak_kv (`riak_kv_index_hashtree`, `riak_kv_exchange_fsm`). Writes in
+//! flight make trees differ briefly, so the leaves are fetched twice and only those that differ
+//! both times are repaired. Differing objects are merged in both directions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,42 +26,43 @@ use crate::replication::throttle::Turns;
 use crate::replication::transfer::Amount;
 use crate::{Runtime, join_all};
 
-/// How long it takes to compare all ranges, if there is nothing to mend.
+/// How long it takes to compare all ranges if nothing needs repair.
 const ROUND: Duration = Duration::from_secs(15);
-/// Between two looks at leaves that differ: writes that were under way have arrived by then.
+/// The delay between the two comparisons of leaves, which lets in-flight writes arrive.
 const SETTLE: Duration = Duration::from_secs(2);
-/// A comparison that failed is tried once more after so long. That a link is dead may show only when it is used, and it takes
-/// a moment until there is another one.
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
+/// The delay before a failed comparison is retried, once. A dead link may be noticed only when it
+/// is used, and takes a moment to reconnect.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// Ranges that are compared at the same time.
-const AT_ONCE: usize = 8;
-/// Looks at a tree that is being built before an exchange gives up until the next round.
-const LOOKS_MAX: usize = 16_000;
+const CONCURRENT_RANGES: usize = 8;
+/// How often a tree that is still being built is polled before the exchange is left to the next
+/// round.
+const POLLS_MAX: usize = 16_000;
 /// Consecutive failures after which a leaf of several pages is left to the next round.
 const PAGE_FAILURES_MAX: u32 = 3;
-/// After so many pages of a leaf, the trees are asked whether it still differs.
+/// After this many pages of a leaf, the trees are compared again to see whether it still differs.
 const RECHECK_PAGES: u32 = 8;
 
 /// Compares the ranges of this node with their other replicas, some at a time, for as long as the node runs.
 pub async fn exchange(runtime: Arc<Runtime>) {
-    // The range that was compared last: whose they are may change between two turns.
+    // The last range compared. Not an index, since ownership may change between turns.
     let mut last = None;
     let mut due = Instant::now();
     let mut activity = Activity::new(Instant::now());
     loop {
-        let turns = led(&runtime, &mut activity).len().div_ceil(AT_ONCE).max(1);
-        // A turn that took long, because somebody did not answer, is made up for.
+        let turns = ranges_to_compare(&runtime, &mut activity).len().div_ceil(CONCURRENT_RANGES).max(1);
+        // Keep to the schedule even if a turn was slow because a peer did not answer.
         due = (due + ROUND / u32::try_from(turns).unwrap_or(u32::MAX)).max(Instant::now());
         tokio::time::sleep_until(due).await;
-        // What came to this node since the last turn is not left to the next one.
-        let mine = led(&runtime, &mut activity);
+        // List the ranges again, to include those that this node gained while sleeping.
+        let mine = ranges_to_compare(&runtime, &mut activity);
         let place = |(service, range): &(Arc<Service>, PartitionId)| Some((service.index, *range));
         let first = mine.partition_point(|one| place(one) <= last);
         let turn = mine
             .iter()
             .cycle()
             .skip(first)
-            .take(AT_ONCE.min(mine.len()));
+            .take(CONCURRENT_RANGES.min(mine.len()));
         let turn: Vec<_> = turn.collect();
         last = turn.last().and_then(|one| place(one));
         let compared = turn
@@ -70,9 +72,9 @@ pub async fn exchange(runtime: Arc<Runtime>) {
     }
 }
 
-/// The ranges that this node compares: those whose first replica it owns, of services with several
-/// that are due.
-fn led(runtime: &Runtime, activity: &mut Activity) -> Vec<(Arc<Service>, PartitionId)> {
+/// The ranges that this node compares: those whose first partition it owns, in every replicated
+/// service that is due.
+fn ranges_to_compare(runtime: &Runtime, activity: &mut Activity) -> Vec<(Arc<Service>, PartitionId)> {
     let (view, now) = (runtime.view(), Instant::now());
     activity.follow(&view, now);
     let mine = |range: &PartitionId| view.owns(*range);
@@ -87,8 +89,8 @@ fn led(runtime: &Runtime, activity: &mut Activity) -> Vec<(Arc<Service>, Partiti
         .collect()
 }
 
-/// Brings the replica that runs the commands of a range together with all others that are up. What cannot be compared now is
-/// compared another time.
+/// Synchronizes a range's coordinating replica with all other replicas that are up. Failed
+/// comparisons are left to a later round.
 pub(crate) async fn compare(
     runtime: &Runtime,
     service: &Arc<Service>,
@@ -114,18 +116,18 @@ pub(crate) async fn compare(
     let exchange = async |pair: &Pair<'_>| {
         let mut exchanged = pair.exchange(settle).await;
         if exchanged.is_err() {
-            tokio::time::sleep(AGAIN_AFTER).await;
+            tokio::time::sleep(RETRY_AFTER).await;
             exchanged = pair.exchange(settle).await;
         }
         exchanged.unwrap_or_else(|error| {
             let service = service.name();
-            tracing::debug!(service, %range, %error, "replicas were not compared");
+            tracing::debug!(service, %range, %error, "anti-entropy comparison failed");
             0
         })
     };
     let learned = join_all(pairs.iter().map(exchange).collect()).await;
     if learned.into_iter().any(|rows| rows > 0) {
-        // What one of them knew alone the others lack as well, though they did not differ from the first.
+        // The first replica gained rows, so a second pass spreads them to the other replicas.
         join_all(pairs.iter().map(exchange).collect()).await;
     }
 }
@@ -145,21 +147,21 @@ pub struct Pair<'a> {
 }
 
 impl Pair<'_> {
-    async fn ask(&self, of: To<'_>, work: Work, words: CommandArgs) -> Result<Vec<u8>, Failure> {
+    async fn call(&self, of: To<'_>, work: Work, words: CommandArgs) -> Result<Vec<u8>, Failure> {
         replicas::request(self.runtime, self.service, self.range, of, work, words).await
     }
 
-    /// Has both begin their trees. They are kept up to date with what is read and merged from then on, so that not all rows have to
-    /// be read again when they are asked for.
+    /// Starts the hash trees of both replicas. Later reads and merges keep the trees up to date, so
+    /// that a later comparison need not read all rows again.
     pub async fn begin(&self) -> Result<(), Failure> {
         for of in [self.first, self.other] {
             let no_root = CommandArgs::one(Bytes::new());
-            self.ask(of, Work::Leaves, no_root).await?;
+            self.call(of, Work::Leaves, no_root).await?;
         }
         Ok(())
     }
 
-    /// Finds what the first one holds and the other one does not, to send it there.
+    /// Prepares a one-way sync of the rows that the first replica has and the other one lacks.
     pub async fn push(&self) -> Result<Push<'_>, Failure> {
         Ok(Push {
             pair: self,
@@ -168,8 +170,8 @@ impl Pair<'_> {
         })
     }
 
-    /// Mends the leaves that differ now and still do when writes have had that time to settle. Returns how many rows the first one
-    /// got.
+    /// Repairs the leaves that differ now and still differ after `settle`. Returns how many rows
+    /// the first replica received.
     pub(crate) async fn exchange(&self, settle: Duration) -> Result<u64, Failure> {
         let mut differing = self.differing().await?;
         if differing.is_empty() {
@@ -187,28 +189,28 @@ impl Pair<'_> {
         Ok(learned)
     }
 
-    /// The leaves in which the two differ.
+    /// The leaves in which the two replicas differ.
     async fn differing(&self) -> Result<Vec<u16>, Failure> {
-        let Some(own) = self.summed(self.first, b"").await? else {
+        let Some(own) = self.fetch_leaves(self.first, b"").await? else {
             return Ok(Vec::new());
         };
         let root = own.root().to_le_bytes();
-        let other = self.summed(self.other, &root).await?;
+        let other = self.fetch_leaves(self.other, &root).await?;
         Ok(other.map_or(Vec::new(), |other| own.differing(&other)))
     }
 
-    /// The leaves of one of the two, unless its root is that one.
-    async fn summed(&self, of: To<'_>, root: &[u8]) -> Result<Option<Leaves>, Failure> {
+    /// Fetches the leaves of one replica's hash tree; `None` if its root equals `root`.
+    async fn fetch_leaves(&self, of: To<'_>, root: &[u8]) -> Result<Option<Leaves>, Failure> {
         let mut turns = Turns::default();
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..POLLS_MAX {
             let begun = Instant::now();
             let answer = self
-                .ask(of, Work::Leaves, CommandArgs::copy([root]))
+                .call(of, Work::Leaves, CommandArgs::copy([root]))
                 .await?;
             match leaves(&answer) {
                 Some(Summed::Leaves(leaves)) => return Ok(Some(leaves)),
                 Some(Summed::Same) => return Ok(None),
-                // Each look takes its tree further.
+                // Each request builds more of the tree.
                 Some(Summed::NotYet) => turns.after(begun.elapsed()).await,
                 None => return Err(Failure::of_answer(&answer)),
             }
@@ -218,9 +220,10 @@ impl Pair<'_> {
         ))
     }
 
-    /// Merges what differs in one leaf, in both directions. Returns how many rows the first one got.
+    /// Merges the differing rows of one leaf, in both directions. Returns how many rows the first
+    /// replica received.
     ///
-    /// A leaf has all rows of a tag, and so any number of pages.
+    /// A leaf has all rows of a tag, so it can span any number of pages.
     async fn repair_leaf(&self, leaf: u16) -> Result<u64, Failure> {
         let (mut learned, mut pages, mut failures) = (0, 0, 0);
         let (mut from, mut turns) = (Vec::new(), Turns::default());
@@ -232,13 +235,13 @@ impl Pair<'_> {
                 // Starting over after each timeout might never reach the end of a large leaf.
                 Err(_) if pages > 0 && failures < PAGE_FAILURES_MAX => {
                     failures += 1;
-                    tokio::time::sleep(AGAIN_AFTER).await;
+                    tokio::time::sleep(RETRY_AFTER).await;
                     continue;
                 }
                 Err(failure) => return Err(failure),
             }
             pages += 1;
-            // The difference may be repaired already, or have been a write on its way.
+            // The difference may be repaired already, or may have been a write in flight.
             let is_equal = |differing: Vec<u16>| !differing.contains(&leaf);
             if pages % RECHECK_PAGES == 0 && self.differing().await.is_ok_and(is_equal) {
                 return Ok(learned);
@@ -247,7 +250,7 @@ impl Pair<'_> {
         }
     }
 
-    /// The same for one page. Also returns where the next one begins.
+    /// Repairs one page of a leaf. Also returns the cursor of the next page.
     async fn repair_page(&self, leaf: u16, from: &[u8]) -> Result<(u64, Option<Vec<u8>>), Failure> {
         let (own, other, next) = self.rows(leaf, from).await?;
         let (first, second) = ((self.first, &own), (self.other, &other));
@@ -258,14 +261,14 @@ impl Pair<'_> {
                 service = self.service.name(),
                 range = %self.range,
                 rows,
-                "replicas differed and were brought together"
+                "anti-entropy repaired diverged replicas"
             );
             self.runtime.repairs.exchanged(rows);
         }
         Ok((learned, next))
     }
 
-    /// The next rows of one leaf as the two have them, and where to go on; none after the last.
+    /// One page of a leaf's row digests from each replica, and the next cursor, if there is more.
     async fn rows(
         &self,
         number: u16,
@@ -273,12 +276,12 @@ impl Pair<'_> {
     ) -> Result<(Digests, Digests, Option<Vec<u8>>), Failure> {
         let words = CommandArgs::copy([from, &number.to_le_bytes()]);
         let (own, other) = tokio::try_join!(
-            self.ask(self.first, Work::Leaf, words.clone()),
-            self.ask(self.other, Work::Leaf, words),
+            self.call(self.first, Work::Leaf, words.clone()),
+            self.call(self.other, Work::Leaf, words),
         )?;
         let read = |answer| listed(answer).ok_or_else(|| Failure::of_answer(answer));
         let ((mut own, own_next), (mut other, other_next)) = (read(&own)?, read(&other)?);
-        // One may have come further than the other, and says nothing yet of what is there.
+        // The two pages may end at different rows, so compare only up to the earlier end.
         let next = [own_next, other_next].into_iter();
         let next = next.filter(|next| !next.is_empty()).min();
         if let Some(next) = next {
@@ -288,7 +291,7 @@ impl Pair<'_> {
         Ok((own, other, next.map(<[u8]>::to_vec)))
     }
 
-    /// Sends what `from` holds in these rows to `to` where that `has` something else. Returns how much.
+    /// Copies the rows whose digests differ from `from` to `to`. Returns the amount sent.
     async fn send(
         &self,
         (from, held): (To<'_>, &Digests),
@@ -311,16 +314,16 @@ impl Pair<'_> {
             return Ok(Amount::default());
         }
         let words = CommandArgs::copy(words.iter().map(Vec::as_slice));
-        let answer = self.ask(from, Work::Fetch, words).await?;
-        let said = fetched(&answer, keys.len()).ok_or_else(|| Failure::of_answer(&answer))?;
+        let answer = self.call(from, Work::Fetch, words).await?;
+        let answers = fetched(&answer, keys.len()).ok_or_else(|| Failure::of_answer(&answer))?;
         let mut rows = Batch::new();
-        for ((hash, key), said) in keys.into_iter().zip(said) {
-            if let Fetched::Object(object) = said {
+        for ((hash, key), fetched) in keys.into_iter().zip(answers) {
+            if let Fetched::Object(object) = fetched {
                 rows.pass_on(RowKey { hash, key }, object);
             }
         }
         if !rows.is_empty() {
-            self.ask(to, Work::Merge, page_words(rows.as_bytes()))
+            self.call(to, Work::Merge, page_words(rows.as_bytes()))
                 .await?;
         }
         Ok(Amount {
@@ -330,16 +333,16 @@ impl Pair<'_> {
     }
 }
 
-/// What one of two replicas sends the other, page by page; nothing comes back.
+/// A one-way sync from the first replica of a pair to the other, page by page.
 pub struct Push<'a> {
     pair: &'a Pair<'a>,
     leaves: std::vec::IntoIter<u16>,
-    /// Where a leaf goes on of which a page has gone.
+    /// The leaf that is partly sent, and the cursor of its next page.
     place: Option<(u16, Vec<u8>)>,
 }
 
 impl Push<'_> {
-    /// Sends the next page. Returns how much arrived; none when there are no more.
+    /// Sends the next page. Returns the amount sent, or `None` when all pages are done.
     pub async fn next(&mut self) -> Result<Option<Amount>, Failure> {
         let begin = |leaf| (leaf, Vec::new());
         let Some((leaf, from)) = self.place.take().or_else(|| self.leaves.next().map(begin)) else {

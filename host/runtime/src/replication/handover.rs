@@ -1,10 +1,10 @@
-//! Passes the coordination of causal ranges between a node and its stand-ins, so that no range has
-//! two coordinators during an orderly restart.
+//! Passes the coordination of causal ranges between a node and the replicas that substitute for it,
+//! so that no range has two coordinating replicas during a graceful restart.
 //!
 //! To [`stop`], a node has its peers hold their commands for it, waits until all earlier commands
 //! are answered, and then has the peers route around it.
 //!
-//! To [`resume`], a node forwards its commands to the stand-ins until it has caught up and every
+//! To [`resume`], a node forwards its commands to the substitutes until it has caught up and every
 //! peer routes through it. It then holds new commands until the forwarded ones are answered.
 //!
 //! Failures skip these steps, and peers of release 0.1.0 take no part in them.
@@ -26,31 +26,33 @@ use crate::{Runtime, join_all};
 
 /// The longest that a node holds commands for one attempt to resume, after several have failed.
 const HOLD_MAX: Duration = Duration::from_secs(60);
-/// How often a node checks whether held commands can go on.
+/// How often a node checks whether held commands can proceed.
 const HOLD_POLL: Duration = Duration::from_millis(2);
-/// How often a returning node asks its peers.
+/// How often a returning node polls its peers.
 const RESUME_POLL: Duration = Duration::from_millis(50);
-/// A peer whose links do not open keeps a node from being ready for no longer than this.
+/// The longest that a peer whose links do not open can delay this node's readiness.
 const LINKS_WITHIN: Duration = Duration::from_secs(10);
 
-/// What a node tells its peers. Variant order is wire format.
+/// The handover stage that a node announces to its peers. Variant order is wire format.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Stage {
-    /// It is back. True once the peer has links to it and its detours are answered.
+    /// The node is back. The peer answers true once it has links to the node, and all commands that
+    /// it routed around the node are answered.
     Returned,
-    /// The peer must hold its commands. True once all earlier ones are answered.
+    /// The peer must hold its commands for the node. It answers true once earlier ones are
+    /// answered.
     Stopping,
-    /// The peer must route around it.
+    /// The peer must route around the node.
     Stopped,
 }
 
-/// How far this node's own handovers have come.
+/// The progress of this node's own handover.
 pub struct Handover {
     has_resumed: AtomicBool,
     has_stopped: AtomicBool,
     /// See [`check_links`].
     is_linked: AtomicBool,
-    /// The peer that keeps a node which has caught up from resuming, and since when some peer does.
+    /// The peer that blocks this caught-up node from resuming, and since when it has been blocked.
     blocked: Mutex<Option<(NodeName, Instant)>>,
 }
 
@@ -101,7 +103,7 @@ impl Handover {
     }
 }
 
-/// Whether a node that starts with this view may have had stand-ins.
+/// Whether other replicas may have coordinated for a node that starts with this view.
 pub(crate) fn is_returning(view: &View) -> bool {
     view.nodes().len() > 1 && view.ring().owners().contains(view.me())
 }
@@ -111,7 +113,7 @@ fn hold_for(runtime: &Runtime) -> Duration {
     runtime.limits.request_timeout / 3
 }
 
-/// Takes this node's ranges back from its stand-ins once that is safe.
+/// Takes this node's ranges back from the substitute replicas once that is safe.
 pub async fn resume(runtime: Arc<Runtime>) {
     let mut hold_for = hold_for(&runtime);
     if !runtime.handover.has_resumed() {
@@ -143,8 +145,8 @@ pub async fn resume(runtime: Arc<Runtime>) {
 async fn await_links(runtime: &Runtime) {
     loop {
         let view = runtime.view();
-        let asked = peers_up(&view).map(|peer| tell(runtime, peer, Stage::Returned));
-        let answers = join_all(asked.collect()).await;
+        let calls = peers_up(&view).map(|peer| announce_stage(runtime, peer, Stage::Returned));
+        let answers = join_all(calls.collect()).await;
         if answers.into_iter().all(|answer| answer == Ok(true)) {
             return;
         }
@@ -177,13 +179,13 @@ pub async fn check_links(runtime: Arc<Runtime>) {
     }
 }
 
-/// Waits until every executor has a link to every peer that is up. A quarantined peer takes none,
-/// and checks these links itself afterwards.
+/// Waits until every executor has a link to every peer that is up. A quarantined peer accepts no
+/// links, and checks them itself after its quarantine.
 async fn await_own_links(runtime: &Runtime) {
     let is_done = async |peer: &NodeName| {
         let name = peer.clone();
         let scheduler = &runtime.scheduler;
-        let open = scheduler.ask_executors(move |executor| executor.outbound.connect(&name));
+        let open = scheduler.query_executors(move |executor| executor.outbound.connect(&name));
         !open.await.contains(&false) || lineage::is_quarantined(runtime, peer).await == Ok(true)
     };
     loop {
@@ -200,7 +202,7 @@ async fn await_own_links(runtime: &Runtime) {
 async fn peers_let_resume(runtime: &Runtime) -> bool {
     let view = runtime.view();
     let lets_resume = async |peer| {
-        tell(runtime, peer, Stage::Returned).await == Ok(true)
+        announce_stage(runtime, peer, Stage::Returned).await == Ok(true)
             && lineage::has_hints(runtime, peer).await == Ok(false)
     };
     let answers = join_all(peers_up(&view).map(lets_resume).collect()).await;
@@ -213,7 +215,7 @@ async fn peers_let_resume(runtime: &Runtime) -> bool {
 async fn await_forwarded(runtime: &Runtime) {
     let scheduler = &runtime.scheduler;
     while scheduler
-        .ask_executors(|executor| executor.replicator.has_detours(executor.view.me()))
+        .query_executors(|executor| executor.replicator.has_detours(executor.view.me()))
         .await
         .contains(&true)
     {
@@ -222,19 +224,19 @@ async fn await_forwarded(runtime: &Runtime) {
 }
 
 async fn set_duty(runtime: &Runtime, duty: Duty) {
-    let done = runtime.scheduler.ask_executors(move |executor| {
+    let done = runtime.scheduler.query_executors(move |executor| {
         executor.replicator.set_duty(duty);
         executor.retry_held();
     });
     done.await;
 }
 
-/// Hands this node's ranges to their stand-ins. `drained` ends once its own clients have their
-/// replies. Gives up on a slow command or peer after a moment.
+/// Hands this node's ranges to the substitute replicas. `drained` completes once its own clients
+/// have their replies. Stops waiting for a slow command or peer after a short timeout.
 pub async fn stop(runtime: &Runtime, drained: impl Future<Output = ()>) {
     let view = runtime.view();
     let pause = async |peer| {
-        while tell(runtime, peer, Stage::Stopping).await == Ok(false) {
+        while announce_stage(runtime, peer, Stage::Stopping).await == Ok(false) {
             sleep(HOLD_POLL).await;
         }
     };
@@ -247,11 +249,11 @@ pub async fn stop(runtime: &Runtime, drained: impl Future<Output = ()>) {
         );
     }
     runtime.handover.has_stopped.store(true, Ordering::Release);
-    let told = peers_up(&view).map(|peer| tell(runtime, peer, Stage::Stopped));
-    drop(timeout(hold_for(runtime), join_all(told.collect())).await);
+    let calls = peers_up(&view).map(|peer| announce_stage(runtime, peer, Stage::Stopped));
+    drop(timeout(hold_for(runtime), join_all(calls.collect())).await);
 }
 
-async fn tell(runtime: &Runtime, peer: &NodeName, stage: Stage) -> Result<bool, String> {
+async fn announce_stage(runtime: &Runtime, peer: &NodeName, stage: Stage) -> Result<bool, String> {
     let request = Rpc::Handover(runtime.view().me().clone(), stage);
     let answer = rpc::call_optional(runtime, peer, &request).await?;
     Ok(answer.unwrap_or(true))
@@ -263,7 +265,7 @@ pub async fn answer(runtime: &Runtime, peer: NodeName, stage: Stage) -> bool {
     let until = Instant::now() + 2 * hold_for(runtime);
     let answers = runtime
         .scheduler
-        .ask_executors(move |executor| match stage {
+        .query_executors(move |executor| match stage {
             // A quarantined node opens no links and coordinates nothing.
             Stage::Returned if executor.runtime.replica_state.is_quarantined() => true,
             Stage::Returned => {

@@ -12,7 +12,7 @@ use vnode_ring::{MemberStatus, PartitionId};
 use crate::Runtime;
 use crate::replication::transfer::{Kind, Which};
 
-/// What this node holds of a partition that another one owns.
+/// The rows that this node holds of a partition that another node owns.
 #[derive(Clone)]
 pub struct Hint {
     /// The number of its vnode's cell.
@@ -21,16 +21,16 @@ pub struct Hint {
     pub service: Arc<Service>,
     /// The partition that another node owns.
     pub partition: PartitionId,
-    /// Live rows here.
+    /// The number of live rows stored here.
     pub objects: u64,
-    /// Bytes here.
+    /// The bytes stored here.
     pub bytes: u64,
-    /// If its rows were handed over: until when they are kept.
+    /// Until when the rows are retained, if they have already been handed off.
     pub kept_until: Option<Instant>,
 }
 
 impl Hint {
-    /// Its transfer.
+    /// Identifies the hinted handoff of these rows.
     pub fn which(&self) -> Which {
         Which {
             kind: Kind::Hinted,
@@ -40,13 +40,13 @@ impl Hint {
     }
 }
 
-/// What this node holds for others, and what it has kept for long enough.
+/// The hints to deliver now, including handed-off rows whose retention has expired.
 pub fn due(runtime: &Runtime) -> Vec<Hint> {
     let (_, due) = kept_and_due(runtime);
     due
 }
 
-/// What this node has handed over and keeps for a while.
+/// The partitions that this node has handed off and still retains.
 pub fn kept(runtime: &Runtime) -> Vec<Hint> {
     let (kept, _) = kept_and_due(runtime);
     kept
@@ -54,7 +54,7 @@ pub fn kept(runtime: &Runtime) -> Vec<Hint> {
 
 fn kept_and_due(runtime: &Runtime) -> (Vec<Hint>, Vec<Hint>) {
     let (now, goes_back) = (Instant::now(), may_go_back(runtime));
-    // It goes as soon as it holds nothing for others any more.
+    // An exiting node retains nothing, since it can leave only once it is empty.
     let leaves = status(runtime) == Some(MemberStatus::Exiting);
     let has_room = LazyCell::new(|| runtime.engine.has_room_for(0));
     let keeps = |until| goes_back || (until > now && !leaves && *has_room);
@@ -62,7 +62,8 @@ fn kept_and_due(runtime: &Runtime) -> (Vec<Hint>, Vec<Hint>) {
     not_owned(runtime).into_iter().partition(kept)
 }
 
-/// Whether this node may be alone again with what it has: its join is not committed, or was taken back.
+/// Whether this node may become standalone again and need its data: its join is not committed, or
+/// was cancelled.
 pub fn may_go_back(runtime: &Runtime) -> bool {
     matches!(status(runtime), None | Some(MemberStatus::Joining))
 }
@@ -73,11 +74,11 @@ fn status(runtime: &Runtime) -> Option<MemberStatus> {
     member.map(|member| member.status)
 }
 
-/// Partitions that this node does not own, with rows.
+/// The non-empty partitions that this node does not own.
 fn not_owned(runtime: &Runtime) -> Vec<Hint> {
     let view = runtime.view();
     let foreign = view.ring().size().partitions();
-    // What comes here to stay is no hint.
+    // A partition that is being transferred to this node is not a hint.
     let foreign = foreign.filter(|partition| {
         view.ring().owner(*partition) != view.me() && !is_incoming(runtime, *partition)
     });
@@ -101,7 +102,7 @@ fn not_owned(runtime: &Runtime) -> Vec<Hint> {
     here.collect()
 }
 
-/// Whether this node is to own the partition.
+/// Whether the partition's ownership is being transferred to this node.
 pub fn is_incoming(runtime: &Runtime, partition: PartitionId) -> bool {
     let view = runtime.view();
     let transfer = view.map().transfers().get(&partition);

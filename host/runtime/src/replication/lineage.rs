@@ -18,7 +18,7 @@ use crate::replication::state::persist::save;
 use crate::replication::state::{Lineage, member_number, peers_up};
 use crate::{Runtime, join_all};
 
-/// Delay before peers that do not know this run yet are told again.
+/// Delay before this run is announced again to the peers that do not know it yet.
 const ANNOUNCE_EVERY: Duration = Duration::from_millis(100);
 /// How long a data link waits for the control link, which comes up at about the same time.
 const CONTROL_LINK_WITHIN: Duration = Duration::from_millis(500);
@@ -31,22 +31,22 @@ pub struct Summary {
     member: u64,
     lineage: Lineage,
     quarantined: bool,
-    /// The services of which it holds hints for the other side.
+    /// The services for which the sender holds hints for the other side.
     hinted: BTreeSet<String>,
 }
 
 /// What the receiver does before it answers, besides comparing.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// Nothing more.
+    /// Only compares the lineages.
     Compare,
     /// Takes a durable checkpoint.
     Checkpoint,
-    /// Makes what it has learned durable.
+    /// Persists the lineages that it has received.
     Save,
 }
 
-/// Makes this run known to every member and polls those with hints, for as long as the node runs.
+/// Announces this run to every member and polls those with hints, for as long as the node runs.
 pub async fn announce(runtime: Arc<Runtime>) {
     let mut changes = runtime.replica_state.changes();
     let mut informed = BTreeSet::new();
@@ -91,20 +91,20 @@ pub(crate) async fn clear_link(runtime: &Runtime, peer: &NodeName) -> Result<(),
     }
 }
 
-/// Asks a peer whether it holds hints for this node.
+/// Whether a peer holds hints for this node. Makes an RPC.
 pub(crate) async fn has_hints(runtime: &Runtime, peer: &NodeName) -> Result<bool, String> {
     let theirs = exchange(runtime, peer, Action::Compare).await?;
     Ok(theirs.is_some_and(|theirs| is_hinted(runtime, &theirs)))
 }
 
-/// Asks a peer whether it is quarantined.
+/// Whether a peer is quarantined. Makes an RPC.
 pub(crate) async fn is_quarantined(runtime: &Runtime, peer: &NodeName) -> Result<bool, String> {
     let theirs = exchange(runtime, peer, Action::Compare).await?;
     Ok(theirs.is_some_and(|theirs| theirs.quarantined))
 }
 
-/// Outdates every existing copy of every member's store, before tombstones older than `before_ms`
-/// are removed: each member takes a checkpoint, and then all of them store all checkpoints.
+/// Makes every existing copy of every member's store detectably stale, before tombstones older than
+/// `before_ms` are removed: each member takes a checkpoint, then all of them store all checkpoints.
 pub(crate) async fn fence(runtime: &Runtime, view: &View, before_ms: u64) -> Result<(), String> {
     if view.nodes().len() == 1 {
         return Ok(());
@@ -153,7 +153,7 @@ pub async fn answer(
     summary(runtime, &theirs.node)
 }
 
-/// Returns the peer's side; `None` if its release keeps no lineage.
+/// Exchanges summaries with a peer. Returns the peer's, or `None` if its release keeps no lineage.
 async fn exchange(
     runtime: &Runtime,
     peer: &NodeName,

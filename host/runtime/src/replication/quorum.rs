@@ -1,7 +1,7 @@
 //! Quorum replication: reads and writes that wait for several replicas.
 //!
-//! Each executor has one [`Replicator`]. It takes events, and everything that it learns about or
-//! does to the rest of the node goes through a [`Port`], so it needs no sockets, threads or guests.
+//! Each executor has one [`Replicator`]. It handles events and reaches the rest of the node only
+//! through a [`Port`], so it needs no sockets, threads or guests.
 //!
 //! | Event                                   | Function                                          |
 //! |-----------------------------------------|---------------------------------------------------|
@@ -67,12 +67,12 @@ use self::request::{Purpose, QuorumRequest, ReplicaAnswer};
 pub(crate) use self::split::wait_for_parts;
 use crate::observe::counters::ReplicaRequests;
 
-/// The usual number of replicas. Lists of up to this length are not allocated.
+/// The usual number of replicas. Lists of up to this length need no heap allocation.
 const REPLICAS: usize = 3;
 
 /// Coordinates the quorum reads and writes of one executor.
 pub(crate) struct Replicator {
-    /// The index of that executor, which is part of the address that replicas answer to.
+    /// The executor's index, which is part of the address that replicas answer to.
     executor: usize,
     requests: InFlight,
     /// Answers that are not counted yet, in order of arrival.
@@ -85,7 +85,7 @@ pub(crate) struct Replicator {
     duty: Duty,
     detours: Detours,
     handed_on: HandedOn,
-    /// Whether this thread has just stood still, so that it may have missed writes.
+    /// Whether this thread has just stalled, so that it may have missed writes.
     has_stalled: bool,
     /// Whether the local store refused writes when it was last checked.
     read_only: bool,
@@ -112,7 +112,7 @@ impl Replicator {
         }
     }
 
-    /// Counts the answers of replicas where metrics can read them.
+    /// Sets the counters in which replica answers are recorded for the metrics.
     pub(crate) fn count_in(&mut self, counters: Arc<ReplicaRequests>) {
         self.counters = counters;
     }
@@ -161,8 +161,8 @@ impl Replicator {
         self.has_stalled = has_stalled;
     }
 
-    /// Ends the requests whose deadline has passed. Silent replicas count as failed. The caller
-    /// retries its held commands afterwards.
+    /// Finishes the requests whose deadline has passed. Replicas that have not answered count as
+    /// failed. The caller retries its held commands afterwards.
     pub(crate) fn expire_requests(port: &mut impl Port, now: Instant) {
         port.replicator_mut().handed_on.forget_answered();
         for id in port.replicator().requests.expired(now) {
@@ -208,7 +208,7 @@ impl Replicator {
         self.requests.is_empty() && self.answers.is_empty() && self.pending_repairs.is_empty()
     }
 
-    /// The address to which the replica at a position of a request answers.
+    /// The reply address for one replica of a quorum request.
     fn address(&self, id: RequestId, replica: usize) -> ReplyTo {
         ReplyTo::Flight {
             executor: u16::try_from(self.executor).unwrap_or(u16::MAX),
@@ -236,7 +236,7 @@ fn in_flight(port: &mut impl Port) -> &mut InFlight {
     &mut port.replicator_mut().requests
 }
 
-/// Starts a request whose answers no quorum counts.
+/// Starts a request whose answers do not count towards any quorum.
 fn start_uncounted(port: &mut impl Port, deadline: Instant, purpose: Purpose) -> RequestId {
     let quorum = Quorum {
         n: 1,

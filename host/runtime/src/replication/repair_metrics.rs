@@ -1,8 +1,8 @@
-//! How replicas that differed have been brought together: counters by what noticed it.
+//! Counters of repaired rows, by the mechanism that repaired them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Rows that a replica lacked and was given.
+/// Counts the rows that were repaired and the tombstones that were removed.
 #[derive(Debug, Default)]
 pub struct RepairMetrics {
     read: AtomicU64,
@@ -12,32 +12,32 @@ pub struct RepairMetrics {
 }
 
 impl RepairMetrics {
-    /// So many rows were sent to a replica because a read had found that it lacks them.
+    /// Counts rows that read repair sent to a replica.
     pub fn read_repaired(&self, rows: usize) {
         self.read.fetch_add(rows as u64, Ordering::Relaxed);
     }
 
-    /// So many hints have gone home.
+    /// Counts rows that hinted handoff delivered to their owner.
     pub fn handed_back(&self, rows: usize) {
         self.hints.fetch_add(rows as u64, Ordering::Relaxed);
     }
 
-    /// So many rows were exchanged because hash trees differed.
+    /// Counts rows that anti-entropy exchanged.
     pub fn exchanged(&self, rows: u64) {
         self.entropy.fetch_add(rows, Ordering::Relaxed);
     }
 
-    /// So many tombstones were removed from all replicas.
+    /// Counts tombstones that were removed from all replicas.
     pub fn reaped(&self, keys: usize) {
         self.reaped.fetch_add(keys as u64, Ordering::Relaxed);
     }
 
-    /// Tombstones that this node has had removed.
+    /// The number of tombstones whose removal this node has coordinated.
     pub fn reaped_tombstones(&self) -> u64 {
         self.reaped.load(Ordering::Relaxed)
     }
 
-    /// Each counter with the name of what noticed.
+    /// The repaired rows, labelled by repair mechanism.
     pub fn counts(&self) -> [(&'static str, u64); 3] {
         [
             ("read", self.read.load(Ordering::Relaxed)),

@@ -1,4 +1,4 @@
-//! Requests that go to particular replicas, one by one, from tasks outside the executors.
+//! Requests to individual replicas, from tasks outside the executors.
 
 use std::sync::Arc;
 
@@ -13,35 +13,35 @@ use vnode::trace::signed;
 use vnode_ring::{Holder, KeyHash, NodeName, Object, PartitionId, ReplicaKind, Role, View};
 
 use crate::scheduler::inbox::Message;
-use crate::{PATIENCE, Runtime};
+use crate::{REPLY_GRACE, Runtime};
 
-/// Counts as tried often enough: nobody else is asked in its stead.
+/// A try count high enough that the request is never rerouted to another replica.
 const TRIED: u8 = u8::MAX - 1;
 
-/// Which vnode is asked.
+/// The vnode that a request is sent to.
 #[derive(Clone, Copy)]
 pub enum To<'a> {
-    /// One of a preference list, or who stands in for it by now.
+    /// A replica of a preference list, or its current fallback.
     Holder(Holder),
-    /// The one of that node, whatever the preference lists say. Nobody else is asked in its stead.
+    /// A vnode on a given node, regardless of the preference lists. The request is never rerouted.
     Vnode(&'a NodeName, PartitionId, Role),
-    /// The one of this node for a partition, whoever owns that.
+    /// This node's vnode for a partition, whether or not this node owns the partition.
     Here(PartitionId),
 }
 
-/// What a vnode is asked.
-struct Asked {
+/// A request to one replica.
+struct ReplicaRequest {
     work: Work,
     words: CommandArgs,
-    /// The answer is to wait for the disk.
+    /// The answer must wait until the data is on disk.
     on_disk: bool,
-    /// The answer is to say from which version it is.
+    /// The answer must name the replica's guest version.
     traced: bool,
 }
 
-impl Asked {
-    fn of(work: Work, words: CommandArgs) -> Asked {
-        Asked {
+impl ReplicaRequest {
+    fn of(work: Work, words: CommandArgs) -> ReplicaRequest {
+        ReplicaRequest {
             work,
             words,
             on_disk: false,
@@ -50,17 +50,17 @@ impl Asked {
     }
 }
 
-/// What one replica holds under a key.
+/// One replica's values for a key.
 pub struct Replica {
-    /// Its node.
+    /// The replica's node.
     pub node: NodeName,
-    /// Its partition.
+    /// The replica's partition.
     pub partition: PartitionId,
-    /// As what it holds the key.
+    /// Whether the replica is an owner or a fallback.
     pub role: Role,
     /// The live values, oldest dot first.
     pub values: Result<Vec<Vec<u8>>, Failure>,
-    /// The version of the guest on its vnode, if it has answered.
+    /// The guest version of the replica's vnode, if it answered.
     pub version: Option<String>,
 }
 
@@ -104,7 +104,7 @@ pub fn preflist(
         .collect()
 }
 
-/// What each replica of a key holds right now, in the order of preference.
+/// Reads the current values of a key from each replica, in preference order.
 pub async fn inspect(
     runtime: &Runtime,
     service: &Arc<Service>,
@@ -117,9 +117,9 @@ pub async fn inspect(
     let mut replicas = Vec::new();
     for holder in &holders(&view, service, range) {
         let words = CommandArgs::copy([key, &held.to_bytes()]);
-        let asked = Asked {
+        let replica_request = ReplicaRequest {
             traced: true,
-            ..Asked::of(Work::Fetch, words)
+            ..ReplicaRequest::of(Work::Fetch, words)
         };
         let node = view
             .nodes()
@@ -129,7 +129,7 @@ pub async fn inspect(
             true => To::Vnode(node, range, Role::Fallback),
             false => To::Holder(*holder),
         };
-        let answer = send(runtime, service, range, to, asked).await;
+        let answer = send(runtime, service, range, to, replica_request).await;
         let (version, values) = match &answer {
             Ok(answer) => {
                 let (version, answer) = signed(answer);
@@ -148,8 +148,8 @@ pub async fn inspect(
     Ok(replicas)
 }
 
-/// Asks one replica and waits until it has done what it was asked. Returns its answer, which can be read with the functions of
-/// [`replica`](vnode::replica).
+/// Sends a request to one replica and waits for its answer, which the functions of
+/// [`replica`](vnode::replica) can parse.
 pub async fn request(
     runtime: &Runtime,
     service: &Arc<Service>,
@@ -158,11 +158,11 @@ pub async fn request(
     work: Work,
     words: CommandArgs,
 ) -> Result<Vec<u8>, Failure> {
-    let asked = Asked::of(work, words);
-    send(runtime, service, range, to, asked).await
+    let replica_request = ReplicaRequest::of(work, words);
+    send(runtime, service, range, to, replica_request).await
 }
 
-/// Has one replica take in these rows, and waits until it has them on disk.
+/// Merges these rows into one replica, and waits until they are on its disk.
 pub async fn entrust(
     runtime: &Runtime,
     service: &Arc<Service>,
@@ -170,14 +170,14 @@ pub async fn entrust(
     to: To<'_>,
     rows: &[u8],
 ) -> Result<(), Failure> {
-    let asked = Asked {
+    let replica_request = ReplicaRequest {
         on_disk: true,
-        ..Asked::of(Work::Merge, page_words(rows))
+        ..ReplicaRequest::of(Work::Merge, page_words(rows))
     };
-    send(runtime, service, range, to, asked).await.map(drop)
+    send(runtime, service, range, to, replica_request).await.map(drop)
 }
 
-/// The same as a fetch, answered when what the replica holds is on its disk.
+/// Fetches from one replica, which answers only once its data is on disk.
 pub async fn confirm(
     runtime: &Runtime,
     service: &Arc<Service>,
@@ -185,15 +185,15 @@ pub async fn confirm(
     of: To<'_>,
     words: CommandArgs,
 ) -> Result<Vec<u8>, Failure> {
-    let asked = Asked {
+    let replica_request = ReplicaRequest {
         on_disk: true,
-        ..Asked::of(Work::Fetch, words)
+        ..ReplicaRequest::of(Work::Fetch, words)
     };
-    send(runtime, service, range, of, asked).await
+    send(runtime, service, range, of, replica_request).await
 }
 
-/// The rows of the vnode here from a place on, packed as in a [`Batch`](vnode_store::Batch), and where the next ones begin;
-/// empty after the last.
+/// Reads a page of a local vnode's rows from the cursor `place`. Returns the rows, packed as in a
+/// [`Batch`](vnode_store::Batch), and the next cursor, which is empty after the last page.
 pub async fn local_rows(
     runtime: &Runtime,
     service: &Arc<Service>,
@@ -219,7 +219,7 @@ async fn send(
     service: &Arc<Service>,
     range: PartitionId,
     to: To<'_>,
-    asked: Asked,
+    replica_request: ReplicaRequest,
 ) -> Result<Vec<u8>, Failure> {
     let (partition, role) = match to {
         To::Holder(holder) => (holder.partition, holder.role),
@@ -230,22 +230,22 @@ async fn send(
     let (reply_to, reply) = oneshot::channel();
     let request = Request {
         service: service.index,
-        work: asked.work,
+        work: replica_request.work,
         command: 0,
         partition,
         range,
         hash: 0,
-        words: asked.words,
+        words: replica_request.words,
         now_ms: runtime.clock.now_ms(),
         id: 0,
         alone: false,
         role,
         consistency: Consistency {
             n: u8::try_from(service.n()).unwrap_or(u8::MAX),
-            dw: asked.on_disk.into(),
+            dw: replica_request.on_disk.into(),
             ..Consistency::single(within)
         },
-        trace: asked.traced.then(Box::default),
+        trace: replica_request.traced.then(Box::default),
         tries: match to {
             To::Vnode(..) => TRIED,
             To::Holder(_) | To::Here(_) => 0,
@@ -268,7 +268,7 @@ async fn send(
         To::Vnode(node, ..) => Message::Send(node.clone(), Box::new(request)),
         To::Here(_) => Message::Here(Box::new(request)),
     });
-    match tokio::time::timeout(within + PATIENCE, reply).await {
+    match tokio::time::timeout(within + REPLY_GRACE, reply).await {
         Ok(Ok(answer)) if is_done(signed(&answer).1).is_some() => Ok(answer),
         Ok(Ok(refusal)) => Err(Failure::of_answer(&refusal)),
         Ok(Err(_)) => Err(Failure::Draining),
@@ -279,14 +279,14 @@ async fn send(
     }
 }
 
-/// Rows as they go to another vnode, with their checksum.
+/// The arguments of a merge request: the rows and their checksum.
 pub fn page_words(rows: &[u8]) -> CommandArgs {
     CommandArgs::copy([rows, &page_checksum(rows).to_le_bytes()])
 }
 
 fn live_values(answer: &[u8]) -> Result<Vec<Vec<u8>>, Failure> {
-    let said = fetched(answer, 1).ok_or_else(|| Failure::of_answer(answer))?;
-    match said.first() {
+    let answers = fetched(answer, 1).ok_or_else(|| Failure::of_answer(answer))?;
+    match answers.first() {
         Some(Fetched::Object(object)) => {
             let object = Object::decode(object)
                 .map_err(|error| Failure::Usage(format!("a replica's object: {error}")))?;

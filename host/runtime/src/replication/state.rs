@@ -6,7 +6,7 @@
 //! are `vnode_handoff::{aliases, refill, restore}`.
 //!
 //! Changes are saved in the background. That is safe because rows are durable before their replica
-//! is marked complete, and peers only ever hear the saved lineage.
+//! is marked complete, and peers only ever receive the saved lineage.
 
 mod aliases;
 mod completeness;
@@ -44,7 +44,8 @@ pub use self::survey::Report;
 pub use self::survey::ServiceReport;
 pub use self::survey::Survey;
 
-/// What the owner of a partition tells the next owner along with the last rows.
+/// The list of complete replicas that a partition's owner sends to the next owner with the last
+/// rows.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Manifest {
     from: NodeName,
@@ -53,9 +54,9 @@ pub struct Manifest {
     complete: Vec<(String, Positions)>,
 }
 
-/// See the module.
+/// Records which of this node's replicas are complete, and the lineage of its store.
 pub struct ReplicaState {
-    /// Locked while it is written. A memory store has none.
+    /// The record's file, locked during a write. `None` for a memory store.
     file: Mutex<Option<RecordFile>>,
     state: Mutex<State>,
     /// Mirrors `suspect_before_ms` for the data threads.
@@ -68,18 +69,18 @@ struct State {
     view: Arc<View>,
     record: Record,
     saved: Record,
-    /// What the last save has begun to write.
+    /// The completeness that the latest save has begun to write.
     saving: Completeness,
     /// See [`Report::era`].
     era: u64,
-    /// Partitions that are being handed to this node. A restart forgets them, as it may the rows.
+    /// Partitions that are being handed to this node. Not saved, as a restart may lose their rows.
     arriving: BTreeMap<PartitionId, Manifest>,
     readiness: Readiness,
-    /// Why the refill does not proceed.
+    /// Why the refill is blocked.
     obstacle: Option<String>,
     /// The store had rows of an earlier run when this one began.
     reopened: bool,
-    /// No release that knows nothing of aliases can open the store any more.
+    /// Aliases are allowed, because no release without alias support can open the store any more.
     may_alias: bool,
 }
 
@@ -185,7 +186,7 @@ impl ReplicaState {
         Arc::clone(&self.lock().view)
     }
 
-    /// What is complete in a partition that this node hands over.
+    /// The manifest of a partition that this node hands off.
     pub fn manifest(&self, partition: PartitionId) -> Manifest {
         let state = self.lock();
         let names = state.services.iter().map(|service| service.storage_name());
@@ -208,7 +209,8 @@ impl ReplicaState {
         comes
     }
 
-    /// Marks replicas as complete, unless they may have lost rows or missed writes since `era`.
+    /// Marks replicas as complete, unless they may have lost rows or missed writes since the
+    /// recovery epoch `era`.
     pub fn mark_complete(&self, era: u64, replicas: &[(&Arc<Service>, ReplicaId)]) {
         self.change(|state| {
             for (service, ReplicaId { partition, range }) in replicas {
@@ -243,22 +245,22 @@ impl ReplicaState {
             || !state.owns_any() && state.runs_all() && !self.is_quarantined()
     }
 
-    /// Why incomplete replicas wait, if they do.
+    /// Why the refill of incomplete replicas is blocked, if it is.
     pub fn obstacle(&self) -> Option<String> {
         self.lock().obstacle.clone()
     }
 
-    /// Records why incomplete replicas wait.
+    /// Records why the refill of incomplete replicas is blocked.
     pub fn set_obstacle(&self, obstacle: Option<String>) {
         self.lock().obstacle = obstacle;
     }
 
-    /// See [`Report::era`].
+    /// The recovery epoch; see [`Report::era`].
     pub fn era(&self) -> u64 {
         self.lock().era
     }
 
-    /// This node's report, without what it stores.
+    /// This node's report, without the fields that describe its stored rows.
     pub fn report(&self) -> Report {
         let state = self.lock();
         let up = state
@@ -276,7 +278,7 @@ impl ReplicaState {
         }
     }
 
-    /// The lineage as peers may hear it.
+    /// The lineage to send to peers, which includes only the saved history.
     pub(crate) fn lineage(&self) -> Lineage {
         let state = self.lock();
         state.record.lineage.with_history_of(&state.saved.lineage)
@@ -305,8 +307,8 @@ impl ReplicaState {
         state.readiness.awaited(&state.view).cloned().collect()
     }
 
-    /// Learns from the lineage of the peer with that member number. Rows written since
-    /// `started_ms` are never suspected.
+    /// Merges the lineage of the peer with that member number, and checks it for lost data. Rows
+    /// written since `started_ms` are never suspected.
     pub(crate) fn compare(&self, number: u64, theirs: &Lineage, started_ms: u64) {
         self.change(|state| {
             let Some(me) = member_number(&state.view) else {
@@ -393,7 +395,7 @@ impl ReplicaState {
 }
 
 impl State {
-    /// Forgets everything that says that rows are here.
+    /// Marks every replica as incomplete, and starts a new recovery epoch.
     fn distrust(&mut self) {
         self.record.complete.clear();
         self.arriving.clear();
@@ -443,9 +445,9 @@ fn first_record(view: &View, services: &[Arc<Service>], reopened: bool) -> Recor
     record.complete.follow(view, &replication(view, services));
     for service in services {
         let complete = match (reopened, view.nodes().len()) {
-            // An older release wrote it, most likely with the `n` that the cluster began with.
+            // An older release wrote the store, most likely with the cluster's initial `n`.
             (true, _) => view.map().n(),
-            // There are no rows anywhere.
+            // A new single-node cluster has no rows to miss.
             (false, 1) => service.n(),
             (false, _) => 0,
         };
@@ -458,7 +460,7 @@ fn first_record(view: &View, services: &[Arc<Service>], reopened: bool) -> Recor
     record
 }
 
-/// The `n` of each service by its storage name, of those that the node is still fetching too.
+/// The `n` of each service by its storage name, including services that the node is still fetching.
 fn replication(view: &View, services: &[Arc<Service>]) -> BTreeMap<String, u16> {
     let hosted = view.map().services().hosted().into_iter();
     let agreed = hosted.map(|(name, entry)| {

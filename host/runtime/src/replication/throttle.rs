@@ -1,61 +1,61 @@
-//! How fast rows go, and how fast they may: an average that forgets, a bucket that fills, and turns with clients.
+//! Rate control for transfers: a moving average, a token bucket, and pauses that yield to clients.
 
 use std::time::Duration;
 
-/// What happened so long ago counts e times less, milliseconds.
-const MEMORY: f64 = 3_000.0;
-/// A sender that has paused may make up for so much of a second at once.
+/// The time constant of the moving average, in milliseconds.
+const TIME_CONSTANT_MS: f64 = 3_000.0;
+/// The burst that an idle sender may use, in milliseconds at the full rate.
 const BURST_MS: u64 = 100;
 
-/// Bytes a second of late: an exponentially weighted average.
+/// A transfer rate in bytes per second, as an exponentially weighted moving average.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rate {
-    /// Bytes, each weighted by its age when the last ones came.
+    /// The sum of the bytes sent, each decayed by its age at `last_ms`.
     weight: f64,
     first_ms: Option<u64>,
     last_ms: u64,
 }
 
 impl Rate {
-    /// So many bytes have gone.
-    #[allow(clippy::cast_precision_loss, reason = "an average")]
+    /// Records `bytes` sent at the time `now`, in milliseconds.
+    #[allow(clippy::cast_precision_loss, reason = "a moving average need not be exact")]
     pub fn add(&mut self, bytes: u64, now: u64) {
         self.weight = self.weight * decay(now.saturating_sub(self.last_ms)) + bytes as f64;
         self.first_ms.get_or_insert(now);
         self.last_ms = now;
     }
 
-    /// Bytes a second as it looks now.
+    /// The rate in bytes per second at the time `now`.
     pub fn at(&self, now: u64) -> f64 {
         let Some(first) = self.first_ms else {
             return 0.0;
         };
-        // What has only begun has no past that could weigh; less than a tenth of a second says nothing.
+        // Correct for the short history of a new transfer, counting its age as at least 100 ms.
         let age = now.saturating_sub(first).max(100);
         let weight = self.weight * decay(now.saturating_sub(self.last_ms));
-        weight / (MEMORY / 1_000.0 * (1.0 - decay(age)))
+        weight / (TIME_CONSTANT_MS / 1_000.0 * (1.0 - decay(age)))
     }
 }
 
-#[allow(clippy::cast_precision_loss, reason = "an average")]
+#[allow(clippy::cast_precision_loss, reason = "a moving average need not be exact")]
 fn decay(ms: u64) -> f64 {
-    (-(ms as f64) / MEMORY).exp()
+    (-(ms as f64) / TIME_CONSTANT_MS).exp()
 }
 
-/// Holds what is sent to a number of bytes a second: a token bucket that may go into debt for one page.
+/// Limits the bytes sent per second: a token bucket that may go into debt for one page.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Throttle {
-    /// When everything that was taken has been paid for, milliseconds.
+    /// The time at which the debt is paid off, in milliseconds.
     paid_ms: u64,
-    /// The limit at which that was worked out.
+    /// The limit for which `paid_ms` was computed.
     per_second: u64,
 }
 
 impl Throttle {
-    /// So many bytes have gone; `per_second` 0 is without a limit.
+    /// Charges for `bytes` that were sent. A `per_second` of 0 means no limit.
     pub fn take(&mut self, bytes: u64, per_second: u64, now: u64) {
         if per_second != self.per_second {
-            // A debt made under a lower limit would be waited for under the new one.
+            // Drop the debt, which was computed for the old limit.
             *self = Throttle {
                 paid_ms: 0,
                 per_second,
@@ -67,7 +67,7 @@ impl Throttle {
         }
     }
 
-    /// How long to wait before more go, milliseconds: not at all once the limit has changed.
+    /// How many milliseconds to wait before sending more; 0 if the limit has changed.
     pub fn owes(&self, per_second: u64, now: u64) -> u64 {
         match per_second == self.per_second {
             true => self.paid_ms.saturating_sub(now),
@@ -76,20 +76,20 @@ impl Throttle {
     }
 }
 
-/// A shorter pause is put off until more is owed: timers are late by up to a millisecond.
+/// Shorter pauses are accumulated, since timers fire up to a millisecond late.
 const PAUSE_MIN: Duration = Duration::from_millis(4);
-/// However long a step took, clients do not have the nodes to themselves for longer.
+/// The longest pause that one step can cause.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
-/// Takes turns with clients: they have the nodes to themselves for as long as was worked on something else. The busier the nodes
-/// are, the longer a step takes, and the longer clients go first.
+/// Makes background work yield to clients, by pausing for as long as each step took. The busier the
+/// nodes are, the longer a step takes, and so the longer the pause.
 #[derive(Debug, Default)]
 pub struct Turns {
     owed: Duration,
 }
 
 impl Turns {
-    /// A step took so long: waits before the next one, if it is time to.
+    /// Accounts for a step of this duration, and sleeps if enough pause time has accumulated.
     pub async fn after(&mut self, step: Duration) {
         if let Some(pause) = self.due(step) {
             tokio::time::sleep(pause).await;
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_steady_flow_has_its_rate_and_one_that_ends_fades() {
+    fn rate_tracks_a_steady_flow_and_decays_after_it_stops() {
         let mut rate = Rate::default();
         assert!(rate.at(0).abs() < f64::EPSILON);
         for tick in 0..100 {
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_has_to_be_waited_for() {
+    fn throttle_delays_the_sender_to_the_configured_rate() {
         let mut throttle = Throttle::default();
         throttle.take(1 << 30, 0, 50_000);
         assert_eq!(throttle.owes(0, 50_000), 0);
@@ -134,19 +134,19 @@ mod tests {
         let mut throttle = Throttle::default();
         throttle.take(100_000, 20_000, 1_000);
         assert_eq!(throttle.owes(20_000, 1_000), 5_000 - BURST_MS);
-        // A new limit begins without it.
+        // Changing the limit clears the debt.
         assert_eq!(throttle.owes(200_000, 1_000), 0);
         throttle.take(100_000, 200_000, 1_000);
         assert_eq!(throttle.owes(200_000, 1_000), 500 - BURST_MS);
     }
 
     #[test]
-    fn clients_have_as_much_time_as_was_worked_in_few_pauses() {
+    fn pauses_are_coalesced_and_add_up_to_the_time_worked() {
         let mut turns = Turns::default();
         let steps = [Duration::from_millis(1); 100];
         let pauses: Vec<_> = steps.iter().filter_map(|step| turns.due(*step)).collect();
         assert_eq!(pauses, [PAUSE_MIN; 25]);
-        // However long a step hung.
+        // The pause is capped, however long the step took.
         assert_eq!(turns.due(Duration::from_secs(9)), Some(PAUSE_MAX));
     }
 }

@@ -1,17 +1,20 @@
-//! Tombstones that nobody needs any more are removed from all replicas.
+//! Tombstone GC: removes tombstones from all replicas once that is safe.
 //!
-//! The mark of a deleted key is kept, or a replica that has not heard of the delete would bring the key back. It may go when nobody
-//! is left who could: riak_kv removes it from each replica after three seconds on its own, and lost keys that were written again
-//! meanwhile (riak_kv 679, "doomstones"). Here the owner of a range's first partition asks everybody, and only goes on if
+//! Without a tombstone, a replica that missed the delete would resurrect the key. So a tombstone
+//! may be removed only when no such replica is left. riak_kv removes it on each replica
+//! independently after three seconds, and lost keys that were rewritten meanwhile (riak_kv 679,
+//! "doomstones"). Here the owner of a range's first partition checks with all members, and proceeds
+//! only if
 //!
-//! - the delete or deadline is older than the service's `tombstone_grace`, so that nothing of the
-//!   time before is still under way,
+//! - the delete or deadline is older than the service's `tombstone_grace`, so that no earlier write
+//!   is still in flight,
 //! - all members of the cluster are up and no partition is moving,
-//! - every node with a replica holds exactly this tombstone, and no other vnode of any member holds anything under the key: no hint, and
-//!   nothing that was written with a larger n,
+//! - every node with a replica holds exactly this tombstone, and no other vnode of any member holds
+//!   anything under the key: no hint, and nothing that was written with a larger n,
 //! - all members have taken a checkpoint since, by which an older copy of a store is recognised.
 //!
-//! A replica on which the removal fails gives the tombstone back to the others, by a read or by anti-entropy, and it goes the next time.
+//! If the removal fails on a replica, read repair or anti-entropy copies its tombstone back to the
+//! others, and a later pass removes it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,15 +34,15 @@ use crate::replication::lineage;
 use crate::replication::replicas::{self, To};
 use crate::{Runtime, join_all};
 
-/// Shortest time between two looks at the same range.
+/// Minimum time between two passes over the same range.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
-/// Longest time between two looks at the same range.
+/// Maximum time between two passes over the same range.
 const PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
 /// How soon a change of a service's grace period is noticed.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
-/// Tombstones that are asked about at once.
-const AT_ONCE: usize = 512;
-/// Tombstones that share one checkpoint at most, which bounds the memory of a pass.
+/// Maximum tombstones that are checked in one request.
+const PER_REQUEST: usize = 512;
+/// Maximum tombstones per checkpoint, which bounds the memory of a pass.
 const PER_CHECKPOINT: usize = 16 * 1024;
 
 /// Removes the tombstones of this node's ranges when they are old enough, for as long as the node runs.
@@ -80,10 +83,10 @@ fn pause(grace: Duration) -> Duration {
 struct Pass<'a> {
     runtime: &'a Runtime,
     service: &'a Arc<Service>,
-    /// The cluster in which `agreed` was established.
+    /// The view in which `agreed` was established.
     view: Arc<View>,
     before_ms: u64,
-    /// Tombstones that may go after the next checkpoint, with their ranges.
+    /// Tombstones that may be removed after the next checkpoint, with their ranges.
     agreed: Vec<(PartitionId, Digests)>,
 }
 
@@ -92,21 +95,21 @@ impl Pass<'_> {
         for range in self.runtime.ring_size().partitions() {
             if let Err(error) = self.collect(range).await {
                 let service = self.service.name();
-                tracing::debug!(service, %range, %error, "tombstones stay for now");
+                tracing::debug!(service, %range, %error, "tombstone GC skipped a range");
             }
         }
         if let Err(error) = self.remove().await {
-            tracing::debug!(%error, "tombstones stay for now");
+            tracing::debug!(%error, "tombstone removal failed; retrying in the next pass");
         }
     }
 
-    /// Collects the tombstones of one range, if this node is the one to remove them.
+    /// Collects the removable tombstones of one range, if this node is responsible for it.
     async fn collect(&mut self, range: PartitionId) -> Result<(), Failure> {
         let service = self.service;
         let mut place = Vec::new();
         loop {
             self.follow_cluster();
-            if !is_whole(&self.view, range) {
+            if !may_collect(&self.view, range) {
                 return Ok(());
             }
             let words = CommandArgs::copy([place.as_slice(), &self.before_ms.to_le_bytes()]);
@@ -116,7 +119,7 @@ impl Pass<'_> {
                     .await?;
             let (mut found, next) = listed(&answer).ok_or_else(|| Failure::of_answer(&answer))?;
             while !found.is_empty() {
-                let later = match found.keys().nth(AT_ONCE).cloned() {
+                let later = match found.keys().nth(PER_REQUEST).cloned() {
                     Some(at) => found.split_off(&at),
                     None => Digests::new(),
                 };
@@ -142,7 +145,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Drops what was agreed if the cluster has changed since.
+    /// Discards the collected tombstones if the view has changed.
     fn follow_cluster(&mut self) {
         let before = std::mem::replace(&mut self.view, self.runtime.view());
         if !Arc::ptr_eq(&before, &self.view) {
@@ -150,21 +153,21 @@ impl Pass<'_> {
         }
     }
 
-    /// Those of these tombstones that all replicas hold and nobody else.
+    /// Filters these tombstones to those that all replicas hold and no other vnode does.
     async fn agree(&self, range: PartitionId, keys: &Digests) -> Result<Digests, Failure> {
         let service = self.service;
-        let everybody = everybody(&self.view, range, service.n());
+        let candidate_vnodes = candidate_vnodes(&self.view, range, service.n());
         let words = words(keys);
-        // What is not on disk may be forgotten, and what it had replaced be back.
-        let asked = everybody
+        // The answers must be durable: a crash could lose a tombstone and bring its value back.
+        let calls = candidate_vnodes
             .iter()
             .map(|(to, _)| replicas::confirm(self.runtime, service, range, *to, words.clone()));
         let mut agreed = keys.clone();
-        for (answer, (_, holds)) in join_all(asked.collect()).await.into_iter().zip(&everybody) {
+        for (answer, (_, holds)) in join_all(calls.collect()).await.into_iter().zip(&candidate_vnodes) {
             let answer = answer?;
-            let said = fetched(&answer, keys.len()).ok_or_else(|| Failure::of_answer(&answer))?;
-            for (key, said) in keys.keys().zip(said) {
-                if !holds.allows(said) {
+            let answers = fetched(&answer, keys.len()).ok_or_else(|| Failure::of_answer(&answer))?;
+            for (key, found) in keys.keys().zip(answers) {
+                if !holds.allows(found) {
                     agreed.remove(key);
                 }
             }
@@ -184,8 +187,8 @@ impl Pass<'_> {
             .map_err(Failure::Unanswered)?;
         let service = self.service;
         for (range, keys) in agreed {
-            let everybody = everybody(&self.view, range, service.n());
-            let replicas = everybody
+            let candidate_vnodes = candidate_vnodes(&self.view, range, service.n());
+            let replicas = candidate_vnodes
                 .iter()
                 .filter(|(_, holds)| holds.allows(Fetched::Same));
             let words = words(&keys);
@@ -201,22 +204,22 @@ impl Pass<'_> {
     }
 }
 
-/// Whether a range is this node's to look after and nothing is missing or moving in the cluster.
-fn is_whole(view: &View, range: PartitionId) -> bool {
+/// Whether this node owns the range, all members are up, and no partition is moving.
+fn may_collect(view: &View, range: PartitionId) -> bool {
     let all_up = view.nodes().iter().all(|node| view.is_up(node));
     let still = view.map().transfers().is_empty() && view.map().resize().is_none();
     let mine = view.owns(range);
     all_up && still && mine
 }
 
-/// What a vnode must hold under a key for its tombstone to go.
+/// What a vnode must hold under a key before the key's tombstone can be removed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Holds {
     /// The first replica on a node.
     Tombstone,
-    /// A later one, which may be an alias.
+    /// A later replica on the same node, which may be an alias.
     TombstoneOrNothing,
-    /// A vnode that is no replica.
+    /// A vnode that is not a replica of the range.
     Nothing,
 }
 
@@ -230,8 +233,8 @@ impl Holds {
     }
 }
 
-/// The `n` replicas of a range, and every other vnode of a member that may hold something of it.
-fn everybody(view: &View, range: PartitionId, n: u16) -> Vec<(To<'_>, Holds)> {
+/// The `n` replicas of a range, and every other vnode of a member that may hold rows of it.
+fn candidate_vnodes(view: &View, range: PartitionId, n: u16) -> Vec<(To<'_>, Holds)> {
     let (ring, mut all) = (view.ring(), Vec::new());
     for step in 0..N_MAX.min(ring.size().get()) {
         let partition = ring.size().after(range, step);
@@ -249,7 +252,7 @@ fn everybody(view: &View, range: PartitionId, n: u16) -> Vec<(To<'_>, Holds)> {
     all
 }
 
-/// What is held under keys, as pairs of words.
+/// Encodes keys as request arguments: each key, followed by its hash and digest.
 fn words(keys: &Digests) -> CommandArgs {
     let pairs: Vec<Vec<u8>> = keys
         .iter()

@@ -1,4 +1,4 @@
-//! The vocabulary of transfers, which RPCs, anti-entropy and handoff share.
+//! Types that describe transfers, shared by RPCs, anti-entropy and handoff.
 
 use serde::{Deserialize, Serialize};
 use vnode_ring::PartitionId;
@@ -7,21 +7,21 @@ use vnode_ring::PartitionId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// A partition goes to its next owner.
+    /// Ownership handoff: a partition moves to its next owner.
     Ownership,
-    /// What a node held for another goes home.
+    /// Hinted handoff: a fallback returns rows to their owner.
     Hinted,
-    /// A partition is filled again from its other replicas.
+    /// A partition is refilled from its other replicas.
     Repair,
-    /// A node divides or joins its own rows, because the ring is resized.
+    /// A node splits or merges its own partitions, because the ring is resized.
     Resize,
 }
 
 impl Kind {
-    /// All that go from node to node.
+    /// The kinds that move rows between nodes.
     pub const ALL: [Kind; 3] = [Kind::Ownership, Kind::Hinted, Kind::Repair];
 
-    /// As it is shown.
+    /// The name shown to users.
     pub fn as_str(self) -> &'static str {
         match self {
             Kind::Ownership => "ownership",
@@ -32,19 +32,19 @@ impl Kind {
     }
 }
 
-/// Names a transfer on its node. Ownership and repair are about all services of a partition at once.
+/// Identifies a transfer on its node. Ownership and repair cover all services of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Which {
-    /// Why it moves.
+    /// The kind of transfer.
     pub kind: Kind,
-    /// What moves.
+    /// The partition that is transferred.
     pub partition: PartitionId,
-    /// Position of the service, for hints.
+    /// The index of the service, for hinted handoff.
     pub service: Option<u16>,
 }
 
 impl Which {
-    /// A partition on its way to its next owner.
+    /// The ownership handoff of a partition.
     pub fn ownership(partition: PartitionId) -> Which {
         Which {
             kind: Kind::Ownership,
@@ -57,19 +57,19 @@ impl Which {
 /// An amount of rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Amount {
-    /// Rows.
+    /// The number of rows.
     pub objects: u64,
-    /// Their bytes.
+    /// The total size of the rows in bytes.
     pub bytes: u64,
 }
 
-/// What holds for a node after all have been asked.
+/// A node's limits on transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Transfers of one kind that it sends at once, so that what was held for a node goes home whatever else moves.
+    /// Maximum concurrent outgoing transfers of each kind, so that other kinds cannot block hints.
     pub out_max: u16,
-    /// The same for those that it receives.
+    /// Maximum concurrent incoming transfers of each kind.
     pub in_max: u16,
-    /// Bytes that it sends in a second; 0 is as many as it can.
+    /// Maximum bytes sent per second; 0 means no limit.
     pub bytes_per_second: u64,
 }

@@ -31,14 +31,14 @@ const RETRY_EVERY: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(crate) struct WriteSet {
     ranges: BTreeMap<(u16, PartitionId), RangeWrites>,
-    /// One of them went to a service without replicas.
+    /// Some write went to a service without replicas.
     unreplicated: bool,
-    /// The fewest backups that a write to a strong service has gone to.
-    backups: Option<usize>,
+    /// The smallest number of followers that any write to a strong service went to.
+    followers: Option<usize>,
 }
 
 impl WriteSet {
-    /// Notes a write that the vnode `origin` is to run.
+    /// Records a write that will run on the vnode `origin`.
     pub(crate) fn add(
         &mut self,
         view: &View,
@@ -47,8 +47,8 @@ impl WriteSet {
         consistency: &Consistency,
     ) {
         if service.is_strong() {
-            let backups = view.map().in_sync(service.name(), range).skip(1).count();
-            self.backups = Some(self.backups.map_or(backups, |least| least.min(backups)));
+            let followers = view.map().in_sync(service.name(), range).skip(1).count();
+            self.followers = Some(self.followers.map_or(followers, |least| least.min(followers)));
             return;
         }
         self.unreplicated |= service.n() == 1;
@@ -70,20 +70,20 @@ impl WriteSet {
 
     /// Whether there is nothing that a replica could confirm.
     pub(crate) fn is_empty(&self) -> bool {
-        self.unreplicated || self.ranges.is_empty() && self.backups.is_none()
+        self.unreplicated || self.ranges.is_empty() && self.followers.is_none()
     }
 
-    /// On how many nodes besides the first every write is known to be.
+    /// The number of additional nodes that are known to have every write.
     pub(crate) fn replicas(&mut self, runtime: &Runtime) -> usize {
-        let (view, backups) = (runtime.view(), self.backups);
+        let (view, followers) = (runtime.view(), self.followers);
         let ranges = self.ranges(runtime, &view);
         let counts = ranges.map(|(range, writes)| writes.replicas(&range.up));
-        counts.chain(backups).min().unwrap_or(0)
+        counts.chain(followers).min().unwrap_or(0)
     }
 
-    /// The most that [`Self::replicas`] can be with the present placement.
+    /// The maximum that [`Self::replicas`] can reach with the current placement.
     pub(crate) fn replicas_max(&mut self, runtime: &Runtime) -> usize {
-        let (view, copies) = (runtime.view(), self.backups.map(|backups| backups + 1));
+        let (view, copies) = (runtime.view(), self.followers.map(|followers| followers + 1));
         let ranges = self.ranges(runtime, &view);
         let nodes = ranges
             .map(|(range, _)| range.owner_nodes())
@@ -95,7 +95,7 @@ impl WriteSet {
     /// Returns once [`Self::replicas`] is at least `wanted`. Progress is kept if it is cancelled.
     pub(crate) async fn replicate(&mut self, runtime: &Runtime, wanted: usize) {
         let mut reached = self.replicas(runtime);
-        // One level at a time, so that a stalled replica does not hide the ones that answer.
+        // Add one replica at a time, so that a stalled replica does not hide those that answer.
         while reached < wanted {
             let view = runtime.view();
             let mut behind = self
@@ -199,12 +199,12 @@ impl Replicas<'_> {
         .await;
     }
 
-    /// Brings all the writes to one owner. Usually that owner ran them, and nothing is sent.
+    /// Collects all the writes on one owner. Usually that owner ran them, and nothing is sent.
     async fn gather(&self, writes: &RangeWrites) -> Option<Holder> {
         let sources = writes.sources(&self.up, self.service.n().into())?;
         let (first, others) = sources.split_first()?;
         let target = self.vnode(first)?;
-        // Fallbacks first: what one of them hands off meanwhile is then found on an owner.
+        // Read the fallbacks first, so that rows handed off meanwhile are found on an owner.
         for (node, partition) in writes.fallbacks() {
             if self.view.nodes().contains(node) {
                 let pair = self.pair(To::Vnode(node, *partition, Role::Fallback), target);

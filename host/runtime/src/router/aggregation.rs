@@ -1,4 +1,4 @@
-//! Several replies of one command on their way to being one, as its descriptor says.
+//! Combines the replies of several vnodes into one, as the command's descriptor specifies.
 
 use vnode::failure::Failure;
 use vnode_protocol::descriptor::Aggregate;
@@ -13,7 +13,7 @@ use crate::router::reply::{Items, Reply};
 /// Items are added to a piece of an array as long as it stays below this size.
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// Several replies on their way to being one.
+/// The accumulator that combines several replies into one.
 pub(crate) struct Aggregation<'a> {
     aggregate: Aggregate,
     limits: &'a Limits,
@@ -38,7 +38,7 @@ impl<'a> Aggregation<'a> {
         }
     }
 
-    /// Continues from the present size and checks the limits, but keeps no items.
+    /// A copy that continues from the current size and checks the limits, but keeps no items.
     pub(crate) fn measuring(&self) -> Aggregation<'a> {
         Aggregation {
             pieces: None,
@@ -52,7 +52,7 @@ impl<'a> Aggregation<'a> {
         self.bytes
     }
 
-    /// Values that are there so far.
+    /// The number of items so far.
     pub(crate) fn len(&self) -> usize {
         self.items
     }
@@ -106,7 +106,7 @@ impl<'a> Aggregation<'a> {
         }
     }
 
-    /// Adds so many values that lie back to back.
+    /// Appends `count` concatenated RESP3 values.
     pub(crate) fn append(&mut self, items: &[u8], count: usize) -> Result<(), Failure> {
         self.items += count;
         self.bytes += items.len();

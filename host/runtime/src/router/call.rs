@@ -28,10 +28,10 @@ use crate::router::transaction::{self, Plan};
 use crate::router::{coverage, retry, waiting};
 use crate::{Runtime, join_all};
 
-/// Most keys of one command that are in flight at once.
+/// Maximum keys of one command that are in flight at once.
 const KEYS_AT_ONCE: usize = 64;
 
-/// Runs a command to its end: one RESP3 value, errors included.
+/// Runs a command to completion. Returns one RESP3 value, which may be an error.
 pub async fn run(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
@@ -47,7 +47,7 @@ pub async fn run(
     execute(runtime, command).await.0.into_bytes()
 }
 
-/// The same, with what each vnode did.
+/// Like [`run`], and also returns a trace of what each vnode did.
 pub async fn run_traced(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
@@ -64,12 +64,12 @@ pub async fn run_traced(
     (reply.into_bytes(), steps)
 }
 
-/// Runs a command and counts its outcome. There are steps only if it is traced.
+/// Runs a command and counts its outcome. The trace steps are empty unless it is traced.
 pub async fn execute(runtime: &Arc<Runtime>, command: WithOptions) -> (Reply, Vec<Step>) {
     execute_once(runtime, command, None).await
 }
 
-/// The same for a command that may have an idempotency token.
+/// Like [`execute`], for a command that may have an idempotency token.
 pub async fn execute_once(
     runtime: &Arc<Runtime>,
     command: WithOptions,
@@ -78,14 +78,15 @@ pub async fn execute_once(
     execute_for(runtime, command, token, (Client::default(), || false)).await
 }
 
-/// The same for a client of an executor. It can leave unnoticed, which ends a wait.
+/// Like [`execute_once`], for a RESP client. A blocked command stops waiting once `has_left`
+/// reports that the client has disconnected.
 pub(crate) async fn execute_for(
     runtime: &Arc<Runtime>,
     command: WithOptions,
     token: Option<Token>,
     (client, has_left): (Client, impl Fn() -> bool),
 ) -> (Reply, Vec<Step>) {
-    let _under_way = runtime.router.begin_call();
+    let _guard = runtime.router.begin_call();
     let call = Call {
         options: command.wishes,
         recorder: command.traced.then(Recorder::default),
@@ -103,7 +104,7 @@ pub(crate) async fn execute_for(
     (reply, steps.unwrap_or_default())
 }
 
-/// Counts the failure that ends a stream, and returns it as the client is to see it.
+/// Counts the failure that ends a stream, and returns the error to send to the client.
 pub(crate) fn stream_failed(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
@@ -164,11 +165,11 @@ async fn dispatch(
     if let Some(token) = call.token {
         Token::check(service, spec)?;
         if spec.writes() {
-            running.claim(token, &words).await?;
+            running.reserve_token(token, &words).await?;
         }
     }
     match route {
-        // A trace shows one run, which therefore does not wait.
+        // A trace shows a single run, so a traced command never blocks.
         Route::One { partition, hash }
             if command_table.may_wait(target) && call.recorder.is_none() =>
         {
@@ -205,8 +206,8 @@ struct Running<'a> {
 }
 
 impl Running<'_> {
-    /// Claims a token for this command, unless it has been claimed for the same one before.
-    async fn claim(&self, token: Token, words: &CommandArgs) -> Result<(), Failure> {
+    /// Reserves a token for this command. Succeeds too if it is already reserved for the same one.
+    async fn reserve_token(&self, token: Token, words: &CommandArgs) -> Result<(), Failure> {
         let (hash, own) = (token.hash(), once::fingerprint(self.spec, words));
         let place = (self.command_table.ring_size().range_of(hash), hash);
         let claim = CommandArgs::copy([own.as_slice()]);
@@ -286,7 +287,8 @@ impl Running<'_> {
         Ok(())
     }
 
-    /// The replies for as many of the keys after `done` as fit in half an output buffer.
+    /// Runs as many of the keys after `done` as fit in half an output buffer; returns their
+    /// replies.
     async fn on_next_keys(&self, words: &CommandArgs, done: &mut usize) -> Option<Vec<Vec<u8>>> {
         let room = self.runtime.limits.output_buffer_bytes_max / 2;
         let window = (room / self.traffic.reply_reservation()).clamp(1, KEYS_AT_ONCE);
@@ -378,20 +380,20 @@ impl Running<'_> {
     }
 }
 
-/// How a command is to be run.
+/// The options with which a command runs.
 pub(crate) struct Call {
     pub(crate) options: RequestOptions,
-    /// Takes down who had a part, if somebody wants to hear.
+    /// Records the vnodes that took part, if the command is traced.
     pub(crate) recorder: Option<Recorder>,
     pub(crate) token: Option<Token>,
     pub(crate) client: Client,
 }
 
-/// Who has sent a command.
+/// The client that sent a command.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Client {
-    /// The executor on which the command's task runs, if it does.
+    /// The executor that runs the command's task; `None` if it runs elsewhere.
     pub(crate) executor: Option<usize>,
-    /// It sends a coverage read to every node, and wants each one's own slots.
+    /// The client sends a coverage read to every node, and expects only each node's own slots.
     pub(crate) is_slot_aware: bool,
 }

@@ -1,7 +1,7 @@
-//! Coverage: a command for the whole ring, asked of vnodes that together have every key once.
+//! Coverage commands: they run on a set of vnodes that together hold every key once.
 //!
-//! The plan comes from the pure core. Vnodes are asked page by page, a few at a time and in ring order, so that what
-//! waits here is bounded by a window of pages and by the limits on the whole reply.
+//! Vnodes are read page by page, a few at a time and in ring order, so the memory used here is
+//! bounded by a window of pages and by the limits on the whole reply.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,15 +34,15 @@ use crate::scheduler::blocking_pool::PageRequest;
 use crate::scheduler::inbox::{Inbox, Message};
 use crate::{Runtime, join_all};
 
-/// A page of a client's scan goes on into the next range while it has fewer items.
+/// A page of a client's scan continues into the next range while it has fewer items than this.
 const PAGE_ITEMS_MIN: usize = 10;
-/// How long a range may be on its way before that is an error.
+/// How long a page is retried while its range is moving, before the command fails.
 const MOVES_WITHIN: Duration = Duration::from_secs(5);
-/// How often a range is asked for again that is on its way.
+/// The interval between retries of a page whose range is moving.
 const RETRY_EVERY: Duration = Duration::from_millis(20);
-/// Ranges that are asked at the same time.
+/// The number of ranges that are read concurrently.
 const WINDOW: usize = 8;
-/// Ends the refusal of an incomplete replica, which reaches other nodes as text.
+/// The suffix of an incomplete replica's error. It is matched as text, since it crosses nodes.
 const REFILLING: &str = "is being refilled from its other replicas";
 
 /// A range, and the vnode that answers for it.
@@ -65,18 +65,18 @@ impl Covered {
     }
 }
 
-/// What one page of one range adds.
+/// One page of one range's results.
 #[derive(Debug)]
 pub struct Part {
-    /// Who gave it.
+    /// The node that produced the page.
     pub node: NodeName,
     /// The range, named by its first replica.
     pub range: PartitionId,
     /// RESP3 values back to back.
     pub items: Vec<u8>,
-    /// How many.
+    /// The number of items.
     pub count: usize,
-    /// The version of the guest that gave it.
+    /// The guest version that produced the page.
     pub version: String,
 }
 
@@ -107,7 +107,7 @@ pub(crate) async fn run(
             if runtime.ring_size() == size {
                 return joined;
             }
-            if let Some(ended) = over_two_rings(joined, spec.writes()) {
+            if let Some(ended) = after_resize(joined, spec.writes()) {
                 return ended;
             }
         }
@@ -130,7 +130,7 @@ async fn join_parts(
 ) -> Result<Reply, Failure> {
     let mut joined = Aggregation::new(spec.aggregate, &runtime.limits);
     let plan = plan(runtime, target, Extent::of(call, spec))?;
-    bring_together(runtime, target, &plan).await;
+    sync_replicas(runtime, target, &plan).await;
     let mut ranges: VecDeque<_> = plan.into();
     let mut window = VecDeque::new();
     loop {
@@ -163,14 +163,14 @@ async fn join_parts(
     }
 }
 
-/// Runs a coverage command and hands each part on as it comes; ends early when nobody takes them.
+/// Runs a coverage command and sends each page to `parts`. Stops early if the receiver is dropped.
 pub async fn stream(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
     words: &CommandArgs,
     parts: mpsc::Sender<Result<Part, Failure>>,
 ) {
-    let _under_way = runtime.router.begin_call();
+    let _guard = runtime.router.begin_call();
     let begun = Instant::now();
     let sent = async {
         route::check_membership(runtime)?;
@@ -179,7 +179,7 @@ pub async fn stream(
             .spec(target)
             .ok_or_else(|| Failure::Usage("no such command".into()))?;
         plan(runtime, target, Extent::default())?;
-        // Where to go on. A place means the same on every ring, so a resize changes nothing.
+        // The cursor to resume from. It is valid on every ring, so it survives a resize.
         let mut reached = Vec::new();
         loop {
             let size = runtime.ring_size();
@@ -189,7 +189,7 @@ pub async fn stream(
             let range = size.range_of(from);
             let covered = replica_for(runtime, target, range);
             let covered = covered.ok_or(Failure::NobodyUp { partition: range })?;
-            bring_together(runtime, target, std::slice::from_ref(&covered)).await;
+            sync_replicas(runtime, target, std::slice::from_ref(&covered)).await;
             let last = size.hash_range(range).1;
             let mut pages = pages(
                 runtime,
@@ -201,7 +201,7 @@ pub async fn stream(
             while let Some(page) = pages.recv().await {
                 let page = match runtime.ring_size() == size {
                     true => page,
-                    false => match over_two_rings(page, spec.writes()) {
+                    false => match after_resize(page, spec.writes()) {
                         Some(page) => page,
                         None => break,
                     },
@@ -237,7 +237,7 @@ pub async fn stream(
     );
 }
 
-/// Counts a coverage command that began then and has ended.
+/// Records the outcome and duration of a finished coverage command.
 pub(crate) fn count_coverage(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
@@ -253,7 +253,7 @@ pub(crate) fn count_coverage(
     }
 }
 
-/// The vnode that answers for a range, if a primary of it is up.
+/// The vnode that answers for a range, if an owner of it is up.
 fn replica_for(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
@@ -279,7 +279,7 @@ fn replica_for(
     Covered::new(&view, range, &holder)
 }
 
-/// The primary to try after one that is incomplete; the first again after the last.
+/// The owner to try after an incomplete one, wrapping around to the first.
 fn covered_after(runtime: &Arc<Runtime>, target: GuestCommand, tried: &Covered) -> Option<Covered> {
     let (view, n) = (runtime.view(), runtime.service_at(target.service)?.n());
     let primaries = view
@@ -296,9 +296,9 @@ fn covered_after(runtime: &Arc<Runtime>, target: GuestCommand, tried: &Covered) 
 /// Which ranges a command may leave out.
 #[derive(Clone, Copy, Default)]
 struct Extent {
-    /// Those without a replica that is up.
+    /// Skip the ranges that have no replica up.
     partial: bool,
-    /// Those whose hash slots are on other nodes.
+    /// Skip the ranges whose hash slots are on other nodes.
     own_slots: bool,
 }
 
@@ -311,8 +311,8 @@ impl Extent {
     }
 }
 
-/// Which vnode answers for which range, in ring order: the one that runs the commands of the range, since it has seen every
-/// write that was acknowledged.
+/// Picks the vnode that answers for each range, in ring order: the one that runs the range's
+/// commands, since it has seen every acknowledged write.
 fn plan(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
@@ -336,9 +336,9 @@ fn plan(
     Ok(covered)
 }
 
-/// Has the vnodes that answer know what the other replicas of their ranges know: one that was away may not, and reads wait for
-/// more than one as well.
-async fn bring_together(runtime: &Arc<Runtime>, target: GuestCommand, plan: &[Covered]) {
+/// If the command has a read quorum, runs anti-entropy on the planned ranges first. A vnode that
+/// was down may lack writes that the other replicas have.
+async fn sync_replicas(runtime: &Arc<Runtime>, target: GuestCommand, plan: &[Covered]) {
     let Some(service) = runtime.service_at(target.service) else {
         return;
     };
@@ -368,7 +368,7 @@ fn command(
         name: vnode::caller::attach(&spec.name, words.caller()),
         args: words.args().map(<[u8]>::to_vec).collect(),
         request_id,
-        // Only primaries are asked for coverage.
+        // Coverage commands run only on owners.
         fallback: false,
         scope: Scope {
             range,
@@ -379,8 +379,8 @@ fn command(
     }
 }
 
-/// Asks for all pages of a range from a place on, one after another; at most one waits to be taken. When nobody takes them any
-/// more, or their time is over, what still waits for its vnode is never run.
+/// Reads all pages of a range from a cursor, buffering at most one. If the receiver is dropped or
+/// the deadline passes, a page request that is still queued is never run.
 fn pages(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
@@ -403,7 +403,7 @@ fn pages(
             .ring_size()
             .hash_range(reader.covered.range)
             .0;
-        // At the beginning of the range, as a guest is used to, there is no place to go on from.
+        // Guests expect no cursor at the start of a range.
         let mut cursor = Some(from).filter(|from| from.as_slice() > first.to_be_bytes().as_slice());
         loop {
             let page = tokio::select! {
@@ -421,18 +421,18 @@ fn pages(
     received
 }
 
-fn asker(
+fn page_source(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
     covered: &Covered,
     command: TypedCommand,
     within: Duration,
-) -> Asker {
+) -> PageSource {
     if !covered.here {
         let name = runtime
             .service_at(target.service)
             .map(|service| service.storage_name());
-        return Asker::There(RemoteCoverage {
+        return PageSource::Remote(RemoteCoverage {
             cluster: Arc::clone(&runtime.cluster),
             node: covered.node.clone(),
             service: name.unwrap_or_default().to_owned(),
@@ -441,18 +441,18 @@ fn asker(
             within,
         });
     }
-    Asker::Here(near(runtime, target.service, covered.partition, command))
+    PageSource::Local(local_vnode(runtime, target.service, covered.partition, command))
 }
 
-fn near(
+fn local_vnode(
     runtime: &Arc<Runtime>,
     service: usize,
     partition: PartitionId,
     command: TypedCommand,
-) -> Near {
+) -> LocalVnode {
     let cell = runtime.scheduler.cell(service, partition);
     let service = runtime.service_at(service);
-    Near {
+    LocalVnode {
         cell,
         inbox: runtime
             .scheduler
@@ -465,31 +465,31 @@ fn near(
     }
 }
 
-/// Answers another node that asks for a page.
-pub async fn answer_page(runtime: &Arc<Runtime>, asked: PageRpc) -> Vec<u8> {
-    let within = asked.within();
-    let page = tokio::time::timeout(within, page_for(runtime, asked)).await;
+/// Answers another node's request for a page.
+pub async fn answer_page(runtime: &Arc<Runtime>, rpc: PageRpc) -> Vec<u8> {
+    let within = rpc.within();
+    let page = tokio::time::timeout(within, page_for(runtime, rpc)).await;
     let limit = "coverage_timeout";
     remote_coverage::encode(page.unwrap_or(Err(Failure::Timeout { within, limit })))
 }
 
-async fn page_for(runtime: &Arc<Runtime>, asked: PageRpc) -> Result<CoveragePage, Failure> {
+async fn page_for(runtime: &Arc<Runtime>, rpc: PageRpc) -> Result<CoveragePage, Failure> {
     let view = runtime.view();
-    let partition = asked.partition;
-    let service = runtime.registry.stored_as(&asked.service);
+    let partition = rpc.partition;
+    let service = runtime.registry.stored_as(&rpc.service);
     let owned = view.owns(partition)
         || service.is_some_and(|one| one.is_strong() && view.ring().size().contains(partition));
     let (true, Some(service)) = (owned, service) else {
         return Err(Failure::Moving { partition });
     };
-    let near = near(runtime, service.index.into(), partition, asked.command());
-    near.page(asked.cursor).await
+    let local_vnode = local_vnode(runtime, service.index.into(), partition, rpc.command());
+    local_vnode.page(rpc.cursor).await
 }
 
-/// One call of a command with a client's cursor, as Redis SCAN has it.
+/// Runs one call of a command with a client-side cursor, like Redis `SCAN`.
 ///
-/// The cursor is a place on the ring: the hash at which the next page starts, so it needs no memory here and outlives
-/// any change of the ring. Keys with one tag share a hash and therefore a page.
+/// The cursor is the hash at which the next page starts, so it needs no state here and survives any
+/// change of the ring. Keys with one tag share a hash and therefore a page.
 async fn scan_page(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
@@ -511,11 +511,11 @@ async fn scan_page(
         .filter(|covered| size.hash_range(covered.range).1 >= cursor);
     while joined.len() < PAGE_ITEMS_MIN {
         let Some(covered) = ahead.next() else {
-            // 0 says that the ring is done, as in Redis.
+            // Cursor 0 marks the end of the scan, as in Redis.
             next = 0;
             break;
         };
-        bring_together(runtime, target, std::slice::from_ref(&covered)).await;
+        sync_replicas(runtime, target, std::slice::from_ref(&covered)).await;
         let range = covered.range;
         let (first, last) = size.hash_range(range);
         let mut reader = Reader {
@@ -555,11 +555,13 @@ async fn scan_page(
     Ok(out)
 }
 
-/// What became of a command, or a page of one, during which the ring was resized; none if it is asked for again by the new numbers.
+/// The result of a command or page during which the ring was resized; `None` means that it must be
+/// retried on the new ring.
 ///
-/// What reads is: the parts of two rings do not fit together, and a vnode that had not heard of the new one may lack what was written by
-/// that. What writes is never run twice: whatever is not certain to have happened is refused.
-fn over_two_rings<T>(ended: Result<T, Failure>, writes: bool) -> Option<Result<T, Failure>> {
+/// Reads are always retried: parts from two rings do not fit together, and a vnode that had not
+/// seen the new ring may lack writes made on it. Writes never run twice, so one that did not
+/// certainly succeed fails.
+fn after_resize<T>(ended: Result<T, Failure>, writes: bool) -> Option<Result<T, Failure>> {
     match (writes, ended) {
         (false, _) => None,
         (true, Ok(done)) => Some(Ok(done)),
@@ -567,8 +569,8 @@ fn over_two_rings<T>(ended: Result<T, Failure>, writes: bool) -> Option<Result<T
     }
 }
 
-/// Whether a page may be there in a moment. What writes is not asked for again once it may have happened.
-fn may_be_asked_again(failure: &Failure, writes: bool) -> bool {
+/// Whether a failed page may be retried. A write is not retried once it may have happened.
+fn is_retryable(failure: &Failure, writes: bool) -> bool {
     failure.passes() || !writes && matches!(failure, Failure::PeerGone { .. })
 }
 
@@ -584,19 +586,19 @@ fn uncovered(ranges: &[PartitionId]) -> Failure {
     ))
 }
 
-/// Reads the pages of a range, from whichever vnode answers for it by now.
+/// Reads the pages of a range from whichever vnode currently answers for it.
 struct Reader<'a> {
     runtime: &'a Arc<Runtime>,
     target: GuestCommand,
     covered: Covered,
     command: TypedCommand,
-    /// When whoever asks gives up; without it each page has the time of a command.
+    /// The caller's deadline. Without one, each page gets the full coverage timeout.
     until: Option<Instant>,
 }
 
 impl Reader<'_> {
-    /// The page that begins at a place. A range that has moved meanwhile, or whose node went away, is asked where it is now: the
-    /// place means the same there.
+    /// Reads the page at a cursor. If the range has moved or its node is gone, retries on the
+    /// range's current vnode, where the cursor is equally valid.
     async fn page(&mut self, place: Option<&[u8]>) -> Result<CoveragePage, Failure> {
         let begun = Instant::now();
         loop {
@@ -605,11 +607,11 @@ impl Reader<'_> {
                 Some(until) => until.saturating_duration_since(Instant::now()),
                 None => self.runtime.limits.coverage_timeout,
             };
-            let asker = asker(self.runtime, self.target, &self.covered, command, within);
-            let page = asker.page(place.map(<[u8]>::to_vec)).await;
+            let page_source = page_source(self.runtime, self.target, &self.covered, command, within);
+            let page = page_source.page(place.map(<[u8]>::to_vec)).await;
             match page {
                 Err(failure)
-                    if may_be_asked_again(&failure, self.command.scope.writes)
+                    if is_retryable(&failure, self.command.scope.writes)
                         && begun.elapsed() < MOVES_WITHIN =>
                 {
                     tokio::time::sleep(RETRY_EVERY).await;
@@ -631,32 +633,32 @@ impl Reader<'_> {
     }
 }
 
-/// Asks one vnode for pages of one command.
-enum Asker {
-    Here(Near),
-    There(RemoteCoverage),
+/// The local or remote vnode from which one command's pages are read.
+enum PageSource {
+    Local(LocalVnode),
+    Remote(RemoteCoverage),
 }
 
-impl Asker {
+impl PageSource {
     async fn page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
         match self {
-            Asker::Here(near) => near.page(cursor).await,
-            Asker::There(distant) => distant.page(cursor).await,
+            PageSource::Local(local_vnode) => local_vnode.page(cursor).await,
+            PageSource::Remote(remote) => remote.page(cursor).await,
         }
     }
 }
 
 /// A vnode of this node.
-struct Near {
+struct LocalVnode {
     cell: usize,
     inbox: Option<Arc<Inbox>>,
-    /// It may lack rows of the command's range.
+    /// The vnode may lack rows of the command's range.
     incomplete: bool,
     command: TypedCommand,
     acknowledge: Acknowledge,
 }
 
-impl Near {
+impl LocalVnode {
     async fn page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
         if self.incomplete {
             let range = self.command.scope.range;
@@ -676,8 +678,8 @@ impl Near {
         inbox.send(Message::Page(self.cell, Box::new(request)));
         let (page, after, replicated) = answer.await.map_err(|_| Failure::Draining)??;
         if let Some(replicated) = replicated {
-            // It is written here, and must not be run again elsewhere.
-            let ended = "this node ended before other replicas had what the command wrote";
+            // The write is committed here, so it must not be retried elsewhere.
+            let ended = "this node stopped before the command's writes were replicated";
             let done = replicated
                 .await
                 .map_err(|_| Failure::NoReplicas(ended.into()))?;
@@ -701,7 +703,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_that_may_have_written_is_not_asked_for_again() {
+    fn page_that_may_have_written_is_not_retried() {
         let node = || "node2@test".to_owned();
         for (failure, reads, writes) in [
             (Failure::PeerGone { node: node() }, true, false),
@@ -709,22 +711,22 @@ mod tests {
             (Failure::Incomplete("busy".into()), true, true),
             (Failure::Usage("no such key".into()), false, false),
         ] {
-            assert_eq!(may_be_asked_again(&failure, false), reads, "{failure}");
-            assert_eq!(may_be_asked_again(&failure, true), writes, "{failure}");
+            assert_eq!(is_retryable(&failure, false), reads, "{failure}");
+            assert_eq!(is_retryable(&failure, true), writes, "{failure}");
         }
     }
 
     #[test]
-    fn over_two_rings_what_reads_begins_anew_and_what_writes_never_does() {
+    fn resize_restarts_coverage_reads_but_never_coverage_writes() {
         let moving = || {
             let partition = PartitionId::from_id(1);
             Err(Failure::Moving { partition })
         };
-        assert!(over_two_rings(Ok(1), false).is_none());
-        assert!(over_two_rings::<()>(moving(), false).is_none());
-        assert!(matches!(over_two_rings(Ok(1), true), Some(Ok(1))));
-        let Some(Err(failure)) = over_two_rings::<()>(moving(), true) else {
-            panic!("it began anew");
+        assert!(after_resize(Ok(1), false).is_none());
+        assert!(after_resize::<()>(moving(), false).is_none());
+        assert!(matches!(after_resize(Ok(1), true), Some(Ok(1))));
+        let Some(Err(failure)) = after_resize::<()>(moving(), true) else {
+            panic!("the write was retried after a resize");
         };
         assert_eq!(failure.code(), "TIMEOUT");
         assert!(failure.to_string().contains("may have happened in part"));

@@ -1,8 +1,9 @@
-//! Where a command goes: to a vnode here or to another node, and what becomes of one that went to the wrong place.
+//! Sends a command to a local vnode or another node, and reroutes one that went to the wrong node.
 //!
-//! Each command carries the epoch at which its node was chosen. A node that is behind waits until it knows that epoch; a node
-//! that is ahead, and does not own the partition any more, answers `stale`, and the command is sent again once its sender
-//! knows as much (invariant 12: one owner for each partition at each epoch).
+//! Each command carries the epoch at which its node was chosen. A node that is behind waits until
+//! it knows that epoch. A node that is ahead and no longer owns the partition answers `stale`, and
+//! the sender retries once it has caught up (invariant 12: one owner for each partition at each
+//! epoch).
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -21,14 +22,14 @@ use crate::registry::command_table::CommandTable;
 use crate::replication::quorum::{Replicator, SendOptions};
 use crate::scheduler::executor::Executor;
 
-/// How often a command may go to a node that is not the right one any more.
+/// How often a command is rerouted after reaching the wrong node.
 const TRIES_MAX: u8 = 3;
-/// Commands that wait for a newer view.
+/// Maximum commands that wait for a newer view.
 const HELD_MAX: usize = 64 * 1024;
 
-/// A command that waits for a newer view, or for a change of coordinator.
-pub(crate) struct Held {
-    /// The epoch it waits for.
+/// A command that waits for a newer view, or for a change of coordinating replica.
+pub(crate) struct HeldCommand {
+    /// The epoch that the command waits for.
     epoch: u64,
     request: Box<Request>,
 }
@@ -47,7 +48,7 @@ impl Routes {
         }
     }
 
-    /// Notes a new view, or a link that works again.
+    /// Records a new view, or a link that has reconnected.
     pub(crate) fn change(&mut self) {
         self.version += 1;
         self.changed_at = Instant::now();
@@ -55,14 +56,15 @@ impl Routes {
 }
 
 impl Executor {
-    /// Takes a request of a client of this node, or of this node itself, and sends it where it belongs.
+    /// Routes a request from a local client, or from this node itself, to its vnode.
     pub fn submit(&mut self, request: Box<Request>) {
         // A task waits for each command before it sends another on the same key.
         let may_overtake = matches!(request.reply_to, ReplyTo::Task(_));
         self.submit_with(request, may_overtake);
     }
 
-    /// The same. Only a command that `may_overtake` earlier reads of its key gets a witness.
+    /// Like [`Executor::submit`]. Only a command that `may_overtake` earlier reads of its key gets
+    /// a forwarded digest.
     pub(crate) fn submit_with(&mut self, mut request: Box<Request>, may_overtake: bool) {
         request.end_detours();
         self.replicator.on_resubmitted(&request.reply_to);
@@ -96,7 +98,7 @@ impl Executor {
         }
     }
 
-    /// Notes the owners of the replicas before the one that a command goes to.
+    /// Records a detour around the owner of each replica that the command skips.
     fn begin_detours(&mut self, request: &mut Request) {
         let (ring, range, chosen) = (self.view.ring(), request.range, request.partition);
         let replicas = (0..request.consistency.n).map(|nth| ring.size().after(range, nth.into()));
@@ -116,7 +118,8 @@ impl Executor {
         first.or_else(|| self.view.coordinator(range, n))
     }
 
-    /// Whether a range's partitions change their owners or their numbers, so that a command may be sent on after a later one has run.
+    /// Whether a range is being handed off or resized, so that a command may be forwarded after a
+    /// later one has run.
     pub(crate) fn is_moving(&self, range: PartitionId, n: u16) -> bool {
         let map = self.view.map();
         let moves = |holder: &Holder| map.transfers().contains_key(&holder.partition);
@@ -124,7 +127,7 @@ impl Executor {
             || !map.transfers().is_empty() && self.view.holders(range, n).iter().any(moves)
     }
 
-    /// The vnode that is to have a request.
+    /// The vnode that a request should go to.
     fn holder_of(&self, request: &Request) -> Option<Holder> {
         let n = request.consistency.n.into();
         match request.work {
@@ -139,7 +142,7 @@ impl Executor {
         }
     }
 
-    /// Sends a request to the vnode that a node has for its partition, whoever owns that.
+    /// Sends a request to the given node's vnode of its partition, whichever node owns that.
     pub(crate) fn send_to_node(&mut self, node: &NodeName, request: Box<Request>) {
         let (partition, role) = (request.partition, request.role);
         let position = self.view.nodes().binary_search(node).ok();
@@ -165,7 +168,7 @@ impl Executor {
         self.send_with(holder, request, &SendOptions::default());
     }
 
-    /// The same, with options that apply if the vnode is on another node.
+    /// Like `send_to`, with options that apply if the vnode is on another node.
     pub(crate) fn send_with(
         &mut self,
         holder: &Holder,
@@ -187,7 +190,7 @@ impl Executor {
             .outbound
             .send(holder.node.into(), request, epoch, options);
         match sent {
-            Ok(waiting) => self.crowd = self.crowd.max(waiting),
+            Ok(waiting) => self.peer_backlog = self.peer_backlog.max(waiting),
             Err(unsent) => {
                 let (request, failure) = *unsent;
                 if is_command && self.views.has_changed().unwrap_or(false) {
@@ -208,8 +211,8 @@ impl Executor {
             .fail(request.reply_to, &Failure::Unreachable { node });
     }
 
-    /// Keeps here what a replica on another node should have taken in and cannot be given. It is a hint, and no replica that
-    /// counts: this node may have another one already.
+    /// Stores a merge that cannot be delivered to a remote replica as a local hint. It does not
+    /// count towards the quorum, since this node may already hold another replica.
     fn keep_hint(&mut self, request: &Request) {
         let known = self.view.ring().size().contains(request.partition);
         let foreign = !self.view.owns(request.partition);
@@ -222,7 +225,7 @@ impl Executor {
         }
     }
 
-    /// Takes a command that another node sent here when the map was at `epoch`.
+    /// Serves a command that another node sent here when its map was at `epoch`.
     pub(crate) fn serve(&mut self, request: Box<Request>, epoch: u64, witness: Option<u64>) {
         if self.runtime.replica_state.is_quarantined() {
             return self.refuse_quarantined(request);
@@ -236,7 +239,7 @@ impl Executor {
         let size = self.view.ring().size();
         if !size.contains(request.partition) || !size.contains(request.range) {
             if epoch < self.view.map().epoch() {
-                // The ring was resized since it was sent.
+                // The ring was resized since the command was sent.
                 return self.reject(request);
             }
             let failure = Failure::Usage(format!("there is no partition {}", request.partition));
@@ -253,8 +256,8 @@ impl Executor {
         Replicator::on_witnessed(self, request, witness);
     }
 
-    /// Answers a command that this node is not to run with `stale` if another node sent it over a link of this executor, and sends
-    /// it on otherwise.
+    /// Rejects a command that this node must not run: answers `stale` if it came over a link of
+    /// this executor, and reroutes it otherwise.
     fn reject(&mut self, request: Box<Request>) {
         if let Some(request) = self.answer_stale(request) {
             self.submit(request);
@@ -273,30 +276,30 @@ impl Executor {
         }
     }
 
-    /// Sends a command again that its vnode here did not take.
+    /// Reroutes a command that its local vnode did not accept.
     pub(crate) fn reroute(&mut self, request: Box<Request>) {
         self.adopt_newest();
-        if let Some(request) = self.once_more(request) {
+        if let Some(request) = self.count_try(request) {
             self.reject(request);
         }
     }
 
-    /// A node answered that it does not own the partition at its epoch.
+    /// Handles a node's answer that it does not own the partition at its `epoch`.
     pub(crate) fn stale(&mut self, request: Box<Request>, epoch: u64) {
         self.adopt_newest();
         if self.needs_primary(&request) {
             // One failover may take several epochs, so only the timeout limits the tries.
             return self.take_back(request, epoch);
         }
-        match self.once_more(request) {
+        match self.count_try(request) {
             None => {}
             Some(request) if epoch > self.view.map().epoch() => self.hold_until(request, epoch),
             Some(request) => self.submit(request),
         }
     }
 
-    /// Counts one more try, and gives the command up after too many.
-    fn once_more(&mut self, mut request: Box<Request>) -> Option<Box<Request>> {
+    /// Counts one more try, and fails the command after too many.
+    fn count_try(&mut self, mut request: Box<Request>) -> Option<Box<Request>> {
         request.tries = request.tries.saturating_add(1);
         if request.tries <= TRIES_MAX {
             return Some(request);
@@ -311,7 +314,7 @@ impl Executor {
         self.replies.fail(request.reply_to, &failure);
     }
 
-    /// The node that had a command does not answer any more.
+    /// Retries or fails a command whose node no longer answers.
     pub(crate) fn lost(&mut self, node: &NodeName, mut request: Box<Request>, happened: Happened) {
         let reads = self.spec_of(&request).is_some_and(|spec| !spec.writes());
         let again = reads || request.work.may_repeat();
@@ -320,13 +323,13 @@ impl Executor {
         }
         request.tries = request.tries.saturating_add(1);
         if request.work == Work::Merge {
-            // The time that it has lost is not taken from whoever takes it in now.
+            // Restart the timeout, so that the merge's next target gets all of it.
             request.arrived = Instant::now();
         }
         let now_at = self.holder_of(&request).map(|holder| holder.node);
         let node_at = now_at.and_then(|at| self.view.nodes().get(usize::from(at)));
         let elsewhere = node_at != Some(node);
-        // What cannot have happened, or may happen twice, is tried again where the view now says.
+        // A command that cannot have run, or is safe to repeat, is retried by the current view.
         if (happened == Happened::No || again) && elsewhere && request.tries <= TRIES_MAX {
             return self.submit(request);
         }
@@ -339,21 +342,21 @@ impl Executor {
         self.replies.fail(request.reply_to, &failure);
     }
 
-    /// Keeps a command until the next [`Executor::retry_held`].
+    /// Holds a command until the next [`Executor::retry_held`].
     pub(crate) fn hold_until_retried(&mut self, request: Box<Request>) {
         self.hold_until(request, 0);
     }
 
-    /// Keeps a command at least until the map is at `epoch`.
+    /// Holds a command at least until the map is at `epoch`.
     pub(crate) fn hold_until(&mut self, mut request: Box<Request>, epoch: u64) {
         request.end_detours();
         if self.held.len() >= HELD_MAX {
             return self.give_up(request);
         }
-        self.held.push_back(Held { epoch, request });
+        self.held.push_back(HeldCommand { epoch, request });
     }
 
-    /// Looks at the cluster as it is now, if that has changed.
+    /// Adopts the newest view, if it has changed.
     pub(crate) fn adopt_newest(&mut self) {
         if !self.views.has_changed().unwrap_or(false) {
             return;
@@ -369,13 +372,13 @@ impl Executor {
         }
         self.retry_held();
         self.retry_primaries();
-        // Commands that wait here for a vnode which is not the owner's any more are turned away by its cell.
+        // Reschedule staged commands, so that cells which lost their ownership reject them.
         for number in self.staged.waiting() {
             self.schedule(number);
         }
     }
 
-    /// Routes the held commands again. Those that must still wait come back.
+    /// Routes the held commands again. Those that must still wait are held again.
     pub(crate) fn retry_held(&mut self) {
         for held in std::mem::take(&mut self.held) {
             match held.request.reply_to.sender() {
@@ -386,15 +389,16 @@ impl Executor {
         }
     }
 
-    /// Refuses what has waited for another node for too long.
+    /// Periodic upkeep: fails requests that have timed out, reconnects links and retries held
+    /// commands.
     pub(crate) fn refuse_overdue(&mut self) {
         let now = Instant::now();
         Replicator::expire_requests(self, now);
-        self.outbound.mend();
+        self.outbound.reconnect();
         Replicator::recheck_replicas(self, now);
         self.retry_primaries();
         let mut late = self.outbound.late(now);
-        let (over, held): (Vec<Held>, Vec<Held>) = std::mem::take(&mut self.held)
+        let (over, held): (Vec<HeldCommand>, Vec<HeldCommand>) = std::mem::take(&mut self.held)
             .into_iter()
             .partition(|held| held.request.is_late(now));
         self.held = held.into();
@@ -411,7 +415,7 @@ impl Executor {
         }
     }
 
-    /// Whether something waits for another node.
+    /// Whether any request waits for another node.
     pub(crate) fn waits_for_others(&self) -> bool {
         !self.held.is_empty()
             || !self.outbound.idle()
@@ -419,7 +423,7 @@ impl Executor {
             || self.strong.has_commands()
     }
 
-    /// Takes over what clients may ask for now, and lets other nodes know the names of what is new.
+    /// Adopts the newest command table, and announces new service and command names to peers.
     fn adopt_command_table(&mut self) {
         let newest = self.runtime.registry.command_table();
         let size = self.view.ring().size();
@@ -437,12 +441,12 @@ impl Executor {
         }
     }
 
-    /// What clients may ask for.
+    /// The commands that clients may call.
     pub(crate) fn command_table(&self) -> Rc<CommandTable> {
         Rc::clone(&self.command_table)
     }
 
-    /// The command of a request.
+    /// The specification of a request's command.
     pub(crate) fn spec_of(&self, request: &Request) -> Option<&CommandSpec> {
         self.command_table.spec(GuestCommand {
             service: request.service.into(),
@@ -450,7 +454,7 @@ impl Executor {
         })
     }
 
-    /// The services of this node and their commands, for a node that is to understand their positions.
+    /// This node's service and command names, by which peers translate its indexes.
     pub(crate) fn service_names(&self) -> &[ServiceNames] {
         &self.service_names
     }

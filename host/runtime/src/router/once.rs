@@ -1,6 +1,6 @@
 //! Idempotency tokens: a command that is sent again with the same token is applied once.
 //!
-//! The command's reply is stored with its writes. Before that, the token is claimed for the command
+//! The command's reply is stored with its writes. Before that, the token is reserved for the command
 //! in the token's own range, so that its use for any other command or key is noticed.
 
 use vnode::args::CommandArgs;
@@ -9,10 +9,10 @@ use vnode::service::Service;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_ring::{HashId, KeyHash};
 
-/// The longest token.
+/// Maximum length of a token.
 const TOKEN_BYTES_MAX: usize = 256;
 
-/// A client's token.
+/// A client's idempotency token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token(KeyHash);
 
@@ -21,10 +21,10 @@ fn digest(first: &[u8], second: &[u8]) -> KeyHash {
 }
 
 impl Token {
-    /// Checks a token as the client wrote it.
+    /// Validates and hashes a client's token.
     ///
     /// # Errors
-    /// When it is empty or too long.
+    /// The token is empty or too long.
     pub fn new(text: &[u8]) -> Result<Token, Failure> {
         match text.len() {
             1..=TOKEN_BYTES_MAX => Ok(Token(digest(b"token", text))),
@@ -34,7 +34,7 @@ impl Token {
         }
     }
 
-    /// Refuses a token that could not keep its promise.
+    /// Rejects a token where at-most-once execution cannot be guaranteed.
     pub(super) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure> {
         if service.mode() == vnode_ring::service::Mode::Causal {
             return Err(Failure::Usage(format!(
@@ -51,19 +51,20 @@ impl Token {
         }
     }
 
-    /// The hash at which the token is claimed.
+    /// The hash at which the token's reservation is stored.
     pub(super) fn hash(self) -> u64 {
         self.0.prefix()
     }
 
-    /// The request id of the claim, for `None`, or of the nth part of the command.
+    /// The request id of the token reservation, for `None`, or of the nth part of the command.
     pub(super) fn id(self, part: Option<usize>) -> u64 {
         let part = part.map_or(0, |nth| nth as u64 + 1);
         digest(&self.0.0, &part.to_le_bytes()).prefix()
     }
 }
 
-/// What a token is claimed for, as a RESP value. One user never gets the reply to another.
+/// A digest of the command and its user, as a RESP value, for the token's reservation. Including
+/// the user keeps one user from getting another's stored reply.
 pub(super) fn fingerprint(spec: &CommandSpec, words: &CommandArgs) -> Vec<u8> {
     let name = digest(
         b"command",
@@ -73,7 +74,7 @@ pub(super) fn fingerprint(spec: &CommandSpec, words: &CommandArgs) -> Vec<u8> {
     format!("+{all}\r\n").into_bytes()
 }
 
-/// The error for a token that was claimed for something else.
+/// The error for a token that is reserved for a different command.
 pub(super) fn reused() -> Failure {
     Failure::Refused {
         code: "IDREUSED".into(),

@@ -1,4 +1,4 @@
-//! What a client wishes for one command: other quorums, another timeout. `VNODE.WITH`, and the same by HTTP.
+//! Request options: per-command quorums and timeout, given by `VNODE.WITH` or over HTTP.
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
@@ -8,34 +8,34 @@ use vnode_protocol::resp::catalog::{GuestCommand, Target};
 use crate::Runtime;
 use crate::router::once::Token;
 
-/// What differs from what the service says.
+/// A client's overrides of the service's settings, for one command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestOptions {
-    /// Replicas to involve, no more than the service has.
+    /// Replicas to involve; at most the service's `n`.
     pub n: Option<u8>,
     /// Replicas that a read waits for.
     pub r: Option<u8>,
     /// Replicas that a write waits for.
     pub w: Option<u8>,
-    /// Primaries among those of a read.
+    /// How many of a read's replicas must be owners rather than fallbacks.
     pub pr: Option<u8>,
-    /// Primaries among those of a write.
+    /// How many of a write's replicas must be owners rather than fallbacks.
     pub pw: Option<u8>,
-    /// Replicas of a write that have it on disk.
+    /// Replicas that must have a write on disk.
     pub dw: Option<u8>,
-    /// Different nodes.
+    /// Distinct nodes that must answer.
     pub node_confirms: Option<u8>,
-    /// Time for the reply, milliseconds, in place of the service's.
+    /// The reply timeout in milliseconds, in place of the service's.
     pub timeout_ms: Option<u32>,
-    /// What is there of a coverage command's reply is enough.
+    /// Accept a partial reply to a coverage command.
     pub partial: bool,
 }
 
 impl RequestOptions {
-    /// What the command gets.
+    /// Applies these options over the defaults in `of`.
     ///
     /// # Errors
-    /// Numbers that cannot be met whatever happens, with their names.
+    /// A number is out of range for `n`. The error names the option.
     pub fn over(self, of: Consistency) -> Result<Consistency, Failure> {
         let n = self.n.unwrap_or(of.n);
         if n == 0 || n > of.n {
@@ -72,7 +72,7 @@ impl RequestOptions {
         Ok(requested)
     }
 
-    /// Refuses quorums for a command of a strong service.
+    /// Rejects quorum options, which a command of a strong service cannot have.
     pub(crate) fn check_strong(self) -> Result<(), Failure> {
         let RequestOptions {
             timeout_ms,
@@ -114,22 +114,22 @@ impl RequestOptions {
     }
 }
 
-/// A command of a guest with all that was put in front of it.
+/// A guest command with the options of its `VNODE.WITH` and `VNODE.TRACE` prefixes.
 pub struct WithOptions {
     /// The command.
     pub target: GuestCommand,
-    /// Its words.
+    /// The command's name and arguments.
     pub words: CommandArgs,
-    /// What its client wishes.
+    /// The request options.
     pub wishes: RequestOptions,
-    /// Whether its client wants to hear what each vnode did.
+    /// Whether the client requested a trace of what each vnode did.
     pub traced: bool,
 }
 
-/// Reads `VNODE.TRACE` and `VNODE.WITH ... --`, however they nest, in front of a command of a guest.
+/// Parses any nesting of `VNODE.TRACE` and `VNODE.WITH ... --` in front of a guest command.
 ///
 /// # Errors
-/// What is wrong with the words.
+/// The arguments are invalid, or include an idempotency token.
 pub fn parse(runtime: &Runtime, words: &CommandArgs) -> Result<WithOptions, Failure> {
     match parse_with_token(runtime, words)? {
         (command, None) => Ok(command),
@@ -139,10 +139,10 @@ pub fn parse(runtime: &Runtime, words: &CommandArgs) -> Result<WithOptions, Fail
     }
 }
 
-/// The same, with the token of `VNODE.WITH ID token`.
+/// Like [`parse`], and also returns the token of `VNODE.WITH ID token`.
 ///
 /// # Errors
-/// What is wrong with the words.
+/// The arguments are invalid.
 pub fn parse_with_token(
     runtime: &Runtime,
     words: &CommandArgs,
@@ -176,7 +176,7 @@ pub fn parse_with_token(
             token,
         )),
         _ => Err(Failure::Usage(format!(
-            "'{}' is no command of a guest; VNODE.HELP lists what can stand here",
+            "'{}' is not a guest command; VNODE.HELP lists the valid commands",
             String::from_utf8_lossy(words.get(at))
         ))),
     }

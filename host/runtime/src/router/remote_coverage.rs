@@ -1,6 +1,7 @@
-//! Pages of coverage commands that vnodes of other nodes give.
+//! Fetches pages of coverage commands from vnodes on other nodes.
 //!
-//! Asked over the control links, since they are few and long. What is said is this module's own; the links only carry it.
+//! The RPCs use the control links, since they are few and long-running. This module defines their
+//! payloads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,9 +28,9 @@ pub(crate) struct RemoteCoverage {
 
 impl RemoteCoverage {
     pub(crate) async fn page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
-        let asked = PageRpc::new(self, cursor);
+        let rpc = PageRpc::new(self, cursor);
         let deadline = tokio::time::Instant::now() + self.within;
-        let request = to_bytes(&Rpc::Page(asked));
+        let request = to_bytes(&Rpc::Page(rpc));
         match self.cluster.ask_vnodes(&self.node, request, deadline).await {
             Ok(answer) => decode(&answer),
             Err(PeerError::Timeout { node } | PeerError::Lost { node, .. }) => {
@@ -41,7 +42,7 @@ impl RemoteCoverage {
     }
 }
 
-/// A page that a vnode of the asked node is to give.
+/// A request for one page from a vnode of the called node.
 #[derive(Serialize, Deserialize)]
 pub struct PageRpc {
     pub(crate) service: String,
@@ -54,16 +55,16 @@ pub struct PageRpc {
     writes: bool,
     now_ms: u64,
     seed: u64,
-    /// Time for it, milliseconds: afterwards nobody waits for the page.
+    /// The timeout in milliseconds, after which the caller no longer waits for the page.
     within_ms: u64,
 }
 
 impl PageRpc {
-    fn new(distant: &RemoteCoverage, cursor: Option<Vec<u8>>) -> PageRpc {
-        let command = &distant.command;
+    fn new(remote: &RemoteCoverage, cursor: Option<Vec<u8>>) -> PageRpc {
+        let command = &remote.command;
         PageRpc {
-            service: distant.service.clone(),
-            partition: distant.partition,
+            service: remote.service.clone(),
+            partition: remote.partition,
             cursor,
             name: command.name.clone(),
             args: command.args.clone(),
@@ -72,11 +73,11 @@ impl PageRpc {
             writes: command.scope.writes,
             now_ms: command.scope.now_ms,
             seed: command.scope.seed,
-            within_ms: u64::try_from(distant.within.as_millis()).unwrap_or(u64::MAX),
+            within_ms: u64::try_from(remote.within.as_millis()).unwrap_or(u64::MAX),
         }
     }
 
-    /// Time for the page.
+    /// The timeout for the page.
     pub(crate) fn within(&self) -> Duration {
         Duration::from_millis(self.within_ms)
     }
@@ -87,7 +88,7 @@ impl PageRpc {
             name: self.name.clone(),
             args: self.args.clone(),
             request_id: self.request_id,
-            // As it owns the partition.
+            // Coverage commands run only on the partition's owner.
             fallback: false,
             scope: Scope {
                 range: self.range,
@@ -99,10 +100,10 @@ impl PageRpc {
     }
 }
 
-/// More than all of a page takes but its items: a key and a version.
+/// An upper bound on a page's size apart from its items: the cursor key and the version.
 const PAGE_HEAD_BYTES: usize = 128 << 10;
 
-/// The answer: a page, or first word and text of its error.
+/// The response to a [`PageRpc`]: a page, or an error.
 #[derive(Serialize, Deserialize)]
 pub enum Answer {
     /// One page.
@@ -118,9 +119,9 @@ pub enum Answer {
     },
     /// An error instead of a page.
     Failed {
-        /// Its first word.
+        /// The error code.
         code: String,
-        /// Its text.
+        /// The error message.
         message: String,
     },
 }
@@ -128,7 +129,7 @@ pub enum Answer {
 pub(crate) fn encode(page: Result<CoveragePage, Failure>) -> Vec<u8> {
     let page = page.and_then(|page| match page.items.len() + PAGE_HEAD_BYTES {
         bytes if bytes > BODY_BYTES_MAX => Err(Failure::TooBig(format!(
-            "a page of {bytes} bytes is more than nodes send each other at once ({BODY_BYTES_MAX}); ask for its keys one by one"
+            "a page of {bytes} bytes exceeds the limit for messages between nodes ({BODY_BYTES_MAX}); read its keys one by one"
         ))),
         _ => Ok(page),
     });

@@ -1,8 +1,8 @@
-//! Requests that were on their way when the ring was resized, by the numbers of the ring that there is now.
+//! Translates requests that were in flight during a resize to the partitions of the new ring.
 //!
-//! A resize leaves every row on its node (`vnode_ring::Split`), so whatever was meant for the vnode of a partition is as well done by
-//! those of the same node that have its rows now. Commands are sent again by their keys; rows go to where their hashes say, which
-//! may be two vnodes for those of one request.
+//! A resize leaves every row on its node (`vnode_ring::Split`), so a request for an old partition
+//! can be served by the vnodes on the same node that now have its rows. Commands are rerouted by
+//! their keys. Rows are rerouted by their hashes, which may split one request over two vnodes.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,8 @@ use crate::router::route::{self, Route};
 use crate::scheduler::executor::Executor;
 
 impl Executor {
-    /// Whether a request names partitions of the ring as this executor knows it. It looks whether there is a newer one first.
+    /// Whether a request names partitions of this executor's ring. On a mismatch, adopts the newest
+    /// view first.
     pub(crate) fn is_numbered(&mut self, request: &Request) -> bool {
         if !self.view.ring().size().contains(request.range) {
             self.adopt_newest();
@@ -27,7 +28,7 @@ impl Executor {
         size.contains(request.range) && size.contains(request.partition)
     }
 
-    /// Sends a request again that names partitions of another ring, or refuses it.
+    /// Reroutes a request that names partitions of another ring, or refuses it.
     pub(crate) fn renumber(&mut self, request: Box<Request>) {
         let size = self.view.ring().size();
         match request.work {
@@ -54,14 +55,15 @@ impl Executor {
         self.replies.fail(request.reply_to, &failure);
     }
 
-    /// How rows of the last ring came to lie on this one, while somebody may still ask by its numbers.
+    /// The mapping from the previous ring to this one, while requests may still use the old
+    /// numbers.
     fn split(&self) -> Option<Split> {
         let resize = self.view.map().resize()?;
         let split = resize.split();
         split.filter(|_| resize.to == self.view.ring().size())
     }
 
-    /// Where the command's keys are now.
+    /// Reroutes a command by its keys.
     fn route_again(&mut self, mut request: Box<Request>, size: RingSize) {
         match self.range_of(&request) {
             Some(range) if size.contains(range) => {
@@ -85,7 +87,7 @@ impl Executor {
         }
     }
 
-    /// Gives each resize target of the request's vnode its part.
+    /// Splits a request among the resize targets of its vnode.
     fn divide(&mut self, request: Box<Request>, split: &Split, size: RingSize) {
         let mut parts = match request.work {
             Work::Each => self
@@ -108,7 +110,7 @@ impl Executor {
             }));
         }
         if request.work != Work::Merge {
-            // What several vnodes say would have to be put together; whoever asked asks again.
+            // The answers of several vnodes would have to be combined, so make the caller retry.
             return self.refuse_moving(request);
         }
         let copy = request.copy();
@@ -126,7 +128,8 @@ impl Executor {
         }
     }
 
-    /// The vnodes that are to have a copy of a request of another ring, each as that ring numbers it, and as this one does.
+    /// The vnodes that need a copy of a request from the previous ring: each as a holder on the
+    /// current ring, with its source partition on the previous one.
     pub(crate) fn resize_targets(&self, request: &Request) -> Vec<(Holder, PartitionId)> {
         let size = self.view.ring().size();
         let range = rows_by_range(&request.words, size);
@@ -150,7 +153,7 @@ impl Executor {
     }
 }
 
-/// The rows of a merge, by their ranges on a ring of that size; with their checksum if they had one.
+/// Splits the rows of a merge by their ranges on a ring of this size.
 fn rows_by_range(words: &CommandArgs, size: RingSize) -> Vec<(PartitionId, CommandArgs)> {
     let mut parts: BTreeMap<PartitionId, Batch> = BTreeMap::new();
     for change in Changes::new(words.get(0)) {

@@ -1,4 +1,4 @@
-//! Keeps the error words that client libraries retry away from writes that may have been applied.
+//! Keeps error codes that client libraries retry away from writes that may have been applied.
 //!
 //! The node that answers the client decides, from the error itself, so it makes no difference which
 //! node or host version produced it. An error that is not known to be harmless becomes `TIMEOUT`.
@@ -20,7 +20,7 @@ pub(crate) fn is_retried(reply: &[u8]) -> bool {
     reply.starts_with(b"-") && RETRIED.iter().any(|word| reply.starts_with(word))
 }
 
-/// Whether this reply tells the library or its caller that sending the command again is safe.
+/// Whether this reply signals to the library or its caller that resending the command is safe.
 pub(crate) fn invites_retry(reply: &[u8]) -> bool {
     is_retried(reply) || reply.starts_with(b"-BUSY ")
 }
@@ -49,7 +49,7 @@ fn had_no_effect(kind: CommandKind, error: &[u8]) -> bool {
                 || error.starts_with(b"-NOREPLICAS wanted r=")
                 || !error.starts_with(b"-NOREPLICAS ")
         }
-        // Several vnodes run these, and the refusal of one says nothing about the others.
+        // Several vnodes run these commands, and one may refuse while the others write.
         CommandKind::Each => refused_up_front,
         CommandKind::CoverageWrite => {
             error.starts_with(b"-CLUSTERDOWN coverage incomplete: no replica is up")
@@ -63,7 +63,7 @@ mod tests {
     use CommandKind::{CoverageWrite, Each, Read, Write};
 
     #[test]
-    fn harmless_errors_keep_their_word() {
+    fn errors_of_commands_without_effect_keep_their_code() {
         for (kind, error) in [
             (Read, "-NOREPLICAS no answer in 9ms\r\n"),
             (Write, "-NOREPLICAS wanted r=2, got 1 in 9ms\r\n"),

@@ -1,4 +1,5 @@
-//! Where a command goes: the descriptor says where its keys are, the hash says which partition.
+//! Finds a command's partition: the descriptor locates its keys, and their hash gives the
+//! partition.
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
@@ -18,7 +19,7 @@ use crate::registry::command_table::CommandTable;
 pub enum Route {
     /// To one vnode.
     One {
-        /// Its partition.
+        /// The vnode's partition.
         partition: PartitionId,
         /// Hash prefix of the first key as it is stored.
         hash: u64,
@@ -29,7 +30,7 @@ pub enum Route {
     Coverage,
 }
 
-/// Where the command goes. The words already agree with the arity.
+/// Finds where the command goes. Its arity must have been checked.
 pub fn locate(
     runtime: &Runtime,
     command_table: &CommandTable,
@@ -139,7 +140,7 @@ pub(crate) fn check_key(guest_version: &GuestVersion, key: &[u8]) -> Result<(), 
     }
     match is_private(key) {
         true => Err(Failure::Usage(
-            "the key is that of a guest's private row".into(),
+            "the key is reserved for a guest's private row".into(),
         )),
         false => Ok(()),
     }

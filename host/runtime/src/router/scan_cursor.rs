@@ -5,7 +5,7 @@
 
 use vnode_replica::cursor::PAGE_ALIGNMENT;
 
-/// Smaller cursors have the short form.
+/// Cursors below this value have the short form.
 const LONG_MIN: u64 = u64::MAX / PAGE_ALIGNMENT + 1;
 
 /// The hash that a cursor names.
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_names_its_hash_or_the_page_continues() {
+    fn cursor_round_trips_its_hash_unless_it_cannot_be_encoded() {
         for (hash, short, long) in [
             (0, Some(0), Some(0)),
             (7, None, None),

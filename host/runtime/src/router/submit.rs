@@ -8,7 +8,7 @@ use vnode::request::{Consistency, ReplyTo, Request, Work};
 use vnode_ring::{PartitionId, Role};
 
 use crate::scheduler::inbox::Message;
-use crate::{PATIENCE, Runtime};
+use crate::{REPLY_GRACE, Runtime};
 
 /// The fields of a [`Request`] that its sender chooses.
 pub(crate) struct Submission {
@@ -23,7 +23,8 @@ pub(crate) struct Submission {
     pub(crate) is_traced: bool,
 }
 
-/// Returns the reply, which may be an error. `writes` decides how a lost one is reported.
+/// Submits a request and returns its reply, which may be an error. `writes` decides how a lost
+/// reply is reported.
 pub(crate) async fn submit(
     runtime: &Runtime,
     submission: Submission,
@@ -32,8 +33,8 @@ pub(crate) async fn submit(
     submit_on(runtime, None, submission, writes).await
 }
 
-/// The same for a task that may run on an executor. Its requests then stay on that thread, where
-/// those for several keys share guest calls, fetches and writes to peers.
+/// Like [`submit`], for a task that may run on an executor. Its requests then stay on that thread,
+/// where those for several keys share guest calls, fetches and writes to peers.
 pub(crate) async fn submit_on(
     runtime: &Runtime,
     executor: Option<usize>,
@@ -63,10 +64,10 @@ pub(crate) async fn submit_on(
         arrived: Instant::now(),
         reply_to: ReplyTo::Task(reply_to),
     })));
-    // The vnode's own node gives up first, and can explain why.
-    match tokio::time::timeout(within + PATIENCE, reply).await {
+    // Let the vnode's node time out first, since its error is more specific.
+    match tokio::time::timeout(within + REPLY_GRACE, reply).await {
         Ok(Ok(reply)) => Ok(reply),
-        // The executor stopped with the request in hand.
+        // The executor stopped after it had accepted the request.
         Ok(Err(_)) if writes => Err(Failure::PeerGone {
             node: runtime.view().me().to_string(),
         }),

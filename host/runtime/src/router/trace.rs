@@ -9,7 +9,7 @@ use vnode_ring::{PartitionId, Role};
 use crate::Runtime;
 use crate::router::coverage::Covered;
 
-/// Takes down the steps of one command.
+/// Collects the trace steps of one command.
 #[derive(Default)]
 pub(crate) struct Recorder(Mutex<Vec<Step>>);
 
@@ -35,7 +35,7 @@ fn outcome(answer: &Result<Vec<u8>, Failure>) -> String {
     }
 }
 
-/// Takes down what the vnodes did that had a part in the answer to a traced request. Returns the reply alone.
+/// Records the trace steps in the answer to a traced request, and returns the reply without them.
 pub(crate) fn record_answer(
     runtime: &Runtime,
     recorder: &Recorder,
@@ -52,7 +52,7 @@ pub(crate) fn record_answer(
         }
         other => other.map(|(reply, _)| reply),
     };
-    // It never came to the vnode.
+    // The request never reached a vnode, so record a step for its intended target.
     let view = runtime.view();
     let holders = view.holders(partition, 1);
     let found = holders.first().and_then(|holder| {
@@ -73,7 +73,7 @@ pub(crate) fn record_answer(
     answer
 }
 
-/// Takes down a vnode's part of a coverage command, with the version that gave the last of it.
+/// Records a vnode's part of a coverage command, with the guest version of its last page.
 pub(crate) fn record_part(
     recorder: &Recorder,
     (covered, version): (Covered, String),

@@ -23,14 +23,14 @@ use crate::observe::hot_keys;
 use crate::registry::command_table::CommandTable;
 use crate::{Runtime, join_all};
 
-/// A command with its words, whose number agrees with its arity.
+/// A command with its arguments, whose arity has been checked.
 pub(crate) type Command = (GuestCommand, CommandArgs);
 
-/// A key as one service had it when a client began to watch it.
+/// A key's watch version in one service, taken when a client began to watch the key.
 pub(crate) struct Watch {
     service: usize,
     pub(crate) key: Vec<u8>,
-    /// The vnode's reply. An error equals no stamp, so it makes the key look changed.
+    /// The vnode's reply with the watch version. An error never matches, so the key looks changed.
     stamp: Vec<u8>,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Plan {
     pub(super) words: CommandArgs,
 }
 
-/// Refuses a command that no transaction can have.
+/// Rejects a command that cannot be part of a transaction.
 pub(crate) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure> {
     let name = service.name();
     if service.mode() == Mode::Causal {
@@ -69,7 +69,7 @@ pub(super) fn plan(
     watches: &[Watch],
 ) -> Result<Plan, Failure> {
     let unknown = || Failure::Usage("no such command".into());
-    // The lead decides how a lost reply is reported, so it writes if any command does.
+    // The lead command decides how a lost reply is reported, so pick a write if there is one.
     let rank = |(target, _): &&Command| {
         table
             .spec(*target)
@@ -127,7 +127,7 @@ pub(super) fn plan(
     })
 }
 
-/// The words by which a command is routed again after a resize.
+/// The arguments by which a command is rerouted after a resize.
 fn first_call(spec: &CommandSpec, words: &CommandArgs) -> CommandArgs {
     match spec
         .calls(words.len())
@@ -145,7 +145,7 @@ pub(crate) async fn execute(
     commands: &[Command],
     watches: &[Watch],
 ) -> Result<Option<Vec<Vec<u8>>>, Failure> {
-    let _under_way = runtime.router.begin_call();
+    let _guard = runtime.router.begin_call();
     check_serving(runtime)?;
     if commands.is_empty() {
         let now = watches
@@ -160,7 +160,7 @@ pub(crate) async fn execute(
     for (target, words) in commands {
         hot_keys::offer_call(runtime, &table, (*target, words));
     }
-    // The service was deployed after some key was watched, which therefore has no stamp in it.
+    // If the service was deployed after a key was watched, that key has no watch version in it.
     let is_stamped = |watch: &Watch| {
         watches
             .iter()
@@ -226,9 +226,9 @@ pub(super) fn join(runtime: &Runtime, spec: &CommandSpec, calls: &[u8]) -> Vec<u
     }
 }
 
-/// Stamps keys in every strong service, since `WATCH` does not name one.
+/// Gets the watch versions of keys in every strong service, since `WATCH` does not name one.
 pub(crate) async fn watch(runtime: &Arc<Runtime>, keys: &[&[u8]]) -> Result<Vec<Watch>, Failure> {
-    let _under_way = runtime.router.begin_call();
+    let _guard = runtime.router.begin_call();
     check_serving(runtime)?;
     let (mut services, mut watches) = (runtime.served(&runtime.view()), Vec::new());
     services.retain(|service| service.mode() != Mode::Causal);
@@ -260,7 +260,7 @@ pub(crate) async fn watch(runtime: &Arc<Runtime>, keys: &[&[u8]]) -> Result<Vec<
     Ok(watches)
 }
 
-/// The stamp of a key, or an error.
+/// The watch version of a key, or an error.
 async fn stamp(runtime: &Runtime, index: usize, key: &[u8]) -> Vec<u8> {
     let Some(service) = runtime.service_at(index) else {
         return reply::encode(&Failure::Usage("no such service".into()));

@@ -1,7 +1,7 @@
 //! Runs a command that may wait for its tag to change.
 //!
-//! The wait happens on the client's node. The vnode only remembers to announce the tag's next
-//! change, so a failover or a resize has nothing to move, and a client that leaves takes nothing.
+//! The wait happens on the receiving node. The vnode only remembers to announce the tag's next
+//! change, so a failover or a resize has nothing to move, and a disconnected client consumes no data.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -15,10 +15,10 @@ use vnode::origin::{Origin, timeout_of_wait};
 use super::{reply, retry};
 use crate::Runtime;
 
-/// The command runs again after so long in any case, since an announcement can be lost.
+/// The command is rerun at this interval in any case, since a change notice can be lost.
 const RECHECK_EVERY: Duration = Duration::from_secs(5);
 const CHECK_CLIENT_EVERY: Duration = Duration::from_millis(500);
-/// The pause after a refusal that a failover explains.
+/// The pause before retrying an error that a failover may have caused.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// Calls `run` until its reply is final. `hashes` are those of the command's tags.
@@ -30,7 +30,7 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
 ) -> Vec<u8> {
     let begun = Instant::now();
     let as_waiter = Origin::Waiter.words(words.args()).sent_by(words.caller());
-    // Before the first run, so that no change after it is missed.
+    // Subscribe before the first run, so that no later change is missed.
     let (tags, mut views) = (runtime.pubsub.watch_tags(hashes), runtime.router.views());
     let mut timeout = None;
     while !runtime.router.is_draining() {
@@ -51,12 +51,12 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
                 biased;
                 () = sleep_until(deadline.unwrap_or(begun)), if deadline.is_some() => Some(true),
                 () = tags.changed() => Some(false),
-                // The tag may have another vnode now, which knows of no waiter.
+                // The tag may have moved to a vnode that does not know of this waiter.
                 Ok(()) = views.changed() => Some(false),
                 () = &mut recheck => Some(false),
                 () = sleep(CHECK_CLIENT_EVERY) => None,
             };
-            // Before each run, which could take something for nobody.
+            // Check before each run, which could otherwise consume data for a departed client.
             if has_left() {
                 return reply::encode(&Failure::Usage("the connection is being closed".into()));
             }

@@ -1,20 +1,21 @@
 //! Lets the node that forwards a command be the second replica of its read quorum.
 //!
-//! If that node has a complete replica of the key, it sends its digest along, as a *witness*. A
-//! coordinator with the same digest knows all that a fetch from that replica would tell it, and
-//! runs the command at once. Otherwise it ignores the witness.
+//! If that node has a complete replica of the key, it sends its digest along. This *forwarded
+//! digest* is called a witness in the code. A coordinating replica with the same digest would learn
+//! nothing from a fetch, so it runs the command at once. Otherwise it ignores the digest.
 
 use vnode::request::{Request, Work};
 use vnode_ring::{Holder, PartitionId};
 
 use crate::scheduler::executor::Executor;
 
-/// With more commands under way, a write gets no witness. A fetch is shared by many then, and they
-/// go on to share a commit, which measured an eighth faster.
-const CROWD_MAX: usize = 64;
+/// With more commands than this in flight, a write gets no forwarded digest. Many writes then share
+/// one fetch and one commit, which measured an eighth faster.
+const PEER_BACKLOG_MAX: usize = 64;
 
 impl Executor {
-    /// This node's digest of the key of a command for `coordinator`, if the two make its quorum.
+    /// The digest to forward with a command, if this node and `coordinator` make up its read
+    /// quorum.
     pub(crate) fn witness_for(&self, request: &Request, coordinator: &Holder) -> Option<u64> {
         let wanted = &request.consistency;
         let suffices = wanted.read_quorum() == 2 && wanted.dw == 0;
@@ -22,7 +23,7 @@ impl Executor {
         if !(request.work == Work::Command && suffices && is_forwarded && self.sends_witnesses) {
             return None;
         }
-        if self.crowd > CROWD_MAX && self.spec_of(request)?.writes() {
+        if self.peer_backlog > PEER_BACKLOG_MAX && self.spec_of(request)?.writes() {
             return None;
         }
         let mut holders = self.view.holders(request.range, wanted.n.into()).iter();
@@ -30,7 +31,7 @@ impl Executor {
         self.peek_digest(request, own.partition)
     }
 
-    /// A local vnode's digest of a command's key, if it is at hand.
+    /// A local vnode's digest of a command's key, if it is available without waiting.
     pub(crate) fn peek_digest(&self, request: &Request, partition: PartitionId) -> Option<u64> {
         self.spec_of(request).filter(|spec| spec.looks())?;
         let scheduler = &self.runtime.scheduler;

@@ -1,10 +1,10 @@
-//! Threads for what may take long: coverage pages, and commands of a vnode whose guest lately overran.
+//! Threads for long-running work: coverage pages, and commands of a guest that recently overran its
+//! time budget.
 //!
-//! A vnode comes here as a loan, does one piece of work, and goes back to its cell. Meanwhile its mailbox fills there, so
-//! its commands stay serial and nobody else waits.
+//! A vnode is lent to the pool for one job (a [`Loan`]), and then returns to its cell. Meanwhile
+//! new commands queue in its mailbox, so they stay serial and no executor is blocked.
 //!
-//! Loans that [wait for the disk](vnode::cold) have threads of their own, and more than there are
-//! cores.
+//! Jobs that [wait for the disk](vnode::cold) have their own threads, more than there are cores.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -25,59 +25,60 @@ use crate::Runtime;
 use crate::scheduler::executor::Executor;
 use crate::scheduler::inbox::Message;
 
-/// A loan that has lasted so long ends, so that its replies are sent and others have their turn.
+/// A job stops after this long, so that its replies are sent and other jobs get a turn.
 const LOAN_FOR: Duration = Duration::from_millis(20);
-/// How long a loan takes in the simulator, where guests take no time.
+/// How long a job takes in the simulator, where guests take no time.
 const SIMULATED_LOAN: Duration = Duration::from_millis(2);
 
-/// Threads for loans that wait for the disk, unless there are more for the others.
+/// Minimum number of threads for jobs that wait for the disk.
 const DISK_THREADS: usize = 8;
 
-/// A page of a coverage command, and who waits for it.
+/// A request for one page of a coverage command.
 pub struct PageRequest {
     /// The command.
     pub command: TypedCommand,
     /// Where the page starts.
     pub cursor: Option<Vec<u8>>,
-    /// Gets the page.
+    /// The channel that receives the page.
     pub reply: oneshot::Sender<Result<Given, Failure>>,
 }
 
-/// What a loaned vnode shall do.
+/// The work of a job on the blocking pool.
 pub enum Work {
-    /// Run these, each with the full budget; those for which there is no time go back.
+    /// Run these commands, each with the full budget. Those that do not fit in the job are
+    /// requeued.
     Commands(Vec<Box<Request>>),
     /// Run one page.
     Page(Box<PageRequest>),
 }
 
-/// A vnode away from its cell.
+/// A job on the blocking pool: a vnode that was taken from its cell, and the work to run on it.
 pub struct Loan {
-    /// Its cell.
+    /// The number of the vnode's cell.
     pub cell: usize,
     /// The vnode.
     pub vnode: Box<Vnode>,
-    /// The executor that lends it, which gets the replies.
+    /// The executor that submitted the job, and that gets the replies.
     pub lender: usize,
-    /// Has the cell and the executor.
+    /// The runtime that owns the cell and the executor.
     pub runtime: Arc<Runtime>,
-    /// The lender's counters of its commands.
+    /// The submitting executor's command counters.
     pub stats: Arc<Vec<CommandStats>>,
-    /// What to do.
+    /// The work to run.
     pub work: Work,
 }
 
-/// The threads. They end when the last handle is gone.
+/// A handle to the pool's threads. They stop when the last handle is dropped.
 #[derive(Clone)]
 pub struct BlockingPool {
-    slow: Arc<Open>,
-    disk: Arc<Open>,
+    slow: Arc<ThreadGroup>,
+    disk: Arc<ThreadGroup>,
 }
 
-/// While it is there, so are the threads.
-struct Open(Arc<Shared>);
+/// Keeps a group of threads running until it is dropped.
+struct ThreadGroup(Arc<Shared>);
 
-impl Drop for Open {
+impl Drop for ThreadGroup {
     fn drop(&mut self) {
         self.0.lock().closed = true;
         self.0.more.notify_all();
@@ -87,8 +88,8 @@ impl Drop for Open {
 struct Shared {
     queues: Mutex<Queues>,
     more: Condvar,
-    /// Threads that one service may have at once. One is always left for the others.
-    most: usize,
+    /// Maximum threads that one service may use at once. One is always left for other services.
+    threads_per_service: usize,
 }
 
 impl Shared {
@@ -97,11 +98,11 @@ impl Shared {
     }
 }
 
-/// Loans by the number of their service.
+/// The queued jobs, by service index.
 #[derive(Default)]
 struct Queues {
     services: BTreeMap<u16, Queue>,
-    /// The service that had its turn last.
+    /// The service that was served last, for round-robin scheduling.
     last: u16,
     closed: bool,
 }
@@ -113,9 +114,9 @@ struct Queue {
 }
 
 impl Queues {
-    /// The next loan of the next service that may have another thread.
-    fn next(&mut self, most: usize) -> Option<(u16, Loan)> {
-        let ready = |queue: &Queue| !queue.waiting.is_empty() && queue.running < most;
+    /// The next job, round-robin among the services that are below their thread limit.
+    fn next(&mut self, threads_per_service: usize) -> Option<(u16, Loan)> {
+        let ready = |queue: &Queue| !queue.waiting.is_empty() && queue.running < threads_per_service;
         let behind = (Bound::Excluded(self.last), Bound::Unbounded);
         let turn = self
             .services
@@ -132,7 +133,7 @@ impl Queues {
 }
 
 impl BlockingPool {
-    /// Starts two threads or more; none in the simulator.
+    /// Starts at least two threads, or none in the simulator.
     pub fn start(threads: usize) -> std::io::Result<BlockingPool> {
         BlockingPool::with_stack(
             threads,
@@ -140,32 +141,32 @@ impl BlockingPool {
         )
     }
 
-    /// The same with that much stack for each thread.
+    /// Like [`BlockingPool::start`], with this stack size for each thread.
     pub fn with_stack(threads: usize, stack_bytes: usize) -> std::io::Result<BlockingPool> {
         Ok(BlockingPool {
-            slow: Arc::new(Open::start("slow", threads.max(2), stack_bytes)?),
-            disk: Arc::new(Open::start("disk", threads.max(DISK_THREADS), stack_bytes)?),
+            slow: Arc::new(ThreadGroup::start("slow", threads.max(2), stack_bytes)?),
+            disk: Arc::new(ThreadGroup::start("disk", threads.max(DISK_THREADS), stack_bytes)?),
         })
     }
 
-    /// Lends a vnode. It goes back to its cell when it is done.
+    /// Queues a job. Its vnode returns to its cell when the job is done.
     pub fn lend(&self, loan: impl Into<Loan>) {
         self.slow.lend(loan.into());
     }
 
-    /// The same for work that mostly waits for the disk.
+    /// Queues a job that mostly waits for the disk.
     pub(crate) fn lend_for_disk(&self, loan: Loan) {
         self.disk.lend(loan);
     }
 }
 
-impl Open {
-    #[allow(clippy::disallowed_methods, reason = "the simulator asks for none")]
-    fn start(name: &str, threads: usize, stack_bytes: usize) -> std::io::Result<Open> {
-        let open = Open(Arc::new(Shared {
+impl ThreadGroup {
+    #[allow(clippy::disallowed_methods, reason = "the simulator starts no threads")]
+    fn start(name: &str, threads: usize, stack_bytes: usize) -> std::io::Result<ThreadGroup> {
+        let open = ThreadGroup(Arc::new(Shared {
             queues: Mutex::default(),
             more: Condvar::new(),
-            most: threads - 1,
+            threads_per_service: threads - 1,
         }));
         let started = if vnode_cluster::simulation::is_active() {
             0
@@ -184,7 +185,7 @@ impl Open {
 
     fn lend(&self, loan: Loan) {
         if vnode_cluster::simulation::is_active() {
-            // Its one thread has the loan a moment later.
+            // The simulator has only one thread, so run the job there after a delay.
             drop(tokio::task::spawn_local(async {
                 tokio::time::sleep(SIMULATED_LOAN).await;
                 run(loan);
@@ -207,7 +208,7 @@ fn work(shared: &Shared) {
         if queues.closed {
             return;
         }
-        let Some((service, loan)) = queues.next(shared.most) else {
+        let Some((service, loan)) = queues.next(shared.threads_per_service) else {
             shared.more.wait(&mut queues);
             continue;
         };
@@ -217,7 +218,7 @@ fn work(shared: &Shared) {
         if let Some(queue) = queues.services.get_mut(&service) {
             queue.running -= 1;
         }
-        // Its place may be what another thread waits for.
+        // Another thread may be waiting for this service to drop below its limit.
         shared.more.notify_one();
     }
 }
@@ -245,23 +246,23 @@ fn run(loan: Loan) {
                 }
             }
         }
-        Work::Page(asked) if asked.reply.is_closed() => {}
-        Work::Page(asked) => {
-            let cursor = asked.cursor.as_deref();
-            let answer = vnode.cover(&asked.command, cursor, budget, &mut replies);
-            page = Some((asked, answer));
+        Work::Page(request) if request.reply.is_closed() => {}
+        Work::Page(request) => {
+            let cursor = request.cursor.as_deref();
+            let answer = vnode.cover(&request.command, cursor, budget, &mut replies);
+            page = Some((request, answer));
         }
     }
     let number = loan.cell;
-    // The vnode returns after its replies are sent, so that later ones cannot overtake them.
+    // The vnode returns only after its replies are sent, so that later ones cannot overtake them.
     let give_back = move |lender: &mut Executor| {
         lender.settle(&mut replies);
         if let Some(mut cell) = lender.runtime.scheduler.cells().lock(number) {
-            cell.unread(&mut rest);
+            cell.requeue(&mut rest);
             cell.put_back(vnode);
         }
         if let Some((page, answer)) = page {
-            // Nobody waits any more when the client went away.
+            // The receiver is gone if the client has disconnected.
             drop(page.reply.send(answer));
         }
         lender.schedule(number);

@@ -1,9 +1,10 @@
-//! The places of a node's vnodes, shared by its executors.
+//! The cells that hold a node's vnodes, shared by its executors.
 //!
-//! A vnode belongs to no thread. An executor that has commands for it takes it out of its cell, runs them and brings it
-//! back. One that finds the cell empty leaves its commands in the mailbox, and whoever brings the vnode back looks there.
-//! So the commands of a vnode are serial and in the order in which they came to its cell, no executor waits for another,
-//! and a command crosses threads only when two of them want the same vnode at once.
+//! A vnode belongs to no thread. An executor that has commands for it takes it out of its cell,
+//! runs them and puts it back. An executor that finds the cell empty leaves its commands in the
+//! mailbox, which is checked when the vnode returns. So a vnode's commands run serially in arrival
+//! order, no executor waits for another, and a command crosses threads only when two executors want
+//! the same vnode at once.
 
 mod table;
 
@@ -13,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode::failure::Failure;
 use vnode::guard::{Assignment, GuardState};
-use vnode::request::{Request, Work as Todo};
+use vnode::request::{Request, Work as RequestWork};
 use vnode::strong::Status;
 use vnode::{Figures, Vnode};
 use vnode_ring::{NodeName, Role};
@@ -23,82 +24,83 @@ use crate::scheduler::blocking_pool::{PageRequest, Work};
 
 pub use crate::scheduler::cell::table::{CellView, NO_CELL, SERVICE_SLOTS, VnodeTable};
 
-/// A vnode whose guest overran stays on the slow threads for so long after.
-const APART_FOR: Duration = Duration::from_secs(1);
-/// Commands of one loan.
+/// How long a vnode stays on the blocking pool after its guest has overrun its time budget.
+const OFFLOAD_FOR: Duration = Duration::from_secs(1);
+/// Maximum commands in one job on the blocking pool.
 const LOAN_COMMANDS_MAX: usize = 64;
 
-/// One vnode's place.
+/// The slot that holds one vnode and its mailbox.
 #[derive(Default)]
 pub struct VnodeCell {
-    /// The vnode, unless somebody has it.
+    /// The vnode, unless a thread has taken it.
     vnode: Option<Box<Vnode>>,
-    /// Whether there is one at all.
+    /// Whether the cell has a vnode at all, here or taken.
     placed: bool,
-    /// Commands for whoever has the vnode next.
+    /// Commands for the next thread that takes the vnode.
     mailbox: VecDeque<Box<Request>>,
-    /// So many requests at the front of the mailbox were found to need no cold row.
+    /// How many requests at the front of the mailbox are known to need no cold row.
     checked: usize,
-    /// So many requests in the mailbox wait for a [load](vnode::cold).
+    /// How many requests in the mailbox wait for a [load](vnode::cold).
     cold: usize,
-    /// A load has ended since the vnode was last taken.
+    /// A load has finished since the vnode was last taken.
     has_loaded: bool,
     pages: VecDeque<Box<PageRequest>>,
-    /// Whether the last errand was a page.
+    /// Whether the last job was a coverage page.
     paged: bool,
-    /// Its guest overran; until then it runs on the slow threads.
-    apart_until: Option<Instant>,
-    /// Whether it is on a slow thread.
+    /// Until when the vnode runs on the blocking pool, because its guest overran its time budget.
+    offloaded_until: Option<Instant>,
+    /// Whether the vnode is on the blocking pool.
     lent: bool,
     /// Whether the node owns the partition. If not, the vnode serves as a fallback only.
     owned: bool,
-    /// Commands wait: the partition is being handed over.
+    /// Commands wait, because the partition is being handed off.
     frozen: bool,
-    /// Nobody gets the vnode in turn: it is to have another version.
+    /// The vnode is not scheduled, because its guest version is being swapped.
     held: bool,
-    /// Its rows were handed over to another owner, which has them all; until then they stay here in case of need.
+    /// Until when the rows are retained as a safeguard, after they were all handed off to a new
+    /// owner.
     kept_until: Option<Instant>,
-    /// The partition's new owner, until the guest has been told of it.
+    /// The partition's new owner, until the guest has been notified.
     unannounced_owner: Option<NodeName>,
-    /// Nobody gets the vnode in turn: what it is to hold is not all there yet.
+    /// The vnode is not scheduled, because it is still receiving its rows.
     filling: bool,
-    /// The ring has other partitions now: nothing is taken in any more.
+    /// The ring has been resized, so the cell accepts no more requests.
     closed: bool,
     figures: Figures,
     /// The vnode holds rows of ranges that it does not replicate.
     surplus: bool,
     idle_positions: u8,
-    /// How the vnode was guarded when it last came back.
+    /// The vnode's guard state when it last returned to the cell.
     guard: GuardState,
-    /// Set if the vnode was strong then. Its range does not follow the partition, so the cell
-    /// ignores who owns that.
+    /// Set if the vnode was strong when it last returned. Its range does not follow the partition,
+    /// so the cell ignores the partition's owner.
     strong: Option<Status>,
 }
 
-/// What is not taken in.
+/// The commands that a cell did not accept.
 #[derive(Default)]
 pub(crate) struct Rejected {
-    /// For these there is no room.
+    /// Commands that did not fit in the mailbox.
     pub(crate) too_many: VecDeque<Box<Request>>,
-    /// These belong to another node.
+    /// Commands that belong on another node.
     pub(crate) elsewhere: VecDeque<Box<Request>>,
 }
 
-/// What a vnode was taken for.
-pub(crate) enum Errand {
-    /// These commands, here and now.
+/// The work for which a vnode was taken from its cell.
+pub(crate) enum CellJob {
+    /// Run these commands on the executor now.
     Run {
         commands: VecDeque<Box<Request>>,
-        /// So many of the first need no check for cold rows.
+        /// How many leading commands need no check for cold rows.
         checked: usize,
     },
-    /// Something that may take long.
+    /// Run this work on the blocking pool.
     Lend(Work),
 }
 
 impl VnodeCell {
-    /// Takes commands in, behind those that wait. Gives back what is too much.
-    pub(crate) fn hand_in(
+    /// Appends commands to the mailbox, up to `max` in total. Returns those that it rejects.
+    pub(crate) fn enqueue_commands(
         &mut self,
         commands: &mut VecDeque<Box<Request>>,
         max: usize,
@@ -109,14 +111,14 @@ impl VnodeCell {
                 std::mem::take(&mut self.mailbox)
             }
             (_, true) => VecDeque::new(),
-            (_, false) => primaries(commands),
+            (_, false) => take_owner_commands(commands),
         };
         if self.owned {
-            // It was asked for when another node had the partition, and had these rows.
-            commands.retain(|request| request.work != Todo::Forget);
+            // An owner must not drop rows; such a request dates from when another node owned them.
+            commands.retain(|request| request.work != RequestWork::Forget);
         }
         if commands.iter().any(|request| request.work.brings()) {
-            // From now on it holds more than its owner has.
+            // The vnode will now hold rows that the partition's owner lacks.
             self.kept_until = None;
         }
         if self.mailbox.is_empty() {
@@ -140,30 +142,31 @@ impl VnodeCell {
         self.owned || self.strong.is_some()
     }
 
-    /// What can run while commands wait; `None` if they do not.
-    fn exempt(&self) -> Option<fn(Todo) -> bool> {
+    /// The test for requests that may run while commands are paused; `None` if they are not paused.
+    fn exempt(&self) -> Option<fn(RequestWork) -> bool> {
         match self.strong {
-            Some(status) => status.is_paused.then_some(|work: Todo| !work.runs()),
-            None => self.frozen.then_some(Todo::only_shows),
+            Some(status) => status.is_paused.then_some(|work: RequestWork| !work.runs()),
+            None => self.frozen.then_some(RequestWork::only_shows),
         }
     }
 
-    /// How the vnode of a strong service stood when it last came back.
+    /// The status of a strong service's vnode when it last returned to the cell.
     pub fn strong_status(&self) -> Option<Status> {
         self.strong
     }
 
-    /// The node owns the partition from now on.
+    /// Makes this node the owner of the partition.
     pub fn own(&mut self) {
         self.owned = true;
         self.frozen = false;
         self.kept_until = None;
         self.unannounced_owner = None;
-        self.mailbox.retain(|request| request.work != Todo::Forget);
+        self.mailbox.retain(|request| request.work != RequestWork::Forget);
     }
 
-    /// Another node owns the partition from now on. Returns the commands that now belong elsewhere.
-    #[must_use = "whoever sent a command waits for its answer"]
+    /// Records that another node owns the partition now. Returns the commands that must be
+    /// rerouted.
+    #[must_use = "the returned commands must be rerouted or answered"]
     pub fn disown(&mut self) -> VecDeque<Box<Request>> {
         if self.strong.is_some() {
             (self.owned, self.frozen) = (false, false);
@@ -171,7 +174,7 @@ impl VnodeCell {
         }
         self.shut();
         self.kept_until = None;
-        primaries(&mut self.mailbox)
+        take_owner_commands(&mut self.mailbox)
     }
 
     /// Records the partition's new owner for [`VnodeTable::finish_handoff`].
@@ -179,12 +182,12 @@ impl VnodeCell {
         self.unannounced_owner = self.placed.then(|| owner.clone());
     }
 
-    /// Whether the guest is still to be told of the partition's new owner.
+    /// Whether the guest has yet to be notified of the partition's new owner.
     fn has_unannounced_owner(&self) -> bool {
         self.placed && self.unannounced_owner.is_some()
     }
 
-    /// No page is served here any more, and no command that only an owner may run.
+    /// Stops serving coverage pages and commands that only an owner may run.
     fn shut(&mut self) {
         self.owned = false;
         self.frozen = false;
@@ -194,43 +197,44 @@ impl VnodeCell {
         }
     }
 
-    /// Has commands wait until the vnode holds what it is to hold, or no longer.
+    /// Sets whether commands must wait until the vnode has received all its rows.
     pub fn set_filling(&mut self, filling: bool) {
         self.filling = filling;
     }
 
-    /// Whether it does not hold yet what it is to hold.
+    /// Whether the vnode is still receiving its rows.
     pub fn is_filling(&self) -> bool {
         self.filling
     }
 
-    /// The ring has other partitions from now on, and nobody gets the vnode in turn any more. Until when its rows are kept stays known.
-    /// Returns all that waits for it.
-    #[must_use = "whoever sent a command waits for its answer"]
+    /// Closes the cell after a resize, so that the vnode is no longer scheduled. The retention
+    /// deadline of its rows is kept. Returns all queued requests.
+    #[must_use = "the returned commands must be rerouted or answered"]
     pub fn close(&mut self) -> VecDeque<Box<Request>> {
         self.shut();
         self.closed = true;
         std::mem::take(&mut self.mailbox)
     }
 
-    /// Whether the ring has other partitions.
+    /// Whether the cell was closed by a resize.
     pub fn is_closed(&self) -> bool {
         self.closed
     }
 
-    /// Its rows were handed over; they are kept until then, unless there will be more.
+    /// Retains the handed-off rows until `until`, unless a queued request will add more rows.
     pub fn keep_until(&mut self, until: Instant) {
         if !self.mailbox.iter().any(|request| request.work.brings()) {
             self.kept_until = Some(until);
         }
     }
 
-    /// Until when rows are kept that their owner has; none if it may lack some.
+    /// Until when the handed-off rows are retained; `None` if the owner may lack some of them.
     pub fn kept_until(&self) -> Option<Instant> {
         self.kept_until
     }
 
-    /// Takes a page of a coverage command in. One that asks the wrong node gets it back: what lies here may not be all.
+    /// Queues a page of a coverage command. Returns it if this node is not the owner, since the
+    /// local rows may be incomplete.
     pub(crate) fn add_page(&mut self, page: Box<PageRequest>) -> Result<(), Box<PageRequest>> {
         match self.takes_commands() && !self.closed {
             true => self.pages.push_back(page),
@@ -239,12 +243,12 @@ impl VnodeCell {
         Ok(())
     }
 
-    /// Has commands wait, or no longer.
+    /// Pauses or resumes the cell's commands.
     pub(crate) fn set_frozen(&mut self, frozen: bool) {
         self.frozen = frozen;
     }
 
-    /// Has the vnode stay for whoever takes it out of turn, or no longer.
+    /// Sets whether the vnode is reserved for a guest swap, and so is not scheduled.
     pub fn set_held(&mut self, held: bool) {
         self.held = held;
     }
@@ -254,37 +258,37 @@ impl VnodeCell {
         self.strong.map_or(self.owned, |status| status.is_member)
     }
 
-    /// Whether commands wait.
+    /// Whether commands are paused for a handoff.
     pub(crate) fn is_frozen(&self) -> bool {
         self.frozen
     }
 
-    /// Whether commands run here as at the owner of the partition.
+    /// Whether this node serves the partition as its owner.
     pub(crate) fn serves(&self) -> bool {
         self.owned && !self.frozen && !self.filling && !self.closed
     }
 
-    /// Whether the vnode is here.
+    /// Whether the vnode is absent from the cell.
     pub fn is_taken(&self) -> bool {
         self.vnode.is_none()
     }
 
-    /// Whether a swap or a resize has the vnode to itself.
+    /// Whether a swap or a resize has exclusive use of the vnode.
     pub(crate) fn is_reserved(&self) -> bool {
         self.held || self.filling || self.closed
     }
 
-    /// The vnode, out of turn.
+    /// Takes the vnode, bypassing the mailbox.
     pub(crate) fn take_away(&mut self) -> Option<Box<Vnode>> {
         self.vnode.take()
     }
 
-    /// What the vnode held when it last came back.
+    /// The vnode's statistics when it last returned to the cell.
     pub fn figures(&self) -> &Figures {
         &self.figures
     }
 
-    /// Whether the vnode held rows of ranges that it does not replicate when it last came back.
+    /// Whether the vnode held rows of ranges that it does not replicate when it last returned.
     pub fn has_surplus(&self) -> bool {
         self.surplus
     }
@@ -294,7 +298,7 @@ impl VnodeCell {
         self.idle_positions
     }
 
-    /// Whether the vnode had this assignment when it last came back.
+    /// Whether the vnode had this assignment when it last returned to the cell.
     pub fn runs(&self, assignment: &Assignment) -> bool {
         self.figures.runs(&assignment.version) && self.guard == assignment.guard_state()
     }
@@ -309,8 +313,8 @@ impl VnodeCell {
         self.figures.store.bytes > 0 || self.filling || self.is_taken()
     }
 
-    /// What has waited for too long at `now` and is to be refused, if nothing here runs in turn: nobody knows how long that lasts. Nor
-    /// does a page stay that nobody waits for any more.
+    /// While the cell is paused or filling, which may last indefinitely, removes and returns the
+    /// requests that have timed out at `now`. Also drops pages whose callers are gone.
     pub(crate) fn take_late(&mut self, now: Instant) -> VecDeque<Box<Request>> {
         if self.exempt().is_none() && !self.filling {
             return VecDeque::new();
@@ -325,8 +329,8 @@ impl VnodeCell {
         late
     }
 
-    /// The vnode, if it is here, and what waits for it, if anything does.
-    pub(crate) fn take(&mut self) -> Option<(Box<Vnode>, Errand)> {
+    /// Takes the vnode and its next job, if the vnode is here and has work.
+    pub(crate) fn take(&mut self) -> Option<(Box<Vnode>, CellJob)> {
         if self.is_reserved() {
             return None;
         }
@@ -337,29 +341,29 @@ impl VnodeCell {
             return None;
         }
         let vnode = self.vnode.take()?;
-        // Pages and commands take turns, so that neither waits for all of the other.
+        // Pages and commands alternate, so that neither starves the other.
         let page_next = self.mailbox.is_empty() || !self.paged;
         if page_next && let Some(page) = self.pages.pop_front() {
             self.paged = true;
             self.lent = true;
-            return Some((vnode, Errand::Lend(Work::Page(page))));
+            return Some((vnode, CellJob::Lend(Work::Page(page))));
         }
         self.paged = false;
         (self.cold, self.has_loaded) = (0, false);
         let checked = std::mem::take(&mut self.checked);
-        if self.apart_until.is_some_and(|until| Instant::now() < until) {
+        if self.offloaded_until.is_some_and(|until| Instant::now() < until) {
             self.lent = true;
             let count = self.mailbox.len().min(LOAN_COMMANDS_MAX);
             let commands = self.mailbox.drain(..count).collect();
-            return Some((vnode, Errand::Lend(Work::Commands(commands))));
+            return Some((vnode, CellJob::Lend(Work::Commands(commands))));
         }
-        self.apart_until = None;
+        self.offloaded_until = None;
         let commands = std::mem::take(&mut self.mailbox);
-        Some((vnode, Errand::Run { commands, checked }))
+        Some((vnode, CellJob::Run { commands, checked }))
     }
 
-    /// The vnode, if it is here, and those of its requests that need not wait.
-    fn take_exempt(&mut self, exempt: fn(Todo) -> bool) -> Option<(Box<Vnode>, Errand)> {
+    /// Takes the vnode, if it is here, with the requests that are exempt from the pause.
+    fn take_exempt(&mut self, exempt: fn(RequestWork) -> bool) -> Option<(Box<Vnode>, CellJob)> {
         if !self.mailbox.iter().any(|request| exempt(request.work)) {
             return None;
         }
@@ -368,24 +372,24 @@ impl VnodeCell {
         let (commands, rest) = all.partition(|request| exempt(request.work));
         self.mailbox = rest;
         (self.cold, self.checked) = (0, 0);
-        // They would keep the executor busy if they went back to wait for a load.
+        // Skip the cold-row check: requeueing these for a load would make the executor spin.
         let checked = usize::MAX;
-        Some((vnode, Errand::Run { commands, checked }))
+        Some((vnode, CellJob::Run { commands, checked }))
     }
 
-    /// Takes back requests that wait for a load. They do not count as work until one ends.
-    pub(crate) fn unread_cold(&mut self, requests: &mut VecDeque<Box<Request>>) {
+    /// Requeues requests that wait for a load. They do not count as work until a load finishes.
+    pub(crate) fn requeue_cold(&mut self, requests: &mut VecDeque<Box<Request>>) {
         self.cold = requests.len();
-        self.unread(requests);
+        self.requeue(requests);
     }
 
-    /// Takes back requests that need no cold row.
-    pub(crate) fn unread_checked(&mut self, requests: &mut VecDeque<Box<Request>>) {
+    /// Requeues requests that need no cold row.
+    pub(crate) fn requeue_checked(&mut self, requests: &mut VecDeque<Box<Request>>) {
         self.checked = requests.len();
-        self.unread(requests);
+        self.requeue(requests);
     }
 
-    /// A load has ended.
+    /// Records that a load has finished.
     pub(crate) fn note_load(&mut self) {
         self.has_loaded = true;
     }
@@ -396,25 +400,25 @@ impl VnodeCell {
         self.vnode.as_mut().filter(|_| serves)?.peek_digest(request)
     }
 
-    /// Takes back commands that were not run: they came before what has come meanwhile. Leaves `commands` empty.
-    pub(crate) fn unread(&mut self, commands: &mut VecDeque<Box<Request>>) {
+    /// Requeues commands that were not run, ahead of newer ones. Leaves `commands` empty.
+    pub(crate) fn requeue(&mut self, commands: &mut VecDeque<Box<Request>>) {
         if !commands.is_empty() {
             commands.append(&mut self.mailbox);
             std::mem::swap(&mut self.mailbox, commands);
         }
     }
 
-    /// The vnode goes to a slow thread.
+    /// Records that the vnode is going to the blocking pool.
     pub(crate) fn lend(&mut self) {
         self.lent = true;
     }
 
-    /// Its guest took too long on an executor and stays off them for a while.
-    pub(crate) fn keep_apart(&mut self) {
-        self.apart_until = Some(Instant::now() + APART_FOR);
+    /// Moves the vnode to the blocking pool for a while, because its guest overran on an executor.
+    pub(crate) fn offload(&mut self) {
+        self.offloaded_until = Some(Instant::now() + OFFLOAD_FOR);
     }
 
-    /// Brings the vnode back.
+    /// Returns the vnode to the cell, and records its status.
     pub(crate) fn put_back(&mut self, mut vnode: Box<Vnode>) {
         vnode.note(&mut self.figures);
         self.surplus = vnode.has_surplus();
@@ -425,14 +429,14 @@ impl VnodeCell {
         self.lent = false;
     }
 
-    /// Has the rows come nearer that these commands want, if the vnode is here.
+    /// Prefetches the rows that these commands need, if the vnode is here.
     pub(crate) fn expect(&self, commands: &VecDeque<Box<Request>>, ahead: Ahead) {
         if let Some(vnode) = &self.vnode {
             vnode.expect(commands, ahead);
         }
     }
 
-    /// Whether somebody has to take the vnode again.
+    /// Whether the cell has work for which it must be scheduled again.
     pub(crate) fn has_work(&self) -> bool {
         match self.exempt() {
             _ if self.closed => !self.mailbox.is_empty(),
@@ -446,13 +450,13 @@ impl VnodeCell {
     }
 }
 
-/// Takes the commands out that only the partition's owner may run.
-fn primaries(commands: &mut VecDeque<Box<Request>>) -> VecDeque<Box<Request>> {
-    let (primaries, rest) = std::mem::take(commands)
+/// Removes and returns the commands that only the partition's owner may run.
+fn take_owner_commands(commands: &mut VecDeque<Box<Request>>) -> VecDeque<Box<Request>> {
+    let (for_owner, rest) = std::mem::take(commands)
         .into_iter()
         .partition(|request| request.role == Role::Primary);
     *commands = rest;
-    primaries
+    for_owner
 }
 
 #[cfg(test)]
@@ -476,7 +480,7 @@ pub(crate) mod tests {
             id,
             alone: false,
             role: Role::Primary,
-            work: Todo::Command,
+            work: RequestWork::Command,
             consistency: Consistency::single(Duration::from_secs(1)),
             trace: None,
             tries: 0,
@@ -502,9 +506,9 @@ pub(crate) mod tests {
     }
 
     proptest! {
-        /// However handing in, running a part and bringing the rest back are mixed, the order stays.
+        /// Order is preserved under any interleaving of enqueueing, running and requeueing.
         #[test]
-        fn commands_run_in_the_order_in_which_they_were_handed_in(
+        fn commands_run_in_arrival_order(
             steps in prop::collection::vec((0_usize..5, 0_usize..8), 1..60),
         ) {
             let mut cell = cell();
@@ -512,13 +516,13 @@ pub(crate) mod tests {
             for (handed_in, run) in steps {
                 let mut commands: VecDeque<_> = (next..).take(handed_in).map(request).collect();
                 next += handed_in as u64;
-                // Somebody has the vnode and its commands meanwhile.
+                // Simulate another thread that has taken the vnode and its commands.
                 let mut taken = std::mem::take(&mut cell.mailbox);
-                prop_assert!(cell.hand_in(&mut commands, usize::MAX).too_many.is_empty());
+                prop_assert!(cell.enqueue_commands(&mut commands, usize::MAX).too_many.is_empty());
                 prop_assert!(commands.is_empty());
                 let count = run.min(taken.len());
                 ran.extend(taken.drain(..count).map(|request| request.id));
-                cell.unread(&mut taken);
+                cell.requeue(&mut taken);
                 prop_assert!(taken.is_empty());
             }
             ran.extend(ids(&cell.mailbox));
@@ -527,22 +531,22 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_full_mailbox_gives_the_last_ones_back() {
+    fn full_mailbox_rejects_the_newest_commands() {
         let mut cell = cell();
         let mut commands: VecDeque<_> = (0..3).map(request).collect();
-        assert!(cell.hand_in(&mut commands, 4).too_many.is_empty());
+        assert!(cell.enqueue_commands(&mut commands, 4).too_many.is_empty());
         let mut commands: VecDeque<_> = (3..6).map(request).collect();
-        assert_eq!(ids(&cell.hand_in(&mut commands, 4).too_many), [4, 5]);
+        assert_eq!(ids(&cell.enqueue_commands(&mut commands, 4).too_many), [4, 5]);
         assert_eq!(ids(&cell.mailbox), [0, 1, 2, 3]);
     }
 
     #[test]
-    fn commands_of_a_held_seat_wait_in_their_order() {
+    fn commands_of_a_held_cell_wait_in_order() {
         let mut cell = cell();
         cell.set_held(true);
-        cell.hand_in(&mut VecDeque::from([request(1)]), 10);
-        cell.hand_in(&mut VecDeque::from([request(2)]), 10);
-        assert!(!cell.has_work(), "nobody is to look for the vnode in vain");
+        cell.enqueue_commands(&mut VecDeque::from([request(1)]), 10);
+        cell.enqueue_commands(&mut VecDeque::from([request(2)]), 10);
+        assert!(!cell.has_work(), "a held cell must not be scheduled");
         assert!(cell.take().is_none());
         cell.set_held(false);
         assert!(cell.has_work());
@@ -550,7 +554,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn whoever_waits_for_rows_or_a_new_owner_is_refused_in_time() {
+    fn requests_time_out_while_the_cell_is_filling_or_frozen() {
         let states: [fn(&mut VnodeCell); 2] =
             [|cell| cell.set_filling(true), |cell| cell.set_frozen(true)];
         for wait in states {
@@ -559,9 +563,9 @@ pub(crate) mod tests {
                 consistency: Consistency::single(Duration::from_secs(60)),
                 ..*request(2)
             });
-            cell.hand_in(&mut VecDeque::from([request(1), patient, request(3)]), 10);
+            cell.enqueue_commands(&mut VecDeque::from([request(1), patient, request(3)]), 10);
             let later = now + Duration::from_secs(5);
-            assert!(cell.take_late(later).is_empty(), "they have their turn");
+            assert!(cell.take_late(later).is_empty(), "a running cell must not time requests out");
             wait(&mut cell);
             assert!(cell.take_late(now).is_empty());
             assert_eq!(ids(&cell.take_late(later)), [1, 3]);
@@ -570,7 +574,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_page_that_nobody_waits_for_any_more_does_not_wait_for_rows() {
+    fn abandoned_page_request_is_dropped_while_the_cell_is_filling() {
         let mut cell = cell();
         let page = || {
             let (reply, answer) = tokio::sync::oneshot::channel();
@@ -602,32 +606,32 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn nobody_gets_a_vnode_that_is_away() {
+    fn absent_vnode_cannot_be_taken_and_its_commands_stay_queued() {
         let mut cell = cell();
-        cell.hand_in(&mut VecDeque::from([request(1)]), 10);
+        cell.enqueue_commands(&mut VecDeque::from([request(1)]), 10);
         assert!(cell.take().is_none());
         assert!(cell.has_work());
     }
 
     #[test]
-    fn commands_of_another_nodes_partition_are_given_back_but_for_those_of_a_fallback() {
+    fn disowned_cell_rejects_owner_commands_but_accepts_fallback_commands() {
         let mut cell = cell();
-        cell.hand_in(&mut VecDeque::from([request(1)]), 10);
+        cell.enqueue_commands(&mut VecDeque::from([request(1)]), 10);
         let fallback = |id| {
             Box::new(Request {
                 role: Role::Fallback,
                 ..*request(id)
             })
         };
-        cell.hand_in(&mut VecDeque::from([fallback(2)]), 10);
+        cell.enqueue_commands(&mut VecDeque::from([fallback(2)]), 10);
         assert_eq!(ids(&cell.disown()), [1]);
-        let rejected = cell.hand_in(&mut VecDeque::from([request(3), fallback(4)]), 10);
+        let rejected = cell.enqueue_commands(&mut VecDeque::from([request(3), fallback(4)]), 10);
         assert_eq!(ids(&rejected.elsewhere), [3]);
         assert_eq!(ids(&cell.mailbox), [2, 4]);
     }
 
     #[test]
-    fn a_seat_that_closes_gives_everything_back_that_waits() {
+    fn closed_cell_returns_all_queued_and_new_commands() {
         let mut cell = cell();
         let fallback = |id| {
             Box::new(Request {
@@ -635,18 +639,18 @@ pub(crate) mod tests {
                 ..*request(id)
             })
         };
-        cell.hand_in(
+        cell.enqueue_commands(
             &mut VecDeque::from([request(1), fallback(2), request(3)]),
             10,
         );
         assert_eq!(ids(&cell.close()), [1, 2, 3]);
-        let rejected = cell.hand_in(&mut VecDeque::from([fallback(4), request(5)]), 10);
+        let rejected = cell.enqueue_commands(&mut VecDeque::from([fallback(4), request(5)]), 10);
         assert_eq!(ids(&rejected.elsewhere), [4, 5]);
         assert!(!cell.has_work() && !cell.is_owned());
     }
 
     #[test]
-    fn rows_are_kept_until_something_is_written_besides_and_an_owner_forgets_none() {
+    fn new_write_cancels_retention_and_an_owner_ignores_forget_requests() {
         let of = |work| {
             Box::new(Request {
                 work,
@@ -655,15 +659,15 @@ pub(crate) mod tests {
             })
         };
         let (mut cell, later) = (cell(), Instant::now() + Duration::from_secs(60));
-        cell.hand_in(&mut VecDeque::from([of(Todo::Forget), of(Todo::Page)]), 10);
+        cell.enqueue_commands(&mut VecDeque::from([of(RequestWork::Forget), of(RequestWork::Page)]), 10);
         assert_eq!(cell.mailbox.len(), 1);
         assert!(cell.disown().is_empty());
         cell.keep_until(later);
-        cell.hand_in(&mut VecDeque::from([of(Todo::Forget), of(Todo::Page)]), 10);
+        cell.enqueue_commands(&mut VecDeque::from([of(RequestWork::Forget), of(RequestWork::Page)]), 10);
         assert_eq!(cell.kept_until(), Some(later));
-        cell.hand_in(&mut VecDeque::from([of(Todo::Merge)]), 10);
+        cell.enqueue_commands(&mut VecDeque::from([of(RequestWork::Merge)]), 10);
         assert_eq!(cell.kept_until(), None);
         cell.keep_until(later);
-        assert_eq!(cell.kept_until(), None, "what waits is not at the owner");
+        assert_eq!(cell.kept_until(), None, "the owner lacks the queued merge");
     }
 }

@@ -12,7 +12,7 @@ use crate::replication::quorum::Replicator;
 use crate::scheduler::inbox::{ReplyBatch, Waiter};
 use crate::strong::routing::Waiting;
 
-/// Puts a reply where it belongs.
+/// The parts of an executor that replies can be delivered to.
 pub(super) struct Delivery<'a> {
     pub(super) index: usize,
     pub(super) pubsub: &'a PubSub,
@@ -27,7 +27,7 @@ pub(super) struct Delivery<'a> {
 impl Delivery<'_> {
     pub(super) fn deliver(&mut self, to: ReplyTo, reply: &[u8]) {
         match to {
-            // A task that went away does not want its reply.
+            // A task that was cancelled no longer needs its reply.
             ReplyTo::Task(task) => drop(task.send(reply.to_vec())),
             ReplyTo::Connection {
                 executor,

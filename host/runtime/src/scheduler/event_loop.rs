@@ -1,4 +1,4 @@
-//! An executor's own task: what it waits for, and when it makes passes.
+//! An executor's main loop: waits for events and runs passes.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -15,55 +15,55 @@ use crate::peer::{inbound, outbound};
 use crate::scheduler::executor::{Arrival, Executor};
 use crate::scheduler::inbox::Inbox;
 
-/// Before a thread sleeps it lets others run so many times: a client on the same core often sends just then, and nobody
-/// has to wake anybody. (Seen: a tenth more commands per second with 50 clients that wait for each reply.)
+/// How often a thread yields before it sleeps. A client on the same core often sends just then,
+/// which saves a wake-up. Measured: 10% more commands per second with 50 unpipelined clients.
 const YIELDS: u32 = 3;
-/// The same, about 50 us, while few clients have something to say: then the time of a command is mostly that of waking up whoever it
-/// is for. With many it would make batches smaller. Simulated threads wake up at once.
+/// The yields (about 50 us) while few clients are active, when latency is mostly wake-up time. With
+/// many clients it would shrink batches. Not used in the simulator, which wakes up instantly.
 const YIELDS_FOR_FEW: u32 = 50;
-/// How often an executor looks for commands that have waited for another node for too long, while any waits.
+/// How often an executor checks for timed-out commands, while any wait for another node.
 const OVERDUE_EVERY: Duration = Duration::from_millis(100);
-/// How often it wakes up with nothing to do: to see whom it waits for in vain, and whether it has stood still.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// A thread that was not awake for so long has stood still.
-const STILL: Duration = Duration::from_millis(500);
-/// So long after that it may read what had come before.
+/// How often an idle executor wakes up, to check timeouts and to detect its own stalls.
+const TICK_EVERY: Duration = Duration::from_millis(250);
+/// A thread that has not run for this long has stalled.
+const STALL_THRESHOLD: Duration = Duration::from_millis(500);
+/// For how long after a stall the thread may still read input that arrived during the stall.
 const CATCHES_UP_FOR: Duration = Duration::from_secs(1);
-/// So long after that its links may still fail although their nodes are up.
+/// For how long after a stall the thread's links may still fail although their nodes are up.
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(3);
 
-/// When a thread has last stood still: it was stopped, or the whole machine was.
+/// Detects stalls of a thread, as when the process or the whole machine was suspended.
 #[derive(Clone, Copy)]
-pub(crate) struct Pauses {
+pub(crate) struct StallDetector {
     awake: Instant,
     last: Option<(Instant, Instant)>,
 }
 
-impl Pauses {
-    pub(crate) fn new(now: Instant) -> Pauses {
-        Pauses {
+impl StallDetector {
+    pub(crate) fn new(now: Instant) -> StallDetector {
+        StallDetector {
             awake: now,
             last: None,
         }
     }
 
-    /// It is awake now.
+    /// Records that the thread is running at `now`.
     pub(crate) fn note(&mut self, now: Instant) {
-        if now.saturating_duration_since(self.awake) > STILL {
+        if now.saturating_duration_since(self.awake) > STALL_THRESHOLD {
             self.last = Some((self.awake, now));
         }
         self.awake = now;
     }
 
-    /// Whether it has just stood still.
+    /// Whether the thread has stalled recently.
     pub(crate) fn is_recent(&self, now: Instant) -> bool {
         let last = self.last;
         last.is_some_and(|(_, until)| now < until + RECONNECTS_WITHIN)
     }
 
-    /// Since when something may have been there that is read now, on a connection that was last read at `read`. Whoever sent it
-    /// counts from then.
-    pub(crate) fn came(&mut self, now: Instant, read: Instant) -> Instant {
+    /// The earliest time at which input that is read now may have arrived, on a connection that was
+    /// last read at `read`. The sender's timeout has been running since then.
+    pub(crate) fn earliest_arrival(&mut self, now: Instant, read: Instant) -> Instant {
         self.note(now);
         match self.last {
             Some((from, until))
@@ -76,22 +76,22 @@ impl Pauses {
     }
 }
 
-/// Gives this core to whoever else is ready, then looks at the sockets again.
+/// Yields the core to other threads, and then lets tokio poll the sockets.
 async fn let_others_run() {
     std::thread::yield_now();
     tokio::task::yield_now().await;
 }
 
-/// The executor's own task: waits for something to do, then makes passes until nothing is due.
+/// The executor's main task: waits for work, then runs passes until none is left.
 pub(crate) async fn drive(
     executor: Rc<RefCell<Executor>>,
     inbox: Arc<Inbox>,
     greeter: Arc<Greeter>,
 ) {
-    let mut look = tokio::time::interval(LOOK_EVERY);
-    let mut looked = Instant::now();
+    let mut ticker = tokio::time::interval(TICK_EVERY);
+    let mut last_tick = Instant::now();
     let mut overdue = tokio::time::interval(OVERDUE_EVERY);
-    // It is looked at only while something waits: what was missed before is not made up for.
+    // This timer is polled only while requests wait, so missed ticks must not fire in a burst.
     overdue.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut held = tokio::time::interval(HOLD);
     held.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -103,12 +103,12 @@ pub(crate) async fn drive(
     loop {
         let waits_for_disk = executor.borrow().waits_for_disk();
         if inbox.was_called() {
-            yields = match executor.borrow().has_little_to_do() {
+            yields = match executor.borrow().is_lightly_loaded() {
                 true if !vnode_cluster::simulation::is_active() => YIELDS_FOR_FEW,
                 _ => YIELDS,
             };
         } else if yields > 0 && !waits_for_disk {
-            // To ask for all that follows would take longer than this look.
+            // Yielding directly is cheaper than setting up the `select!` below.
             yields -= 1;
             let_others_run().await;
             continue;
@@ -124,19 +124,19 @@ pub(crate) async fn drive(
                 }
                 () = acknowledge.changed() => {}
                 () = disk.disk_changed(), if waits_for_disk => {}
-                // The coordinator lives as long as its executors.
+                // The sender of the views lives as long as the executors.
                 _ = views.changed() => {}
                 _ = overdue.tick(), if waits_for_others => executor.borrow_mut().refuse_overdue(),
                 _ = held.tick(), if holds => {}
-                _ = look.tick() => {}
+                _ = ticker.tick() => {}
             }
         }
         loop {
             let now = Instant::now();
-            executor.borrow_mut().pauses.note(now);
-            // Here, since passes may follow each other for long.
-            if now.saturating_duration_since(looked) > LOOK_EVERY {
-                looked = now;
+            executor.borrow_mut().stalls.note(now);
+            // Tick here too, since this loop may run passes for a long time.
+            if now.saturating_duration_since(last_tick) > TICK_EVERY {
+                last_tick = now;
                 executor.borrow_mut().tick(now);
             }
             executor.borrow_mut().receive(&inbox, &mut connect);
@@ -152,7 +152,7 @@ pub(crate) async fn drive(
             for link in wanted {
                 outbound::start(&executor, &inbox, &greeter, link);
             }
-            if executor.borrow().is_through() {
+            if executor.borrow().is_pass_done() {
                 break;
             }
             tokio::task::yield_now().await;
@@ -162,10 +162,10 @@ pub(crate) async fn drive(
             && now.idle()
             && let Some(done) = now.draining.take()
         {
-            // Whoever asked may have stopped waiting.
+            // The caller may have stopped waiting.
             let _ = done.send(());
         }
-        if now.ended && now.connections.heard_out == 0 {
+        if now.ended && now.connections.lingering == 0 {
             now.terminate();
             now.connections.close_all();
             now.inbound.close_all();

@@ -38,35 +38,37 @@ use crate::peer::net::Detached;
 use crate::peer::outbound::OutboundLinks;
 use crate::registry::command_table::CommandTable;
 use crate::replication::quorum::Replicator;
-use crate::router::forward::{self, Held, Routes};
+use crate::router::forward::{self, HeldCommand, Routes};
 use crate::scheduler::blocking_pool::{BlockingPool, PageRequest};
 use crate::scheduler::cell::NO_CELL;
 use crate::scheduler::delivery::Delivery;
-use crate::scheduler::event_loop::{Pauses, drive};
+use crate::scheduler::event_loop::{StallDetector, drive};
 use crate::scheduler::inbox::{Inbox, Message, ReplyBatch, Waiter};
-use crate::scheduler::load::{self, Gift, Meter};
+use crate::scheduler::load::{self, Rebalance, Meter};
 use crate::scheduler::staged::StagedForAll;
 use crate::strong::routing::Waiting;
 use crate::{Runtime, client};
 
-/// Time that a call of a guest may keep an executor's thread. A command that needs more is run again on a slow thread.
+/// How long a guest call may block an executor. A command that needs more is rerun on the blocking
+/// pool.
 pub(crate) const INLINE_BUDGET: Duration = Duration::from_millis(20);
 
-/// Time for all guests of an executor to end in good order.
+/// Time for all guests of an executor to terminate gracefully.
 const TERMINATE_WITHIN: Duration = Duration::from_secs(2);
-/// How often a pass looks for vnodes that have got work by what it did: a replica's, or a command whose replicas were heard.
+/// How often a pass rechecks for vnodes that it has given more work, such as a replica's merge or a
+/// command whose read quorum is met.
 const ROUNDS: usize = 4;
-/// So many vnodes, clients or commands are few.
-const LITTLE: usize = 4;
-/// Names of commands that an executor takes at once: one by one they would pass a cache line between the threads.
+/// The threshold up to which a number of vnodes, clients or commands counts as light load.
+const LIGHT_LOAD_MAX: usize = 4;
+/// How many command ids an executor reserves at once, to avoid contention on the shared counter.
 const IDS: u64 = 1024;
 
 /// A reply that waits for its commit to be durable.
 struct Parked {
     after: Commit,
-    /// On disk, whatever `sync` says.
+    /// Wait for the disk, regardless of the `sync` setting.
     on_disk: bool,
-    /// Not its own commit: if that fails, the reply goes out as it is.
+    /// The command only read data of this commit; if the commit fails, the reply is sent unchanged.
     is_seen: bool,
     to: ReplyTo,
     reply: Vec<u8>,
@@ -77,12 +79,12 @@ pub struct Executor {
     pub(crate) index: usize,
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) info: Arc<dyn NodeInfo>,
-    /// Names for commands.
+    /// Command ids that are reserved but not used yet.
     ids: Range<u64>,
     pub(crate) staged: StagedForAll,
     pub(super) due: VecDeque<usize>,
     pub(super) call: Call,
-    /// The vnodes with commands in the call.
+    /// The vnodes that have commands in the current guest call.
     pub(super) members: Vec<BatchMember>,
     reply_batches: Vec<ReplyBatch>,
     pub(crate) replies: Replies,
@@ -90,33 +92,33 @@ pub struct Executor {
     postponed: Postponed,
     pub(super) acknowledge: Acknowledge,
     pub(super) slow: BlockingPool,
-    /// What clients may ask for. A copy: it is counted with each command, which threads must not share.
+    /// A per-thread copy of the command table, so that threads do not share its reference count.
     pub(crate) command_table: Rc<CommandTable>,
     pub(crate) command_table_source: Arc<CommandTable>,
     pub(crate) connections: Connections,
-    /// Where a client's bytes arrive.
-    pub(crate) room: Vec<u8>,
+    /// The read buffer that all of this executor's clients share.
+    pub(crate) read_buffer: Vec<u8>,
     pub(crate) views: watch::Receiver<Arc<View>>,
     pub(crate) view: Arc<View>,
     pub(crate) routes: Routes,
     pub(crate) inbound: InboundLinks,
     pub(crate) outbound: OutboundLinks,
-    pub(crate) held: VecDeque<Held>,
+    pub(crate) held: VecDeque<HeldCommand>,
     pub(crate) replicator: Replicator,
-    /// All members understand witnesses (`router::witness`).
+    /// All members understand forwarded digests (`router::witness`).
     pub(crate) sends_witnesses: bool,
     pub(crate) strong: Waiting,
-    /// Commands that were of late under way at once between this node and another one.
-    pub(crate) crowd: usize,
+    /// The recent peak of commands in flight between this node and a peer.
+    pub(crate) peer_backlog: usize,
     pub(crate) service_names: Vec<ServiceNames>,
     meter: Meter,
-    pub(crate) pauses: Pauses,
+    pub(crate) stalls: StallDetector,
     pub(super) draining: Option<oneshot::Sender<()>>,
     pub(super) ended: bool,
 }
 
 impl Executor {
-    /// Runs executor `index` of a node until it is told to stop.
+    /// Runs executor `index` of a node until it is stopped.
     pub async fn run(
         index: usize,
         node: Arc<impl AsRef<Arc<Runtime>>>,
@@ -149,12 +151,12 @@ impl Executor {
             replicator,
             sends_witnesses: false,
             strong: Waiting::default(),
-            crowd: 0,
+            peer_backlog: 0,
             service_names: forward::service_names(&runtime),
             command_table: Rc::new(CommandTable::clone(&command_table_source)),
             command_table_source,
             connections: Connections::new(Arc::clone(&runtime), Arc::clone(&inbox), index),
-            room: vec![0; client::READ_BYTES],
+            read_buffer: vec![0; client::READ_BYTES],
             runtime,
             info,
             ids: 0..0,
@@ -171,14 +173,14 @@ impl Executor {
             acknowledge,
             slow,
             meter: Meter::start(),
-            pauses: Pauses::new(Instant::now()),
+            stalls: StallDetector::new(Instant::now()),
             draining: None,
             ended: false,
         };
         drive(Rc::new(RefCell::new(executor)), inbox, greeter).await;
     }
 
-    /// A new name for a command.
+    /// A new command id.
     pub(crate) fn next_id(&mut self) -> u64 {
         if self.ids.is_empty() {
             self.ids = self.runtime.router.next_ids(IDS);
@@ -186,7 +188,7 @@ impl Executor {
         self.ids.next().unwrap_or_default()
     }
 
-    /// Takes a command for a vnode of this node. It runs in the next pass.
+    /// Stages a command for a local vnode. It runs in the next pass.
     pub(crate) fn stage(&mut self, request: Box<Request>) {
         if self.runtime.replica_state.is_quarantined() && request.work.brings() {
             return self.refuse_quarantined(request);
@@ -264,7 +266,7 @@ impl Executor {
         &mut self.connections
     }
 
-    /// Handles what other threads sent.
+    /// Handles the messages from other threads.
     pub(super) fn receive(&mut self, inbox: &Inbox, connect: &mut Vec<Arrival>) {
         self.adopt_newest();
         for message in inbox.take() {
@@ -305,7 +307,7 @@ impl Executor {
                     self.schedule(number);
                 }
                 Message::Page(number, page) => self.enqueue_page(number, page),
-                Message::Inspect(look) => look(self),
+                Message::Inspect(inspect) => inspect(self),
                 Message::Drain(done) => {
                     self.connections.stop_reading();
                     self.draining = Some(done);
@@ -334,7 +336,8 @@ impl Executor {
         self.schedule(number);
     }
 
-    /// One pass: each due vnode once, replies out, each connection written once at most.
+    /// Runs one pass: runs the scheduled vnodes, delivers replies, and flushes each connection at
+    /// most once.
     pub(super) fn pass(&mut self) {
         let runtime = Arc::clone(&self.runtime);
         let now = Instant::now();
@@ -348,7 +351,7 @@ impl Executor {
             self.settle_own();
             self.stage_answers();
             self.stage_postponed();
-            if self.is_through() {
+            if self.is_pass_done() {
                 break;
             }
         }
@@ -365,12 +368,12 @@ impl Executor {
         self.outbound.flush();
         self.inbound.flush(now);
         self.connections.flush(now);
-        // What comes from a busy node in one pass says little of how much is under way there.
-        self.crowd = self.crowd * 7 / 8;
+        // Decay slowly, since one pass shows little of a busy peer's real backlog.
+        self.peer_backlog = self.peer_backlog * 7 / 8;
         self.share(now);
     }
 
-    /// Returns the commands to their vnodes that no longer wait for an earlier one.
+    /// Stages the postponed commands that no longer wait for an earlier one.
     fn stage_postponed(&mut self) {
         if !self.postponed.is_empty() {
             for request in self.postponed.take_due() {
@@ -387,7 +390,7 @@ impl Executor {
         self.sends_witnesses = self.runtime.cluster.feature_level() >= FeatureLevel::V2;
         let read_only = self.runtime.peer_health.is_read_only();
         self.replicator.on_tick(now, read_only);
-        self.replicator.set_stalled(self.pauses.is_recent(now));
+        self.replicator.set_stalled(self.stalls.is_recent(now));
     }
 
     /// Whether a reply waits for its commit to become durable.
@@ -396,18 +399,18 @@ impl Executor {
     }
 
     /// Whether another pass would find nothing to do.
-    pub(super) fn is_through(&self) -> bool {
+    pub(super) fn is_pass_done(&self) -> bool {
         self.due.is_empty() && !self.replicator.has_answers() && !self.strong.has_answers()
     }
 
-    /// Whether few clients have something to say, here and at the nodes that this one works with.
-    pub(super) fn has_little_to_do(&self) -> bool {
-        let few = [self.due.len(), self.connections.count_dirty(), self.crowd];
-        few.iter().all(|count| *count <= LITTLE)
+    /// Whether few clients are active, both here and on the peers that this node works with.
+    pub(super) fn is_lightly_loaded(&self) -> bool {
+        let few = [self.due.len(), self.connections.count_dirty(), self.peer_backlog];
+        few.iter().all(|count| *count <= LIGHT_LOAD_MAX)
     }
 
-    /// Whether something is not written yet, because it had better go out with more or may not be
-    /// needed, or a command waits for one that may end on another executor.
+    /// Whether the executor must poll again soon: output is held for batching, a hedged read is
+    /// pending, or a command waits for one that may finish on another executor.
     pub(super) fn holds(&self) -> bool {
         self.connections.count_dirty() > 0
             || self.inbound.has_dirty()
@@ -419,14 +422,14 @@ impl Executor {
         while !self.replies.is_empty() {
             let mut replies = std::mem::take(&mut self.replies);
             self.settle(&mut replies);
-            // To send what was written may have been refused meanwhile, and that is a reply, too.
+            // Replicating the writes may have failed, which produces further replies.
             if self.replies.is_empty() {
                 self.replies = replies;
             }
         }
     }
 
-    /// Sends replies on, or keeps those whose commit is not durable yet.
+    /// Delivers replies, or parks those whose commit is not durable yet.
     pub(super) fn settle(&mut self, replies: &mut Replies) {
         let mut delivery = Delivery {
             index: self.index,
@@ -457,7 +460,7 @@ impl Executor {
             _ => delivery.deliver(reply.to, bytes),
         });
         self.postponed.append(&mut replies.postponed);
-        // A vnode looks keys up before it runs commands. In the same order, replicas do not differ.
+        // Send fetches before writes, as the vnode ran them, so that replica digests still match.
         if !replies.looked.is_empty() {
             Replicator::on_keys_looked_up(self, replies.take_looked());
         }
@@ -492,7 +495,7 @@ impl Executor {
             strong: &mut self.strong,
             reply_batches: &mut self.reply_batches,
         };
-        // Commits of several vnodes are parked in the order of their commits, but for those that came home late.
+        // Parked commits are not always in commit order, so check all of them.
         let (mut rest, mut hurry) = (VecDeque::new(), false);
         for parked in self.parked.drain(..) {
             match self.acknowledge.verdict_for(parked.after, parked.on_disk) {
@@ -515,7 +518,7 @@ impl Executor {
         }
     }
 
-    /// Sends a reply on that came from another node.
+    /// Delivers a reply that came from another node.
     pub(crate) fn deliver(&mut self, to: ReplyTo, reply: &[u8]) {
         let mut delivery = Delivery {
             index: self.index,
@@ -539,29 +542,30 @@ impl Executor {
             && self.inbound.idle()
     }
 
-    /// Gives half of the clients and links to another executor when this one has had no time left.
+    /// Moves half of the clients or links to another executor if this one is saturated.
     fn share(&mut self, now: Instant) {
         let inboxes = self.runtime.scheduler.inboxes();
         let Some(own) = inboxes.get(self.index) else {
             return;
         };
-        let lacked = self.meter.look(now, own);
-        let gift = Gift::of(lacked, self.connections.count(), self.inbound.count());
-        if (gift.clients || gift.links)
-            && let Some(other) = load::with_half_its_time(inboxes, self.index)
+        let saturated_samples = self.meter.sample(now, own);
+        let rebalance = Rebalance::of(saturated_samples, self.connections.count(), self.inbound.count());
+        if (rebalance.clients || rebalance.links)
+            && let Some(other) = load::underloaded_executor(inboxes, self.index)
         {
-            // Every other one: those that came one after the other often have something to say at the same time.
+            // Move every second one, since neighbouring connections are often active at the same
+            // time.
             let odd = |nth: usize| nth % 2 == 1;
-            if gift.clients {
+            if rebalance.clients {
                 self.connections.move_to(other, odd);
             }
-            if gift.links {
+            if rebalance.links {
                 self.inbound.move_to(other, odd);
             }
         }
     }
 
-    /// Ends the guests of this executor's share of the cells, in a bounded time.
+    /// Terminates the guests of this executor's share of the cells, within a time limit.
     pub(super) fn terminate(&mut self) {
         let cells = self.runtime.scheduler.cells();
         let until = Instant::now() + TERMINATE_WITHIN;
@@ -574,11 +578,11 @@ impl Executor {
     }
 }
 
-/// A connection that is to be served.
+/// A new connection for this executor to serve.
 pub(super) enum Arrival {
     Client(PeerStream<Detached>),
-    /// From another executor.
+    /// A client that is moving from another executor.
     Moved(Box<client::Moving>),
-    /// A link.
+    /// An incoming data link from another node.
     Peer(Box<Arriving>),
 }

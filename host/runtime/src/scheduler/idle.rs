@@ -8,12 +8,13 @@ use vnode::Vnode;
 use crate::Runtime;
 use crate::blocking::run_blocking;
 
-/// Stops each instance once it has been idle for one to two times `timeout`. Returns if that is 0.
+/// Stops each instance once it has been idle for one to two times `timeout`. A `timeout` of 0
+/// disables this.
 pub async fn stop_idle(runtime: Arc<Runtime>, timeout: Duration) {
     while !timeout.is_zero() {
         tokio::time::sleep(timeout).await;
         let runtime = Arc::clone(&runtime);
-        // A guest that listens is told, so this runs guest code.
+        // Stopping calls the guest's lifecycle hook, if it has one, so this may block.
         drop(run_blocking(move || sweep(&runtime)).await);
     }
 }

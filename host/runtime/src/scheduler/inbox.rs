@@ -1,4 +1,4 @@
-//! Where messages for an executor arrive: the only way in from other threads.
+//! An executor's message queue: the only way to reach it from other threads.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -17,67 +17,67 @@ use crate::scheduler::blocking_pool::PageRequest;
 use crate::scheduler::executor::Executor;
 use crate::scheduler::load::Load;
 
-/// What executors tell each other, and what the control world asks of them.
+/// A message to an executor, from another executor or from the control runtime.
 pub enum Message {
-    /// Serve this client.
+    /// Serve this new client.
     Connect(Detached),
-    /// Serve this client of another executor.
+    /// Take over this client from another executor.
     Move(Box<Moving>),
-    /// Serve this link from another node, which has been greeted.
+    /// Serve this link from another node, whose handshake is done.
     Peer(Box<Arriving>),
-    /// Run this command, here or where its partition is.
+    /// Route this request to its vnode, on this node or another.
     Request(Box<Request>),
-    /// Have the vnode of that node do this, whoever owns the partition.
+    /// Send this request to the given node's vnode, whichever node owns the partition.
     Send(NodeName, Box<Request>),
-    /// Have the vnode here do this, whoever owns the partition.
+    /// Run this request on the local vnode, whichever node owns the partition.
     Here(Box<Request>),
-    /// Look at the vnode of a cell, for which there may be something to do again.
+    /// Check this cell, which may have new work.
     Look(usize),
-    /// Replies for connections and links here.
+    /// Replies for this executor's connections and links.
     Replies(ReplyBatch),
     /// The vnode of a cell has run on another thread, with these replies.
     Returned(usize, Replies),
     /// A page of a coverage command for the vnode of a cell.
     Page(usize, Box<PageRequest>),
-    /// Look at the executor from its own thread.
+    /// Run this closure on the executor's thread.
     Inspect(Box<dyn FnOnce(&mut Executor) + Send>),
-    /// Read no more requests and finish what is under way; then say so.
+    /// Stop reading requests, finish those in flight, and then signal the sender.
     Drain(oneshot::Sender<()>),
-    /// End the guests and the thread.
+    /// Terminate the guests and stop the thread.
     End,
-    /// Serve this client, which may use TLS.
+    /// Serve this new client, which may use TLS.
     ConnectStream(PeerStream<Detached>),
 }
 
 #[derive(Default)]
 struct Messages {
     list: Vec<Message>,
-    /// When the first of them came.
+    /// When the oldest message arrived.
     since: Option<Instant>,
 }
 
-/// The executor is awake and has seen all for which it was called.
+/// The executor is awake and has seen every wake-up so far.
 const AWAKE: u8 = 0;
-/// There is something to do for it.
+/// The executor has new work.
 const CALLED: u8 = 1;
-/// It sleeps until it is woken.
+/// The executor sleeps until it is woken.
 const ASLEEP: u8 = 2;
 
-/// Where messages for one executor arrive.
+/// The message queue and load counters of one executor.
 #[derive(Default)]
 pub struct Inbox {
     messages: Mutex<Messages>,
-    /// One of the three above: whoever calls an executor that is awake need not wake it.
+    /// `AWAKE`, `CALLED` or `ASLEEP`. Senders skip the notification unless the executor sleeps.
     state: AtomicU8,
     wake: Notify,
     /// How busy the executor is.
     pub(crate) load: Load,
-    /// Clients connected to this executor, or on their way to it.
+    /// The number of clients that are connected or moving to this executor.
     pub(crate) connections: AtomicUsize,
     traffic: Traffic,
 }
 
-/// Bytes that clients of one executor and the node have sent each other.
+/// Bytes received from and sent to the clients of one executor.
 #[derive(Default)]
 struct Traffic {
     input_bytes: AtomicU64,
@@ -85,12 +85,12 @@ struct Traffic {
 }
 
 impl Inbox {
-    /// Clients of this executor.
+    /// The number of clients of this executor.
     pub fn connected(&self) -> usize {
         self.connections.load(Ordering::Relaxed)
     }
 
-    /// Bytes that its clients have sent, and bytes that were sent to them.
+    /// The bytes received from this executor's clients, and the bytes sent to them.
     pub fn traffic(&self) -> (u64, u64) {
         let Traffic {
             input_bytes,
@@ -102,47 +102,47 @@ impl Inbox {
         )
     }
 
-    /// Counts what was read from a client.
+    /// Counts bytes read from a client.
     pub(crate) fn count_input(&self, bytes: usize) {
         let input = &self.traffic.input_bytes;
         input.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Counts what was written to a client.
+    /// Counts bytes written to a client.
     pub(crate) fn count_output(&self, bytes: usize) {
         let output = &self.traffic.output_bytes;
         output.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Gives it one more client.
+    /// Hands a new client to the executor.
     pub fn connect(&self, stream: Detached) {
         self.connect_stream(PeerStream::plain(stream));
     }
 
-    /// Gives it one more client, which may use TLS.
+    /// Hands a new client, which may use TLS, to the executor.
     pub fn connect_stream(&self, stream: PeerStream<Detached>) {
         self.connections.fetch_add(1, Ordering::Relaxed);
         self.send(Message::ConnectStream(stream));
     }
 
-    /// Gives it a client of another executor.
+    /// Hands a client of another executor to this one.
     pub(crate) fn take_over(&self, moving: Box<Moving>) {
         self.connections.fetch_add(1, Ordering::Relaxed);
         self.send(Message::Move(moving));
     }
 
-    /// One client less.
-    pub(crate) fn gone(&self) {
+    /// Records that a client has left this executor.
+    pub(crate) fn client_left(&self) {
         self.connections.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Whether it has left messages of others unread for that long.
-    pub(crate) fn is_stuck(&self, patience: Duration) -> bool {
+    /// Whether the executor has left a message unread for longer than `threshold`.
+    pub(crate) fn is_stuck(&self, threshold: Duration) -> bool {
         let since = self.messages().since;
-        since.is_some_and(|since| since.elapsed() > patience)
+        since.is_some_and(|since| since.elapsed() > threshold)
     }
 
-    /// Leaves a message.
+    /// Queues a message and wakes the executor.
     pub fn send(&self, message: Message) {
         let mut messages = self.messages();
         if messages.list.is_empty() {
@@ -153,9 +153,9 @@ impl Inbox {
         self.wake();
     }
 
-    /// Has the executor make a pass, which sees what was submitted.
+    /// Makes the executor run a pass, which sees everything submitted so far.
     pub(crate) fn wake(&self) {
-        // Whoever reads late that it was called has left his message, if any, before the executor looks.
+        // A stale `CALLED` is harmless: the message, if any, was queued before the executor looks.
         if self.state.load(Ordering::Relaxed) != CALLED
             && self.state.swap(CALLED, Ordering::AcqRel) == ASLEEP
         {
@@ -163,12 +163,12 @@ impl Inbox {
         }
     }
 
-    /// Whether there is something to do since this was last asked.
+    /// Whether the executor was woken since the last call.
     pub(crate) fn was_called(&self) -> bool {
         self.state.swap(AWAKE, Ordering::AcqRel) == CALLED
     }
 
-    /// Waits until there is something to do.
+    /// Waits until the executor is woken.
     pub(crate) async fn called(&self) {
         let sleeps =
             self.state
@@ -189,16 +189,16 @@ impl Inbox {
     }
 }
 
-/// Who waits on an executor for a reply.
+/// The recipient of a reply on another executor.
 #[derive(Clone, Copy)]
 pub(crate) enum Waiter {
-    /// A place in the pipeline of a client's connection.
+    /// A client's command, by connection id and reply sequence number.
     Client(u64, u32),
-    /// A command of another node, by its link.
+    /// A command of another node, by link id and command id.
     Peer(u64, u64),
-    /// A command that was sent on, by the link and its name there.
+    /// A forwarded command, by the id of the outgoing link and the command id.
     SentOn(u64, u64),
-    /// A request for several replicas, and the position of the one that answers.
+    /// A quorum request, and the position of the replica that answers.
     Flight(u64, u8),
 }
 
@@ -210,7 +210,7 @@ pub struct ReplyBatch {
 }
 
 impl ReplyBatch {
-    /// An empty one with as much room.
+    /// An empty batch with enough capacity for this one's contents.
     pub(crate) fn alike(&self) -> ReplyBatch {
         ReplyBatch {
             bytes: Vec::with_capacity(self.bytes.len()),

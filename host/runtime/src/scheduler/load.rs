@@ -1,17 +1,20 @@
-//! Which executor serves which clients, and which links from other nodes.
+//! Balances clients and incoming data links across the executors.
 //!
-//! A pass costs the same for one client as for fifty, and a thread that often sleeps has to be woken often. So new clients
-//! go to the first executor that has time left, and one that has none gives half of its clients to another, provided that
-//! the machine has: a third busy thread on two full cores only takes from the others. (Seen on two cores with 50 clients that
-//! wait for each reply: 3-12 % more commands per second than with the clients spread from the start.)
+//! A pass costs the same for one client as for fifty, and a thread that sleeps often has to be
+//! woken often. So new clients go to the first executor that is not saturated. A saturated one
+//! gives half of its clients to another, provided that the machine has an idle core: a third busy
+//! thread on two full cores only slows the others. Measured on two cores with 50 unpipelined
+//! clients: 3-12 % more commands per second than with the clients spread from the start.
 //!
-//! Links from other nodes are shared out, too. Each brings the commands of many clients, which make smaller batches on two threads. An
-//! executor that serves nothing else keeps them for longer: the node they come from may give clients away at the same moment, and that
-//! fills the machine. (Seen on two cores with pipelines of 16: 4 to 8 % more commands through a node that sends them on, and a tenth less
-//! processor time for a command with three replicas on three nodes.)
+//! Links from other nodes are balanced too. Each carries the commands of many clients, which form
+//! smaller batches on two threads. An executor that serves only links keeps them for longer,
+//! because the sending node may rebalance its clients at the same moment, which fills the machine.
+//! Measured on two cores with pipelines of 16: 4 to 8 % more commands through a forwarding node,
+//! and a tenth less CPU time per command with three replicas on three nodes.
 //!
-//! Time in which a thread waits for a core is not left either. Threads that are busy in turn may share one core for long while
-//! another one has little to do, since Linux does not move those that ran just now; more threads fill both.
+//! Time spent waiting for a core counts as busy. Threads that are busy in turn may share one core
+//! for a long time while another is nearly idle, since Linux does not migrate threads that have
+//! just run; more threads fill both cores.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -22,36 +25,37 @@ use tokio::time::Instant;
 
 use crate::scheduler::inbox::Inbox;
 
-/// How often an executor looks at its own load, while it has something to do. The system counts idle time in hundredths of a second, of
-/// which an [`IDLE`] part of this has two: sooner it would be mostly chance whether there is any.
-const LOOK_EVERY: Duration = Duration::from_millis(60);
-/// A load that was measured longer ago than this says nothing.
+/// How often a busy executor samples its load. The kernel counts idle time in 10 ms ticks, and the
+/// [`IDLE`] share of this interval is two ticks; a shorter interval would be mostly noise.
+const SAMPLE_EVERY: Duration = Duration::from_millis(60);
+/// Load samples older than this are ignored.
 const FRESH: Duration = Duration::from_millis(300);
-/// From this part of its time on, in thousandths, an executor has no time left.
+/// The load, in thousandths, at which an executor counts as saturated.
 const SATURATED: u32 = 900;
 /// The part of a core, in thousandths, that has to be idle for another busy thread to be worth its cost.
 const IDLE: u32 = 330;
-/// An executor that has lacked time gives something away at once, and the rest after so many looks in a row.
-const LACKED_LONG: u32 = 3;
-/// Below this part of its time an executor can take clients of another one.
+/// A saturated executor moves either clients or links at once, and both after this many consecutive
+/// saturated samples.
+const SATURATED_SAMPLES_LONG: u32 = 3;
+/// The load, in thousandths, below which an executor can take over clients.
 const HALF: u32 = 500;
-/// An executor that has not looked at its messages for so long gets no more clients.
+/// An executor that has not read its messages for this long gets no more clients.
 const STUCK: Duration = Duration::from_millis(50);
 
-/// What part of its time an executor's thread was running or waited for a core, as others may see it.
+/// The share of time in which an executor's thread ran or waited for a core, for other threads.
 #[derive(Default)]
 pub(crate) struct Load {
     thousandths: AtomicU32,
-    /// That was all, and a core had nothing to do.
-    lacks: AtomicBool,
-    /// When it was measured: milliseconds since the first look at a clock in this process.
+    /// The thread was saturated while a core was idle.
+    needs_help: AtomicBool,
+    /// When the load was measured, in milliseconds of the monotonic clock.
     at: AtomicU64,
 }
 
 impl Load {
-    fn set(&self, thousandths: u32, lacks: bool, at: Duration) {
+    fn set(&self, thousandths: u32, needs_help: bool, at: Duration) {
         self.thousandths.store(thousandths, Ordering::Relaxed);
-        self.lacks.store(lacks, Ordering::Relaxed);
+        self.needs_help.store(needs_help, Ordering::Relaxed);
         self.at.store(millis(at), Ordering::Relaxed);
     }
 
@@ -66,61 +70,63 @@ impl Load {
         }
     }
 
-    fn lacks(&self, now: Duration) -> bool {
-        self.is_fresh(now) && self.lacks.load(Ordering::Relaxed)
+    fn needs_help(&self, now: Duration) -> bool {
+        self.is_fresh(now) && self.needs_help.load(Ordering::Relaxed)
     }
 }
 
-/// Measures the load of the thread that it lives on.
+/// Measures the load of the thread that owns it.
 pub(crate) struct Meter {
-    looked: Instant,
+    sampled_at: Instant,
     spent: Duration,
-    /// Idle time of all cores together, then.
+    /// The total idle time of all cores at the last sample.
     idle: Option<Duration>,
-    /// At how many looks in a row the thread has had no time left while the machine had.
-    lacked: u32,
+    /// The number of consecutive samples in which the thread was saturated while a core was idle.
+    saturated_samples: u32,
 }
 
 impl Meter {
-    /// Starts on the thread to be measured.
+    /// Starts measuring. Call this on the thread to be measured.
     pub(crate) fn start() -> Meter {
         Meter {
-            looked: Instant::now(),
-            spent: of_thread(),
+            sampled_at: Instant::now(),
+            spent: thread_busy_time(),
             idle: idle_cores(),
-            lacked: 0,
+            saturated_samples: 0,
         }
     }
 
-    /// Measures, when it is time to. Says at how many looks in a row this thread has had no time left while the machine had.
-    pub(crate) fn look(&mut self, now: Instant, inbox: &Inbox) -> u32 {
-        let passed = now.saturating_duration_since(self.looked);
-        if passed < LOOK_EVERY {
+    /// Samples the load if a sample is due. Returns the number of consecutive samples in which this
+    /// thread was saturated while a core was idle, or 0 if no sample was due.
+    pub(crate) fn sample(&mut self, now: Instant, inbox: &Inbox) -> u32 {
+        let passed = now.saturating_duration_since(self.sampled_at);
+        if passed < SAMPLE_EVERY {
             return 0;
         }
-        let (spent, idle) = (of_thread(), idle_cores());
+        let (spent, idle) = (thread_busy_time(), idle_cores());
         let busy = thousandths(spent.saturating_sub(self.spent), passed);
-        // Nobody knows on some systems: the other cores are taken to be free.
+        // Where the system does not report idle time, assume that other cores are free.
         let machine_has_time = self
             .idle
             .zip(idle)
             .is_none_or(|(before, idle)| thousandths(idle.saturating_sub(before), passed) >= IDLE);
-        let lacks = busy >= SATURATED && machine_has_time;
-        (self.looked, self.spent, self.idle) = (now, spent, idle);
-        self.lacked = if lacks { self.lacked + 1 } else { 0 };
-        inbox.load.set(busy, lacks, of_machine());
-        self.lacked
+        let needs_help = busy >= SATURATED && machine_has_time;
+        (self.sampled_at, self.spent, self.idle) = (now, spent, idle);
+        self.saturated_samples = if needs_help { self.saturated_samples + 1 } else { 0 };
+        inbox.load.set(busy, needs_help, monotonic_now());
+        self.saturated_samples
     }
 }
 
-/// The executor for a new client or link: the first that serves somebody, answers, and has time left. If there is none, one that serves
-/// nobody yet, provided that the machine has a core for it, else the one that serves the fewest.
+/// Picks the executor for a new client or link: the first responsive one that has clients and is
+/// not saturated. Failing that, an unused one, if the machine has a core for it; otherwise the one
+/// with the fewest clients.
 pub fn first_with_time(inboxes: &[Arc<Inbox>]) -> Option<&Arc<Inbox>> {
-    let now = of_machine();
+    let now = monotonic_now();
     let answers = || inboxes.iter().filter(|inbox| !inbox.is_stuck(STUCK));
     let serves = |inbox: &&Arc<Inbox>| inbox.connected() > 0;
     let helps =
-        !answers().any(|inbox| serves(&inbox)) || inboxes.iter().any(|inbox| inbox.load.lacks(now));
+        !answers().any(|inbox| serves(&inbox)) || inboxes.iter().any(|inbox| inbox.load.needs_help(now));
     answers()
         .filter(serves)
         .find(|inbox| inbox.load.get(now) < SATURATED)
@@ -131,29 +137,29 @@ pub fn first_with_time(inboxes: &[Arc<Inbox>]) -> Option<&Arc<Inbox>> {
         })
 }
 
-/// What an executor gives to another one.
+/// Which kinds of connections an executor moves to another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Gift {
+pub(crate) struct Rebalance {
     pub(crate) clients: bool,
     pub(crate) links: bool,
 }
 
-impl Gift {
-    /// What one with so many clients and links gives that has lacked time at so many looks in a row. Clients go first if they are all
-    /// there is, else links do: then the clients stay together.
-    pub(crate) fn of(lacked: u32, clients: usize, links: usize) -> Gift {
+impl Rebalance {
+    /// Decides what to move, given the consecutive saturated samples and the numbers of clients and
+    /// links. If there are both, links move first, so that the clients stay together.
+    pub(crate) fn of(saturated_samples: u32, clients: usize, links: usize) -> Rebalance {
         let both = clients > 0 && links > 1;
-        let (lacks, long) = (lacked > 0, lacked >= LACKED_LONG);
-        Gift {
-            clients: long || !both && lacks,
-            links: long || both && lacks,
+        let (needs_help, long) = (saturated_samples > 0, saturated_samples >= SATURATED_SAMPLES_LONG);
+        Rebalance {
+            clients: long || !both && needs_help,
+            links: long || both && needs_help,
         }
     }
 }
 
-/// The executor that may take clients of the one with this index: the least loaded, if it has half of its time left.
-pub(crate) fn with_half_its_time(inboxes: &[Arc<Inbox>], but: usize) -> Option<usize> {
-    let now = of_machine();
+/// The least loaded executor other than `but`, if its load is below one half.
+pub(crate) fn underloaded_executor(inboxes: &[Arc<Inbox>], but: usize) -> Option<usize> {
+    let now = monotonic_now();
     let others = inboxes
         .iter()
         .enumerate()
@@ -164,32 +170,33 @@ pub(crate) fn with_half_its_time(inboxes: &[Arc<Inbox>], but: usize) -> Option<u
     (load < HALF).then_some(index)
 }
 
-/// A part of a whole.
+/// `part / whole` in thousandths.
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "it is between 0 and about 1000"
+    reason = "the result is between 0 and about 1000"
 )]
 fn thousandths(part: Duration, whole: Duration) -> u32 {
     (part.as_secs_f64() / whole.as_secs_f64() * 1000.0) as u32
 }
 
-/// How long this thread has run or was ready to. Where the system does not count the latter: how long it has run.
-fn of_thread() -> Duration {
+/// How long this thread has run or been runnable. Falls back to CPU time if the system does not
+/// report run-queue time.
+fn thread_busy_time() -> Duration {
     let counted = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
     let busy = counted.as_deref().and_then(busy_nanos);
     busy.map_or_else(|| clock(ClockId::ThreadCPUTime), Duration::from_nanos)
 }
 
-/// The first two numbers: time on a core, and time in the queue for one.
+/// The sum of the first two fields of `schedstat`: time on a core, and time waiting for one.
 fn busy_nanos(schedstat: &str) -> Option<u64> {
     let mut numbers = schedstat.split_whitespace().map(str::parse::<u64>);
     let (ran, waited) = (numbers.next()?.ok()?, numbers.next()?.ok()?);
     Some(ran + waited)
 }
 
-/// A clock that all threads share.
-fn of_machine() -> Duration {
+/// The monotonic clock, which all threads share.
+fn monotonic_now() -> Duration {
     clock(ClockId::Monotonic)
 }
 
@@ -203,7 +210,7 @@ fn millis(of: Duration) -> u64 {
     u64::try_from(of.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// How long the cores have had nothing to do, all together: the second number (proc(5)).
+/// The total idle time of all cores: the second field of `/proc/uptime` (proc(5)).
 fn idle_cores() -> Option<Duration> {
     idle_of(&std::fs::read_to_string("/proc/uptime").ok()?)
 }
@@ -220,8 +227,8 @@ mod tests {
     fn inbox(clients: usize, load: u32) -> Arc<Inbox> {
         let inbox = Inbox::default();
         inbox.connections.store(clients, Ordering::Relaxed);
-        // As on a machine with a core to spare.
-        inbox.load.set(load, load >= SATURATED, of_machine());
+        // Simulate a machine with an idle core.
+        inbox.load.set(load, load >= SATURATED, monotonic_now());
         Arc::new(inbox)
     }
 
@@ -231,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_come_together_until_an_executor_is_full() {
+    fn new_clients_go_to_one_executor_until_it_is_saturated() {
         assert_eq!(chosen(&[inbox(0, 0), inbox(0, 0)]), Some(0));
         assert_eq!(chosen(&[inbox(49, 890), inbox(0, 0)]), Some(0));
         assert_eq!(chosen(&[inbox(49, 990), inbox(0, 0)]), Some(1));
@@ -240,16 +247,16 @@ mod tests {
         assert_eq!(
             chosen(&[inbox(0, 990), inbox(20, 950)]),
             Some(0),
-            "its clients have gone"
+            "an executor without clients is usable despite its old load"
         );
         assert_eq!(chosen(&[]), None);
     }
 
     #[test]
-    fn a_full_machine_brings_no_further_executor_in() {
+    fn unused_executor_gets_no_clients_when_no_core_is_idle() {
         let full = |clients| {
             let inbox = inbox(clients, 0);
-            inbox.load.set(990, false, of_machine());
+            inbox.load.set(990, false, monotonic_now());
             inbox
         };
         assert_eq!(chosen(&[full(49), inbox(0, 0)]), Some(0));
@@ -258,10 +265,10 @@ mod tests {
     }
 
     #[test]
-    fn links_are_given_before_clients_and_kept_where_there_are_no_clients() {
-        let gives = |lacked, clients, links| {
-            let gift = Gift::of(lacked, clients, links);
-            (gift.clients, gift.links)
+    fn links_move_before_clients_but_move_late_if_there_are_no_clients() {
+        let gives = |saturated_samples, clients, links| {
+            let rebalance = Rebalance::of(saturated_samples, clients, links);
+            (rebalance.clients, rebalance.links)
         };
         assert_eq!(gives(0, 50, 2), (false, false));
         assert_eq!(gives(1, 50, 2), (false, true));
@@ -273,14 +280,14 @@ mod tests {
     }
 
     #[test]
-    fn one_that_does_not_answer_gets_no_more() {
+    fn stuck_executor_gets_no_new_clients() {
         let stuck = inbox(1, 0);
         stuck.send(crate::scheduler::inbox::Message::Look(0));
         let all = [stuck, inbox(3, 100)];
         assert_eq!(
             chosen(&all),
             Some(0),
-            "it may well look at its messages soon"
+            "a recent unread message must not count as stuck"
         );
         while !all[0].is_stuck(STUCK) {
             std::thread::yield_now();
@@ -291,45 +298,45 @@ mod tests {
     }
 
     #[test]
-    fn clients_move_to_one_with_time_only() {
+    fn clients_move_only_to_an_executor_below_half_load() {
         let all = [inbox(9, 990), inbox(0, 400), inbox(0, 300)];
-        assert_eq!(with_half_its_time(&all, 0), Some(2));
-        assert_eq!(with_half_its_time(&all[..1], 0), None);
-        assert_eq!(with_half_its_time(&[inbox(9, 990), inbox(0, 600)], 0), None);
+        assert_eq!(underloaded_executor(&all, 0), Some(2));
+        assert_eq!(underloaded_executor(&all[..1], 0), None);
+        assert_eq!(underloaded_executor(&[inbox(9, 990), inbox(0, 600)], 0), None);
     }
 
     #[test]
-    fn a_load_is_soon_forgotten() {
+    fn stale_load_sample_is_ignored() {
         let load = Load::default();
         load.set(990, true, Duration::from_secs(10));
         let (soon, late) = (Duration::from_millis(10_200), Duration::from_millis(10_400));
-        assert_eq!((load.get(soon), load.lacks(soon)), (990, true));
-        assert_eq!((load.get(late), load.lacks(late)), (0, false));
+        assert_eq!((load.get(soon), load.needs_help(soon)), (990, true));
+        assert_eq!((load.get(late), load.needs_help(late)), (0, false));
     }
 
     #[test]
-    fn a_thread_that_works_is_seen_to() {
+    fn meter_measures_the_load_of_a_busy_thread() {
         let inbox = Inbox::default();
         let mut meter = Meter::start();
-        let began = meter.looked;
-        assert_eq!(meter.look(began + LOOK_EVERY / 2, &inbox), 0);
-        assert_eq!(inbox.load.at.load(Ordering::Relaxed), 0, "too early to say");
-        let until = of_thread() + LOOK_EVERY / 2;
-        while of_thread() < until {}
-        meter.look(began + LOOK_EVERY, &inbox);
-        let load = inbox.load.get(of_machine());
-        assert!(load >= 400, "ran half of the time: {load}");
+        let began = meter.sampled_at;
+        assert_eq!(meter.sample(began + SAMPLE_EVERY / 2, &inbox), 0);
+        assert_eq!(inbox.load.at.load(Ordering::Relaxed), 0, "no sample is due yet");
+        let until = thread_busy_time() + SAMPLE_EVERY / 2;
+        while thread_busy_time() < until {}
+        meter.sample(began + SAMPLE_EVERY, &inbox);
+        let load = inbox.load.get(monotonic_now());
+        assert!(load >= 400, "expected a load of about 500, got {load}");
     }
 
     #[test]
-    fn a_thread_that_waits_for_a_core_is_busy() {
+    fn time_waiting_for_a_core_counts_as_busy() {
         assert_eq!(busy_nanos("700 200 9\n"), Some(900));
         assert_eq!(busy_nanos("700"), None);
         assert_eq!(busy_nanos(""), None);
     }
 
     #[test]
-    fn idle_time_is_the_second_number() {
+    fn idle_time_is_the_second_field_of_proc_uptime() {
         assert_eq!(idle_of("100.50 4.25\n"), Some(Duration::from_millis(4_250)));
         assert_eq!(idle_of("100.50"), None);
         assert_eq!(idle_of("1 -2"), None);

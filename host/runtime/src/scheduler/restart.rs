@@ -14,7 +14,7 @@ use crate::blocking::run_blocking;
 /// Pause after each round and each failure, so that a broken guest costs little.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// Runs for as long as the node does.
+/// Periodically restarts the guests that failed to start, for as long as the node runs.
 pub async fn restart_failed(runtime: Arc<Runtime>) {
     loop {
         for cell in failed_cells(&runtime) {
@@ -30,7 +30,8 @@ pub async fn restart_failed(runtime: Arc<Runtime>) {
     }
 }
 
-/// A vnode that waits for another version of its guest is left to the rollout.
+/// The owned cells whose guest is down. Those that wait for another version are left to the
+/// rollout.
 fn failed_cells(runtime: &Runtime) -> Vec<usize> {
     let cells = runtime.scheduler.cells().views(runtime.ring_size());
     cells

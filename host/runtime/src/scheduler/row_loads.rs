@@ -1,6 +1,7 @@
-//! Loads [cold rows](vnode::cold) in an executor's place.
+//! Loads [cold rows](vnode::cold) off the executor's thread.
 //!
-//! They run on the blocking threads of the executor's tokio runtime, where no guest can delay them.
+//! Loads run on the blocking threads of the executor's tokio runtime, where no guest can delay
+//! them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +12,12 @@ use vnode_store::vital::Vital;
 use crate::Runtime;
 use crate::scheduler::inbox::Message;
 
-/// Loads that one executor runs at once.
+/// Maximum concurrent loads per executor.
 pub const LOADS_MAX: usize = 16;
 /// How long a load takes in the simulator.
 const SIMULATED_LOAD: Duration = Duration::from_millis(1);
 
-/// Runs a load, and then has an executor run the requests in `cell` that have waited for it.
+/// Runs a load, and then wakes the executor to run the requests in `cell` that waited for it.
 #[allow(clippy::disallowed_methods, reason = "not in the simulator")]
 pub(super) fn start(runtime: &Arc<Runtime>, (executor, cell): (usize, usize), load: Load) {
     let runtime = Arc::clone(runtime);

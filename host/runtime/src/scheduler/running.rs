@@ -1,34 +1,36 @@
-//! The vnodes that an executor has commands for: it takes each out of its cell, runs it and brings it back.
+//! Runs the vnodes that an executor has commands for: takes each from its cell, runs it and puts it
+//! back.
 //!
-//! Vnodes whose guest keeps nothing of them join one call, which costs as much as that of a single one. They are away from their
-//! cells until the call is over, so only so many join.
+//! Vnodes whose guest keeps no per-vnode state share one guest call, which costs as much as a call
+//! for a single vnode. They are out of their cells until the call returns, so their number is
+//! limited.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::call::{BatchMember, run_together};
-use vnode::request::Work as Todo;
+use vnode::request::Work as RequestWork;
 use vnode::service::CommandStats;
 use vnode::{Ran, Vnode, refuse_late};
 use vnode_store::Ahead;
 
 use crate::Runtime;
 use crate::scheduler::blocking_pool::{Loan, Work};
-use crate::scheduler::cell::{Errand, VnodeTable};
+use crate::scheduler::cell::{CellJob, VnodeTable};
 use crate::scheduler::executor::{Executor, INLINE_BUDGET};
 use crate::scheduler::row_loads;
 
-/// Vnodes of one call.
+/// Maximum vnodes in one guest call.
 const MEMBERS_MAX: usize = 16;
-/// A vnode's turn has no further call after so many commands, or after so long.
+/// A vnode's turn makes no further guest call after this many commands, or after `TURN_FOR`.
 const TURN_COMMANDS_MAX: usize = 32;
 const TURN_FOR: Duration = Duration::from_millis(1);
 /// Replies are sent in the middle of a turn once they have this size.
 const TURN_BYTES_MAX: usize = 64 * 1024;
 
 impl Executor {
-    /// Runs each vnode once that is due now.
+    /// Runs each currently scheduled vnode once.
     pub(super) fn run_due(&mut self, runtime: &Arc<Runtime>, now: Instant) {
         for _ in 0..self.due.len() {
             let Some(number) = self.due.pop_front() else {
@@ -42,7 +44,7 @@ impl Executor {
         self.run_call(runtime);
     }
 
-    /// Has the rows that the next vnodes want come nearer while another one runs.
+    /// Prefetches the rows that the next vnodes need, while the current one runs.
     fn look_ahead(&mut self, cells: &VnodeTable) {
         for (nth, ahead) in [(0, Ahead::Near), (1, Ahead::Far)] {
             if let Some(number) = self.due.get(nth)
@@ -54,13 +56,14 @@ impl Executor {
         }
     }
 
-    /// Hands in what is here for a vnode, and takes it with all that waits for it if nobody else has it.
+    /// Moves a vnode's staged commands to its mailbox. Takes the vnode with all its queued
+    /// commands, unless another thread has it.
     fn take(&mut self, runtime: &Arc<Runtime>, number: usize, now: Instant) -> Option<BatchMember> {
         let mailbox_max = runtime.limits.mailbox_commands_max;
         let staged = self.staged.of(number, runtime.scheduler.cells())?;
         let mut cell = runtime.scheduler.cells().lock(number)?;
         staged.scheduled = false;
-        let rejected = cell.hand_in(&mut staged.commands, mailbox_max);
+        let rejected = cell.enqueue_commands(&mut staged.commands, mailbox_max);
         let late = cell.take_late(now);
         let taken = cell.take();
         drop(cell);
@@ -74,7 +77,7 @@ impl Executor {
             self.reroute(request);
         }
         match taken? {
-            (vnode, Errand::Run { commands, checked }) => {
+            (vnode, CellJob::Run { commands, checked }) => {
                 let mut member = BatchMember {
                     seat: number,
                     vnode,
@@ -84,27 +87,27 @@ impl Executor {
                 self.set_aside_cold(runtime, &mut member, checked);
                 Some(member)
             }
-            (vnode, Errand::Lend(work)) => {
+            (vnode, CellJob::Lend(work)) => {
                 self.lend(runtime, number, vnode, work);
                 None
             }
         }
     }
 
-    /// Returns the requests that need cold rows to their cell, and starts to load those.
+    /// Requeues the requests that need cold rows, and starts to load those rows.
     fn set_aside_cold(&self, runtime: &Arc<Runtime>, member: &mut BatchMember, checked: usize) {
         let mut waiting = member.vnode.set_aside_cold(&mut member.mailbox, checked);
         if !waiting.requests.is_empty()
             && let Some(mut cell) = runtime.scheduler.cells().lock(member.seat)
         {
-            cell.unread_cold(&mut waiting.requests);
+            cell.requeue_cold(&mut waiting.requests);
         }
         if let Some(load) = waiting.load {
             row_loads::start(runtime, (self.index, member.seat), load);
         }
     }
 
-    /// Runs a vnode, at once or in a call with others that are due.
+    /// Runs a vnode, either immediately or in a guest call shared with other vnodes.
     fn run_member(&mut self, runtime: &Arc<Runtime>, mut member: BatchMember, now: Instant) {
         let shares = member.vnode.shares(&self.call, &member.mailbox);
         let joins = |first: &BatchMember| shares && first.vnode.runs_like(&member.vnode);
@@ -128,11 +131,11 @@ impl Executor {
         if !shares || self.call.is_full() || self.members.len() >= MEMBERS_MAX {
             self.run_call(runtime);
         }
-        // Now, not at the end: what all vnodes of a pass answer may be a lot.
+        // Deliver now rather than at the end of the pass, to bound the buffered replies.
         self.settle_own();
     }
 
-    /// Runs the call that vnodes have joined, if any have.
+    /// Runs the shared guest call, if any vnode has joined it.
     fn run_call(&mut self, runtime: &Arc<Runtime>) {
         let Some(first) = self.members.first() else {
             return;
@@ -170,8 +173,8 @@ impl Executor {
             && member.mailbox.len() < left
             && now.saturating_duration_since(begun) < TURN_FOR
         {
-            if next.work == Todo::Look || self.replies.bytes() > TURN_BYTES_MAX {
-                // The replicas should have the earlier writes when they compare its digests.
+            if next.work == RequestWork::Look || self.replies.bytes() > TURN_BYTES_MAX {
+                // Replicate earlier writes first, so that the replicas' digests match this read's.
                 self.settle_own();
             }
             left = member.mailbox.len();
@@ -190,7 +193,7 @@ impl Executor {
         }
     }
 
-    /// Brings a vnode back to its cell, or to a slow thread with what it has left undone.
+    /// Returns a vnode to its cell, or sends it to the blocking pool with its unfinished commands.
     fn bring_back(&mut self, runtime: &Arc<Runtime>, member: BatchMember) {
         let BatchMember {
             seat: number,
@@ -201,11 +204,11 @@ impl Executor {
         let Some(mut cell) = runtime.scheduler.cells().lock(number) else {
             return;
         };
-        cell.unread_checked(&mut commands);
+        cell.requeue_checked(&mut commands);
         if let Some(staged) = self.staged.of(number, runtime.scheduler.cells())
             && staged.commands.is_empty()
         {
-            // Its memory is used again.
+            // Reuse the allocation.
             staged.commands = commands;
         }
         let requests = match ran {
@@ -220,7 +223,7 @@ impl Executor {
             }
             Ran::Left(requests) => requests,
             Ran::Overran(requests) => {
-                cell.keep_apart();
+                cell.offload();
                 requests
             }
         };

@@ -1,11 +1,11 @@
-//! How one task of a thread hears from the others there.
+//! A wake-up signal between tasks of one thread.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// Tells the task that waits that something has changed, or the next time that it does. Since all of it happens on one thread, it takes
-/// no lock; each request of a client waits for one of these, too.
+/// Wakes the waiting task, or makes its next wait return at once. It is single-threaded and takes
+/// no lock, since every client request waits on one.
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
     given: Cell<bool>,
@@ -13,7 +13,7 @@ pub(crate) struct Signal {
 }
 
 impl Signal {
-    /// Something has changed.
+    /// Sets the signal and wakes the waiting task.
     pub(crate) fn give(&self) {
         if !self.given.replace(true)
             && let Some(task) = &*self.waits.borrow()
@@ -22,7 +22,7 @@ impl Signal {
         }
     }
 
-    /// Waits until something has changed since this was last waited for.
+    /// Waits until the signal is set, and clears it.
     pub(crate) async fn given(&self) {
         poll_fn(|cx| {
             if self.given.replace(false) {
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_was_said_before_is_heard_once() {
+    async fn signals_given_before_a_wait_complete_only_one_wait() {
         let signal = Signal::default();
         signal.give();
         signal.give();
@@ -60,11 +60,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waits_is_woken() {
+    async fn signal_wakes_the_waiting_task() {
         let local = tokio::task::LocalSet::new();
         let signal = Rc::new(Signal::default());
-        let heard = Rc::clone(&signal);
-        let waits = local.spawn_local(async move { heard.given().await });
+        let waiter_signal = Rc::clone(&signal);
+        let waits = local.spawn_local(async move { waiter_signal.given().await });
         local
             .run_until(async {
                 tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! What an executor has for vnodes and has not handed in, by the numbers of their cells.
+//! The commands that an executor has not moved to their vnodes' mailboxes yet, by cell number.
 
 use std::collections::VecDeque;
 
@@ -6,22 +6,22 @@ use vnode::request::Request;
 
 use crate::scheduler::cell::VnodeTable;
 
-/// What an executor has for one vnode.
+/// An executor's staged commands for one vnode.
 #[derive(Default)]
 pub(crate) struct Staged {
     pub(crate) commands: VecDeque<Box<Request>>,
-    /// Whether the vnode stands in `due`.
+    /// Whether the vnode is in the executor's `due` queue.
     pub(crate) scheduled: bool,
 }
 
-/// The same for all vnodes, ring by ring. Grows with the cells that there are.
+/// The staged commands of all vnodes, by ring. Grows as cells are added.
 #[derive(Default)]
 pub(crate) struct StagedForAll {
     rings: Vec<Vec<Staged>>,
 }
 
 impl StagedForAll {
-    /// What there is for the vnode of a cell; none if there is no such cell.
+    /// The staged commands of a cell; `None` if there is no such cell.
     pub(crate) fn of(&mut self, number: usize, cells: &VnodeTable) -> Option<&mut Staged> {
         let (ring, at) = VnodeTable::place_of(number);
         let known = self.rings.get(ring).is_some_and(|staged| at < staged.len());
@@ -36,7 +36,7 @@ impl StagedForAll {
         self.rings.get_mut(ring)?.get_mut(at)
     }
 
-    /// The numbers of the cells for whose vnodes there is something.
+    /// The numbers of the cells that have staged commands.
     pub(crate) fn waiting(&self) -> Vec<usize> {
         let rings = self.rings.iter().enumerate();
         let all = rings.flat_map(|(ring, staged)| {

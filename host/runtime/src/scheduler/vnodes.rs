@@ -15,15 +15,15 @@ use vnode_wasm::{Values, VnodeState};
 use crate::Runtime;
 use crate::scheduler::BACK_POLL;
 
-/// Says that a version of a guest is not on this node.
+/// The error message for a guest version whose component is not on this node yet.
 pub fn not_here(release: &Release) -> String {
     format!(
-        "version {} is assigned, and its component is not on this node yet; it is fetched",
+        "version {} is assigned, and its component is not on this node yet; it is being fetched",
         release.version
     )
 }
 
-/// Does something with a vnode out of turn, as soon as it is in its cell.
+/// Runs `act` on a vnode, bypassing its mailbox, as soon as the vnode is in its cell.
 pub async fn with_vnode<T>(
     runtime: &Runtime,
     number: usize,
@@ -44,12 +44,12 @@ pub async fn with_vnode<T>(
     }
 }
 
-/// A vnode of a partition of a ring of that size. Its guest starts with the first command, or at
-/// once if the node owns the partition and `--vnode` names the service. One whose version is not
-/// here serves nothing.
+/// Creates the vnode of a partition on a ring of that size. Its guest starts with the first
+/// command, or at once if the node owns the partition and `--vnode` names the service. If its guest
+/// version is not on this node, the vnode serves nothing.
 ///
 /// # Errors
-/// When its store cannot give it a name.
+/// The store cannot provide the vnode's actor id.
 pub fn create(
     runtime: &Runtime,
     service: &Arc<Service>,
@@ -80,7 +80,7 @@ pub fn create(
     Ok(vnode)
 }
 
-/// The version that a vnode is to run, or that it is not here.
+/// The guest version that a vnode must run, or an error if that is not on this node.
 pub fn assigned(
     map: &ClusterMap,
     service: &Service,
@@ -92,7 +92,8 @@ pub fn assigned(
     }
 }
 
-/// That version with its guard. A new version never runs without the old one that is to guard it.
+/// The [`assigned`] version with its guard. A new version never runs without the old one that
+/// guards it.
 pub fn assignment(
     map: &ClusterMap,
     service: &Service,
@@ -118,8 +119,8 @@ fn version_here(service: &Service, release: &Release) -> Result<Arc<GuestVersion
     version.ok_or_else(|| not_here(release))
 }
 
-/// Whether a node was started without some version that a partition runs: then it has to say that
-/// it has that one, too, before the partition goes there.
+/// Whether a node was started without some guest version that a partition runs. If so, the node
+/// must confirm that it has that version before the partition moves there.
 pub fn came_with_other_versions(
     runtime: &Runtime,
     node: &NodeName,
@@ -136,7 +137,7 @@ pub fn came_with_other_versions(
     })
 }
 
-/// Why a vnode of this partition could not serve it if it came here now: the version of its guest is not here yet.
+/// Why this node could not serve the partition now: it lacks a service or a guest version.
 pub fn lacks_version(runtime: &Runtime, partition: PartitionId) -> Option<String> {
     let view = runtime.view();
     if let Some(name) = runtime.registry.pending(view.map()).first() {
@@ -159,11 +160,11 @@ pub fn lacks_version(runtime: &Runtime, partition: PartitionId) -> Option<String
     ))
 }
 
-/// Opens the cells of the partitions that this node owns at its start. They are still empty.
+/// Marks the cells of the partitions that this node owns at its start. They have no vnodes yet.
 pub(crate) fn take_up_ownership(runtime: &Runtime) {
     let view = runtime.view();
     let resize = view.map().resize();
-    // Rows may be left that lie by the numbers of the ring before.
+    // Some rows may still be stored under the partitions of the previous ring.
     let filling = resize.is_some_and(|one| one.to == view.ring().size() && one.is_left(view.me()));
     for partition in view.ring().size().partitions() {
         let owned = view.owns(partition);

@@ -1,4 +1,4 @@
-//! The control task of strong services. It is idle unless a vnode has something under way.
+//! The control task of strong services. It is idle unless a vnode has work in progress.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,19 +20,19 @@ use crate::{Runtime, join_all};
 /// The interval of the vnodes' timers.
 const TICK: Duration = Duration::from_millis(100);
 /// How long a node stays out of the in-sync sets after its disk was too slow.
-const REST: Duration = Duration::from_secs(5);
-/// How long a node whose store is exhausted tries to catch up, and how long it then rests.
+const SIT_OUT_FOR: Duration = Duration::from_secs(5);
+/// How long a node with a full store tries to catch up, and how long it then pauses.
 const CATCH_UP_FOR: Duration = Duration::from_secs(5);
-const REST_EXHAUSTED: Duration = Duration::from_secs(15);
-/// The most reconfigurations in one event.
+const CATCH_UP_PAUSE: Duration = Duration::from_secs(15);
+/// Maximum reconfigurations in one cluster map event.
 const CHANGES_MAX: usize = 4096;
-/// How long proposals are collected, since those of one failure come within moments.
+/// How long proposals are batched, since those caused by one failure arrive close together.
 const COLLECT_FOR: Duration = Duration::from_millis(2);
 /// Time for a stopping node to hand its ranges over, and how often it checks.
 const RESIGN_WITHIN: Duration = Duration::from_secs(5);
 const RESIGN_POLL: Duration = Duration::from_millis(5);
 
-/// Runs for as long as the node does.
+/// Ticks the strong vnodes and commits their proposals, for as long as the node runs.
 pub async fn run(runtime: Arc<Runtime>) {
     let proposed = tokio::sync::Notify::new();
     tokio::join!(
@@ -112,8 +112,8 @@ fn tick_vnodes(runtime: &Runtime) {
     }
 }
 
-/// Notes once that the node is in sync wherever it is wanted. A range with a member that is down
-/// may have to wait for that member, so it does not count.
+/// Records, once, that the node is in sync in every range placed on it. A range with a member that
+/// is down may have to wait for that member, so it does not count.
 fn check_caught_up(runtime: &Runtime, view: &View) {
     let has_caught_up = &runtime.strong.has_caught_up;
     let is_done = |service: &Arc<Service>| {
@@ -144,7 +144,7 @@ fn check_caught_up(runtime: &Runtime, view: &View) {
     }
 }
 
-/// Notes when no in-sync set counts on a copy from a restored directory any more.
+/// Records when no in-sync set depends on a copy from a restored data directory any more.
 fn check_restored_rows(runtime: &Runtime) {
     let is_current = |service: &Arc<Service>| {
         service.coordination.layout().is_some_and(|layout| {
@@ -165,21 +165,21 @@ fn check_restored_rows(runtime: &Runtime) {
 /// Takes the node out of the in-sync sets while its store cannot keep up.
 #[derive(Default)]
 struct DiskWatch {
-    /// A commit that is not durable yet, and for how many ticks that has been so.
+    /// A commit that is not durable yet, and for how many ticks it has been pending.
     awaited: Option<(Commit, u16)>,
-    unwell_until: Option<Instant>,
+    unhealthy_until: Option<Instant>,
     /// Since when the store is exhausted and the node is missing from an in-sync set.
     excluded_since: Option<Instant>,
 }
 
 impl DiskWatch {
     fn is_busy(&self) -> bool {
-        self.awaited.is_some() || self.unwell_until.is_some() || self.excluded_since.is_some()
+        self.awaited.is_some() || self.unhealthy_until.is_some() || self.excluded_since.is_some()
     }
 
-    /// Whether a node with an exhausted store should pause its attempts to catch up. It must try
-    /// now and then, because only catching up removes the rows that were deleted without it.
-    fn rests_from_catching_up(&mut self, runtime: &Runtime, now: Instant) -> bool {
+    /// Whether a node with an exhausted store should pause its attempts to catch up. It must retry
+    /// periodically, because only catching up removes the rows that were deleted in its absence.
+    fn pauses_catch_up(&mut self, runtime: &Runtime, now: Instant) -> bool {
         let is_missing = |service: &Arc<Service>| {
             service.coordination.layout().is_some_and(|layout| {
                 let me = layout.identity.me;
@@ -192,7 +192,7 @@ impl DiskWatch {
             return false;
         }
         self.excluded_since
-            .take_if(|since| now - *since >= CATCH_UP_FOR + REST_EXHAUSTED);
+            .take_if(|since| now - *since >= CATCH_UP_FOR + CATCH_UP_PAUSE);
         now - *self.excluded_since.get_or_insert(now) >= CATCH_UP_FOR
     }
 
@@ -208,17 +208,17 @@ impl DiskWatch {
         };
         let now = Instant::now();
         if self.awaited.is_some_and(|(_, ticks)| ticks >= PATIENCE) || runtime.engine.has_failed() {
-            self.unwell_until = Some(now + REST);
+            self.unhealthy_until = Some(now + SIT_OUT_FOR);
         }
-        self.unwell_until.take_if(|until| *until <= now);
-        let is_unwell = self.rests_from_catching_up(runtime, now) || self.unwell_until.is_some();
-        if is_unwell != runtime.strong.state.lock().is_unwell {
-            if is_unwell {
+        self.unhealthy_until.take_if(|until| *until <= now);
+        let is_unhealthy = self.pauses_catch_up(runtime, now) || self.unhealthy_until.is_some();
+        if is_unhealthy != runtime.strong.state.lock().is_unhealthy {
+            if is_unhealthy {
                 tracing::warn!(
                     "the store is slow, full or failing; leaving the in-sync sets of strong services"
                 );
             }
-            update(runtime, |state| state.is_unwell = is_unwell);
+            update(runtime, |state| state.is_unhealthy = is_unhealthy);
         }
     }
 }
@@ -248,7 +248,7 @@ async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
     // A node that is joining still has the view of the cluster that it left.
     let is_current = || runtime.cluster.me().cluster() == Some(view.map().cluster());
     if !is_current() || runtime.replica_state.is_quarantined() {
-        return Some(Err("this node cannot take part yet".into()));
+        return Some(Err("this node is still joining or is quarantined".into()));
     }
     let proposals = if is_registered {
         proposals(runtime)
@@ -286,7 +286,7 @@ async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
     Some(
         has_changed
             .then_some(())
-            .ok_or_else(|| "the map ignored the proposals".into()),
+            .ok_or_else(|| "the proposals did not change the cluster map".into()),
     )
 }
 
@@ -323,8 +323,8 @@ fn warn_of_lost_sets(view: &View, proposals: &[Proposal]) {
 /// Keeps strong commands from running on this node until it is dropped.
 pub struct Suspension(Arc<Runtime>);
 
-/// Takes a lone node out of the protocol as a restart does, and waits for the running commands.
-/// A node with peers cannot join another cluster, so it goes on.
+/// Takes a lone node out of the protocol as a restart does, and waits for the running commands. A
+/// node with peers cannot join another cluster, so it is not suspended.
 pub async fn suspend_if_alone(runtime: &Arc<Runtime>) -> Option<Suspension> {
     if runtime.view().nodes().len() > 1 {
         return None;
@@ -336,7 +336,7 @@ pub async fn suspend_if_alone(runtime: &Arc<Runtime>) -> Option<Suspension> {
     for service in strong_services(runtime) {
         for range in runtime.ring_size().partitions() {
             let cell = runtime.scheduler.cell(service.index.into(), range);
-            // It fails only if the vnode runs no more commands anyway.
+            // This fails only if the vnode runs no more commands anyway.
             drop(super::retire_in_place(runtime, cell).await);
         }
     }

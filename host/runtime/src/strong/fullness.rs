@@ -1,8 +1,8 @@
 //! Keeps strong ranges serving deletes, and other writes where possible, when stores are full.
 //!
-//! A full node stays in its in-sync sets, because only there does it learn of deletes. It gives up
-//! leading them, unless the range needs its copy: then it must lead, to refuse new data before its
-//! own store would.
+//! A full node stays in its in-sync sets, because only there does it learn of deletes. It stops
+//! being their primary, unless the range needs its copy: then it must be the primary, to refuse new
+//! data before its own store would.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use vnode_ring::strong::MemberId;
 use crate::Runtime;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// The copies with which a range can go on without the others.
+/// The number of copies with which a range can continue without the others.
 const ENOUGH: usize = 2;
 
-/// Tells the strong services which members are full, for as long as the node runs.
+/// Keeps the strong services' list of full members up to date, for as long as the node runs.
 pub(super) async fn watch(runtime: &Runtime) {
     let mut views = runtime.router.views();
     let has_groups = |view: &std::sync::Arc<View>| !view.map().groups().is_empty();
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_node_leads_only_where_its_copy_is_needed() {
+    fn full_node_is_primary_only_where_its_copy_is_needed() {
         let order = |full: &[MemberId], down: &[MemberId]| {
             let mut wanted = [1, 2, 3];
             prefer(&mut wanted, full, down);

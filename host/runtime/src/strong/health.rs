@@ -4,21 +4,21 @@ use vnode_ring::View;
 
 use crate::replication::state::member_number;
 
-/// The ranges of one strong service.
+/// Counts of the ranges of one strong service, by state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeCounts {
-    /// All of them.
+    /// All ranges.
     pub total: usize,
-    /// Those with too few members that are up, which refuse commands.
+    /// Ranges that refuse commands, because too few of their members are up.
     pub unavailable: usize,
-    /// Those whose in-sync set lacks a node that should hold them.
+    /// Ranges whose in-sync set lacks a node that should hold them.
     pub degraded: usize,
-    /// Those that are being copied to a node that is up, taken from one, or about to return to
+    /// Ranges that are being copied to a node that is up, removed from one, or about to return to
     /// their preferred primary.
     pub moving: usize,
-    /// Those of which this node is the primary.
+    /// Ranges of which this node is the primary.
     pub primary_here: usize,
-    /// Those whose in-sync set has this node.
+    /// Ranges whose in-sync set includes this node.
     pub in_sync_here: usize,
 }
 

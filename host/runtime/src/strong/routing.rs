@@ -1,4 +1,4 @@
-//! An executor's part in strong services: it takes commands to their range's primary, and carries
+//! An executor's part in strong services: it routes commands to their range's primary, and carries
 //! the messages between a primary and its followers.
 //!
 //! A command whose primary cannot be reached has not run, so it waits here for the next one.
@@ -18,8 +18,8 @@ use vnode_ring::{PartitionId, View};
 use crate::replication::quorum::SendOptions;
 use crate::scheduler::executor::Executor;
 
-/// Time for a follower's answer. It counts as too slow much earlier, but may be needed all the
-/// same.
+/// Timeout for a follower's answer. The follower counts as too slow much earlier, but its answer
+/// may still be needed.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// The strong commands and answers that wait on one executor.
@@ -27,9 +27,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 pub(crate) struct Waiting {
     /// Commands without a primary, by service and range.
     commands: BTreeMap<(u16, PartitionId), VecDeque<Box<Request>>>,
-    /// Some of those can be routed by the present view.
+    /// Some waiting commands can be routed by the current view.
     is_due: bool,
-    /// Answers on their way to local vnodes.
+    /// Answers that have not been staged for their local vnodes yet.
     answers: Vec<Box<Request>>,
 }
 
@@ -42,7 +42,7 @@ impl Waiting {
         !self.answers.is_empty()
     }
 
-    /// Queues what a follower, or the local disk, has answered. Any error is a failed request.
+    /// Queues the answer of a follower or the local disk. Any error counts as a failed request.
     pub(crate) fn on_answer(&mut self, exchange: &Exchange, answer: &[u8]) {
         let answer = is_done(answer)
             .and_then(strong::decode)
@@ -86,12 +86,12 @@ impl Executor {
         self.view.my_position().map(usize::from) == Some(node)
     }
 
-    /// Runs a command here or sends it on. Another node's command goes back to its sender instead,
+    /// Runs a command here or forwards it. Another node's command goes back to its sender instead,
     /// because this node may be about to stop.
     pub(crate) fn send_to_primary(&mut self, mut request: Box<Request>) {
         if request.work == Work::Each {
-            // It is one replica's copy of a command from before a conversion. All copies would
-            // run on the same primary.
+            // This is one replica's copy of a command from before the conversion to strong. All
+            // copies would run on the same primary.
             let failure = Failure::Unconfirmed {
                 partition: request.range,
             };
@@ -119,7 +119,7 @@ impl Executor {
                     .outbound
                     .send(node, request, epoch, &SendOptions::default())
                 {
-                    Ok(waiting) => self.crowd = self.crowd.max(waiting),
+                    Ok(waiting) => self.peer_backlog = self.peer_backlog.max(waiting),
                     Err(unsent) => self.replies.fail(unsent.0.reply_to, &unsent.1),
                 }
             }
@@ -127,8 +127,8 @@ impl Executor {
         }
     }
 
-    /// Takes a command that the local vnode has turned away, perhaps by a map that is not
-    /// published yet.
+    /// Reroutes a command that the local vnode has rejected, perhaps by a map that is not published
+    /// yet.
     pub(crate) fn redirect(&mut self, request: Box<Request>) {
         self.adopt_newest();
         match self
@@ -154,7 +154,7 @@ impl Executor {
             .entry((request.service, request.range))
             .or_default();
         if queue.len() < max {
-            // A connection's commands have rising ids, and may come back in any order.
+            // A connection's commands have increasing ids, and may come back in any order.
             let at = queue.partition_point(|earlier| earlier.id <= request.id);
             return queue.insert(at, request);
         }
@@ -190,7 +190,7 @@ impl Executor {
         }
     }
 
-    /// Routes a command with what is left of its time, or refuses it.
+    /// Routes a command with its remaining timeout, or fails it if none is left.
     fn resubmit(&mut self, mut request: Box<Request>) {
         if !request.deduct_wait(Instant::now()) {
             let partition = request.range;
@@ -201,7 +201,7 @@ impl Executor {
         self.submit(request);
     }
 
-    /// Sends a request of a local primary.
+    /// Sends a replication message from a local primary to a follower.
     pub(crate) fn send_to_follower(&mut self, exchange: Exchange, message: Vec<u8>) {
         let node = position_of(&self.view, exchange.member);
         let Some(node) = node.filter(|_| !self.runtime.replica_state.is_quarantined()) else {

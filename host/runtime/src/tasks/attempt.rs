@@ -1,4 +1,4 @@
-//! One attempt to run a task, and the record of how it went.
+//! Makes one attempt to run a task, and records its outcome.
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
@@ -19,19 +19,19 @@ use crate::Runtime;
 use crate::router::route::{self, Route};
 use crate::router::submit::{Submission, submit};
 
-/// The rejections that make a dead letter, unless the service says otherwise. With the backoff
+/// The default number of rejections after which a task becomes a dead letter. With the backoff
 /// between them they take about three minutes.
 const ATTEMPTS_DEFAULT: u32 = 12;
-/// The part of an error that is stored with a task.
+/// Maximum length of the error message that is stored with a task.
 const ERROR_CHARS_MAX: usize = 512;
 
 /// Why an attempt has not succeeded.
 enum Failed {
     /// The task, its command or its endpoint is at fault.
     Rejected(String),
-    /// The endpoint is, and has asked for so many milliseconds until the next attempt.
+    /// The endpoint failed, and requested this many milliseconds of delay before the next attempt.
     Postponed(String, u64),
-    /// The cluster is, so the attempt does not count.
+    /// The cluster is at fault, so the attempt does not count.
     Deferred(Failure),
 }
 
@@ -41,22 +41,22 @@ impl From<Failure> for Failed {
     }
 }
 
-/// Tries a task. `is_repeat` says that an earlier attempt may have been made.
+/// Tries a task. `is_repeat` means that an earlier attempt may have been made.
 pub(super) async fn run(runtime: &Runtime, service: &Service, stored: StoredTask, is_repeat: bool) {
     let StoredTask { version, task } = &stored;
-    let most = service.settings().limits.delivery_attempts;
-    let most = most.map_or(ATTEMPTS_DEFAULT, |most| most.try_into().unwrap_or(u32::MAX));
-    let is_last = task.rejections + 1 >= most;
+    let attempts_max = service.settings().limits.delivery_attempts;
+    let attempts_max = attempts_max.map_or(ATTEMPTS_DEFAULT, |attempts_max| attempts_max.try_into().unwrap_or(u32::MAX));
+    let is_last = task.rejections + 1 >= attempts_max;
     let reject = |why: String, delay_ms| {
         let why: String = why.chars().take(ERROR_CHARS_MAX).collect();
         if is_last {
             let (service, id, kind) = (service.name(), version.id, version.id.kind.name());
             tracing::warn!(service, kind, %id, why, "a task has become a dead letter");
         }
-        let failed = Settlement::Failed(why, Some(most));
+        let failed = Settlement::Failed(why, Some(attempts_max));
         (TaskOutcome::Rejected, Some(failed), delay_ms)
     };
-    // A 409 may say that an earlier attempt is still running. One that lasts is the answer.
+    // A 409 may mean that an earlier attempt is still running. On the last attempt it is final.
     let attempted = attempt(runtime, service, &stored, is_repeat && !is_last).await;
     let (outcome, settlement, delay_ms) = match attempted {
         Ok(settlement) => (TaskOutcome::Done, settlement, 0),
@@ -71,12 +71,13 @@ pub(super) async fn run(runtime: &Runtime, service: &Service, stored: StoredTask
     if let Some(settlement) = settlement {
         let range = runtime.ring_size().range_of(version.id.hash);
         let settle = encode(&TaskRequest::Settle(*version, settlement));
-        // If this is lost, the task is tried again when its lease ends.
+        // If this request is lost, the task is retried when its lease expires.
         drop(request(runtime, service, range, &[&settle, &encode(&delay_ms)]).await);
     }
 }
 
-/// Returns what is left to record: a command of the task's own tag completes it by itself.
+/// Runs the task, and returns the settlement that remains to be recorded. There is none for a
+/// command on the task's own tag, which completes the task itself.
 async fn attempt(
     runtime: &Runtime,
     service: &Service,
@@ -145,10 +146,10 @@ fn args_of(run: &Invocation) -> impl Iterator<Item = &[u8]> {
     run.args.iter().map(Vec::as_slice)
 }
 
-/// Names a queue in the whole cluster. A service that is purged and deployed again has other ones.
+/// The cluster-wide id of a task's queue. A service that is purged and redeployed gets new ids.
 fn stream_of(runtime: &Runtime, service: &Service, id: TaskId) -> u64 {
     let view = runtime.view();
-    // Another generation is that of a later service with the same name.
+    // Look up by storage name: another generation is a later service with the same name.
     let entry = view.map().services().stored_as(service.storage_name());
     let cluster = view.map().cluster();
     let generation = match entry {

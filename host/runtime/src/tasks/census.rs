@@ -1,6 +1,6 @@
 //! Counts the pending tasks of a service, and finds those whose command is gone or about to go.
 //!
-//! Every operation that changes code or data uses this to say what it does to pending effects.
+//! Every operation that changes code or data uses this to report its impact on pending effects.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use vnode_ring::{PartitionId, View};
 use super::{led_ranges, request};
 use crate::{Runtime, join_all};
 
-/// The time for all ranges to answer. A count is only advice, so it must not hold an operation up.
+/// Timeout for all ranges to answer. The count is advisory, so it must not delay an operation.
 const COUNT_WITHIN: Duration = Duration::from_secs(2);
 
 /// The tasks in the ranges that this node leads.
@@ -40,7 +40,7 @@ pub async fn total(runtime: &Runtime, service: &Service) -> (Census, bool) {
     (counts.into_iter().flatten().sum(), is_complete)
 }
 
-/// Has the leader of a range index its tasks, step by step, and count them.
+/// Makes the leader of a range index its tasks, in steps, and returns their counts.
 pub(super) async fn of_range(
     runtime: &Runtime,
     service: &Service,
@@ -56,11 +56,11 @@ pub(super) async fn of_range(
 /// Pending tasks that will become dead letters, because their command cannot run.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Stranded {
-    /// How many there are.
+    /// The number of such tasks.
     pub count: u64,
-    /// Their command, as `service.COMMAND`.
+    /// The command that they call, as `service.COMMAND`.
     pub command: String,
-    /// Why it cannot run.
+    /// Why the command cannot run.
     pub why: &'static str,
 }
 
@@ -74,7 +74,7 @@ impl fmt::Display for Stranded {
     }
 }
 
-/// The tasks of `owner` whose command cannot run once the rollouts under way have ended.
+/// The tasks of `owner` whose command cannot run once the current rollouts have finished.
 pub fn stranded(runtime: &Runtime, owner: &Service, census: &Census) -> Vec<Stranded> {
     let view = runtime.view();
     judge(owner, census, |name, call| {

@@ -1,11 +1,11 @@
-//! What an operator does with the tasks that have failed too often. Any node serves all ranges.
+//! Operator actions on dead letters: tasks that have failed too often. Any node serves all ranges.
 
 use vnode::failure::Failure;
 use vnode::service::Service;
 use vnode::tasks::TaskRequest;
 pub use vnode_replica::tasks::{Settlement, StoredTask, TaskId};
 
-use super::ask;
+use super::request_listing;
 use crate::Runtime;
 
 /// Up to `limit` dead letters after the one with this id, in the order of their ids.
@@ -22,7 +22,7 @@ pub async fn list(
     let mut found = Vec::new();
     for range in ranges {
         while found.len() < limit {
-            let listing = ask(runtime, service, range, &TaskRequest::DeadLetters(after)).await?;
+            let listing = request_listing(runtime, service, range, &TaskRequest::DeadLetters(after)).await?;
             after = listing.tasks.last().map(|last| last.version.id).or(after);
             found.extend(listing.tasks);
             if listing.more_at_ms.is_none() {
@@ -42,10 +42,10 @@ pub async fn settle(
     settlement: Settlement,
 ) -> Result<bool, Failure> {
     let range = runtime.ring_size().range_of(id.hash);
-    let found = ask(runtime, service, range, &TaskRequest::Get(id)).await?;
+    let found = request_listing(runtime, service, range, &TaskRequest::Get(id)).await?;
     let Some(dead) = found.tasks.iter().find(|one| one.task.due_ms.is_none()) else {
         return Ok(false);
     };
     let settle = TaskRequest::Settle(dead.version, settlement);
-    ask(runtime, service, range, &settle).await.map(|_| true)
+    request_listing(runtime, service, range, &settle).await.map(|_| true)
 }

@@ -10,20 +10,20 @@ use vnode_replica::tasks::HttpRequest;
 
 use crate::blocking::run_blocking;
 
-/// The time for a request and its whole response.
+/// Timeout for a request and its whole response.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const BODY_BYTES_MAX: u64 = 1024 * 1024;
-/// The longest wait that an endpoint can ask for.
+/// The longest `Retry-After` delay that is honoured.
 const RETRY_AFTER_MAX_MS: u64 = 3_600_000;
 
 pub(super) struct Response {
     pub(super) status: u16,
     pub(super) body: Vec<u8>,
-    /// The wait that it asks for; 0 if none.
+    /// The delay that `Retry-After` requests; 0 if none.
     pub(super) retry_after_ms: u64,
 }
 
-/// Whether a status asks for another attempt.
+/// Whether a request with this response status should be retried.
 pub(super) fn is_transient(status: u16) -> bool {
     matches!(status, 408 | 429 | 500..)
 }
@@ -38,13 +38,13 @@ pub(super) async fn send(
     response.map_err(|error| format!("the request failed: {error}"))
 }
 
-/// Blocks.
+/// Sends the request and reads the response. Blocks the thread.
 fn exchange(
     request: HttpRequest,
     idempotency_key: &str,
     now_ms: u64,
 ) -> Result<Response, ureq::Error> {
-    // A redirect or a proxy would take the request to an endpoint that nobody has allowed.
+    // A redirect or a proxy could send the request to an endpoint that is not on the allowlist.
     let ring = rustls::crypto::ring::default_provider().into();
     let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(ring);
     let config = Agent::config_builder()

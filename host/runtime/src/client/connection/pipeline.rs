@@ -3,7 +3,7 @@
 //! go-redis resends a whole pipeline if its first reply is such an error, including the writes
 //! that succeeded. So the error is held until the rest of the pipeline has run, and becomes
 //! `TIMEOUT` if any of it may have written. RESP does not mark pipelines: one starts when input
-//! arrives on a connection that is owed nothing.
+//! arrives on a connection with no outstanding replies.
 
 use std::time::Duration;
 
@@ -13,12 +13,12 @@ use crate::router::retry;
 
 /// A shorter pipeline fits in one TCP segment, so it arrives at once.
 const SEGMENT_BYTES: usize = 1024;
-/// A longer one is taken to be complete after this much silence.
+/// A longer pipeline counts as complete after this long without input.
 const SILENCE: Duration = Duration::from_millis(50);
 /// Longest time that the error is held.
 const HOLD_MAX: Duration = Duration::from_secs(1);
 
-/// Goes in front of the first word of an error that must not be retried.
+/// The prefix that turns a retryable error into one that clients do not retry.
 pub(crate) const UNSAFE_TO_RESEND: &[u8] =
     b"TIMEOUT later writes of this pipeline may have happened; this command was refused: ";
 
@@ -54,7 +54,7 @@ impl Pipeline {
         self.held_since.is_some() && !self.first_reply_sent
     }
 
-    /// Judges the unsent `output`. `settled` says that every request received so far is answered.
+    /// Decides whether to send `output`. `settled` means that every request so far is answered.
     pub(crate) fn judge(
         &mut self,
         output: &[u8],
@@ -94,14 +94,14 @@ mod tests {
     const REFUSED: &[u8] = b"-TRYAGAIN later\r\n";
 
     #[test]
-    fn the_first_error_depends_on_the_writes_behind_it() {
+    fn first_error_becomes_timeout_if_a_later_write_succeeded() {
         let now = Instant::now();
         for (second, verdict) in [(REFUSED, Send), (b":1\r\n", SendAsTimeout)] {
             let mut pipeline = Pipeline::default();
             assert_eq!(pipeline.judge(REFUSED, false, || now), Hold);
             pipeline.write_answered(second);
             assert_eq!(pipeline.judge(REFUSED, true, || now), verdict);
-            assert_eq!(pipeline.judge(REFUSED, false, || now), Send, "a later one");
+            assert_eq!(pipeline.judge(REFUSED, false, || now), Send, "later error");
         }
     }
 

@@ -24,13 +24,13 @@ use crate::replication::wait::WriteSet;
 use crate::router::reply::Reply;
 use crate::router::retry;
 
-/// More replies are not held back.
+/// Replies are not held for the rest of their batch once this many bytes are buffered.
 const HELD_BYTES_MAX: usize = 16 * 1024;
-/// Bytes of requests under way on one connection; beyond, no more is read.
+/// Reading pauses while a connection has more than this many request bytes in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Memory for replies that a quiet connection keeps.
+/// Reply buffer capacity that an idle connection keeps.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
-/// What the replies of a new connection are expected to weigh, until they come.
+/// The assumed reply size of a new connection, until real replies arrive.
 const FIRST_REPLY_BYTES: usize = 1024 * 1024;
 /// An early reply of this size gets a buffer of its own, which moves to the outbox uncopied.
 const LARGE_REPLY_BYTES: usize = 32 * 1024;
@@ -49,15 +49,15 @@ pub(crate) struct Pending {
     pub(crate) form: Resp2Form,
 }
 
-/// One place in the order of replies.
+/// One position in the queue of replies.
 pub(crate) struct Slot {
     content: Content,
-    /// The commands read after it are another batch.
+    /// This is the last command of its batch.
     is_last: bool,
 }
 
 enum Content {
-    /// With the protocol that the client spoke when it sent the command.
+    /// A pending command, with the protocol version that was in use when it was sent.
     Waiting(Pending, Protocol),
     /// A range of `State::early`.
     Small(Range<usize>),
@@ -72,27 +72,27 @@ pub(crate) struct State {
     pub(crate) timings: Timings,
     pub(crate) out: Outbox,
     pub(crate) slots: VecDeque<Slot>,
-    /// Number of the first slot.
+    /// Sequence number of the first slot.
     first: u32,
-    /// Replies that came before their turn.
+    /// Replies that arrived before those of earlier requests.
     early: Vec<u8>,
     /// Bytes of the early replies that have their own buffers.
     large_bytes: usize,
     /// Bytes set aside for replies that have not come yet.
     reserved_bytes: usize,
-    /// Bytes of a recent large reply.
+    /// The size of a recent large reply, used as the estimate for pending ones.
     usual_reply: usize,
     in_flight_bytes: usize,
     pub(crate) key_order: KeyOrder,
     pub(crate) blocked_since: Option<Instant>,
     pub(crate) partial_since: Option<Instant>,
-    /// Since then replies are held back whose batch lacks others.
+    /// When replies were first held to wait for the rest of their batch.
     held_since: Option<Instant>,
-    /// All replies of a batch are there.
+    /// All replies of a batch have arrived.
     has_whole_batch: bool,
     /// Nothing more is read; the connection ends when everything is written.
     pub(crate) closing: bool,
-    /// The connection ends now.
+    /// The connection closes immediately.
     pub(crate) dead: bool,
 }
 
@@ -122,7 +122,7 @@ impl State {
         }
     }
 
-    /// Ends the connection if a change to the users has taken its rights.
+    /// Closes the connection if a change to the users has revoked its login.
     #[inline]
     pub(crate) fn follow_users(&mut self, access: &AccessControl) {
         if !self.login.refresh(access, &mut self.session) {
@@ -130,7 +130,7 @@ impl State {
         }
     }
 
-    /// Bytes of replies that wait for their turn or for the client.
+    /// Bytes of replies that are out of order or not yet written.
     pub(crate) fn buffered(&self) -> usize {
         self.out.len() + self.early.len() + self.large_bytes
     }
@@ -167,7 +167,7 @@ impl State {
         true
     }
 
-    /// Keeps a place for the reply to a command, and returns its number.
+    /// Reserves a slot for a command's reply, and returns its sequence number.
     pub(crate) fn expect_reply(&mut self, command: Pending) -> u32 {
         let nth = u32::try_from(self.slots.len()).unwrap_or(u32::MAX);
         self.in_flight_bytes += command.request_bytes;
@@ -183,7 +183,7 @@ impl State {
         });
     }
 
-    /// Adds a reply that is at hand, in the client's protocol.
+    /// Adds an immediately available reply, in the client's protocol.
     pub(crate) fn answer(&mut self, reply: Reply) {
         let proto = self.session.protocol();
         let pieces = match reply {
@@ -199,7 +199,7 @@ impl State {
         }
     }
 
-    /// Room for one reply in its turn: right away, or in a slot when others come first.
+    /// Writes one reply: straight to the outbox, or into a slot if earlier replies are pending.
     pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         if self.slots.is_empty() {
             write(self.out.tail());
@@ -210,14 +210,14 @@ impl State {
         }
     }
 
-    /// What was read so far is a batch: its replies go out together if they come about the same time.
+    /// Ends the current batch. Its replies are written together if they arrive close in time.
     pub(crate) fn end_batch(&mut self) {
         if let Some(slot) = self.slots.back_mut() {
             slot.is_last = true;
         }
     }
 
-    /// Whether the client had better get its replies a little later, with others that it asked for at the same time.
+    /// Whether to delay the buffered replies briefly, to write them with the rest of their batch.
     pub(crate) fn holds(&mut self, now: Instant) -> bool {
         !self.has_whole_batch
             && !self.slots.is_empty()
@@ -225,17 +225,16 @@ impl State {
             && now.saturating_duration_since(*self.held_since.get_or_insert(now)) < HOLD
     }
 
-    /// The connection ends, and what waited for it goes.
+    /// Marks the connection as dead and discards its buffered replies.
     pub(crate) fn drop_replies(&mut self) {
         self.dead = true;
         self.out = Outbox::default();
         self.early = Vec::new();
-        // A broken socket can always be written to, and who waits for that would never stop.
+        // A broken socket is always writable, so waiting for writability would spin.
         self.blocked_since = None;
     }
 
-    /// Puts the reply of the command with that number where it belongs. Returns the command and the
-    /// outcome that its client sees.
+    /// Stores the reply to command `seq`. Returns the command and the outcome that its client sees.
     pub(crate) fn fulfil(&mut self, seq: u32, reply: &[u8]) -> Option<(GuestCommand, Ended)> {
         let nth = seq.wrapping_sub(self.first) as usize;
         let slot = self.slots.get_mut(nth)?;
@@ -252,7 +251,7 @@ impl State {
         }
         let ended = outcome_of(reply);
         let reply = if command.silent { b"" } else { reply };
-        // Falls slowly and rises at once: what is expected had better be too much than too little.
+        // The estimate rises at once and decays slowly, since overestimating is safer.
         self.usual_reply = reply.len().max(self.usual_reply - self.usual_reply / 64);
         if nth == 0 {
             command.form.transcode(reply, proto, self.out.tail());
@@ -301,8 +300,8 @@ impl State {
 mod tests {
     use super::*;
 
-    /// A connection on which batches of so many commands were read.
-    fn asked(batches: &[u32]) -> State {
+    /// A connection that has read batches with the given numbers of commands.
+    fn with_batches(batches: &[u32]) -> State {
         let session = Session::new(1, String::new(), String::new(), 0);
         let mut state = State::new(session, false);
         for commands in batches {
@@ -326,23 +325,23 @@ mod tests {
     }
 
     #[test]
-    fn replies_of_one_batch_wait_for_each_other_but_not_for_long() {
+    fn replies_are_held_briefly_until_their_batch_is_complete() {
         let now = Instant::now();
-        let mut state = asked(&[3, 2]);
+        let mut state = with_batches(&[3, 2]);
         assert!(!state.holds(now), "there is nothing to hold back");
         state.fulfil(1, b"+OK\r\n");
         state.fulfil(0, b"+OK\r\n");
         assert!(state.holds(now));
         assert!(!state.holds(now + HOLD));
         state.fulfil(2, b"+OK\r\n");
-        assert!(!state.holds(now), "the next batch is another matter");
+        assert!(!state.holds(now), "a complete batch does not wait for the next batch");
         assert_eq!(state.out.len(), 15);
     }
 
     #[test]
-    fn many_bytes_are_not_held_back() {
+    fn large_output_is_sent_without_waiting_for_its_batch() {
         let now = Instant::now();
-        let mut state = asked(&[2]);
+        let mut state = with_batches(&[2]);
         state.fulfil(0, &[b'+'; HELD_BYTES_MAX]);
         assert!(!state.holds(now));
     }

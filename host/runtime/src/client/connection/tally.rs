@@ -7,7 +7,7 @@ use vnode::service::{Ended, Service};
 
 pub(crate) struct Tally {
     executor: usize,
-    /// By service and command number. Grows, since services and commands may be added.
+    /// Indexed by service and command number. Grows as services and commands are added.
     counters: Vec<Vec<Arc<Outcomes>>>,
 }
 

@@ -1,7 +1,7 @@
 //! Remembers the commands that a connection has in flight, in case they turn out to be slow.
 //!
 //! The commands of one read share their buffer and arrival time, so this costs one reference count
-//! for each read and one look at the clock for each pass, however many commands there are.
+//! for each read and one clock read for each pass, however many commands there are.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -71,7 +71,7 @@ impl Timings {
         self.answered.push(seq);
     }
 
-    /// Forgets the answered commands, and passes on those that have taken at least `threshold`.
+    /// Forgets the answered commands, and calls `slow` for those that took at least `threshold`.
     pub(crate) fn check(
         &mut self,
         now: Instant,
@@ -122,7 +122,7 @@ impl Timings {
     }
 }
 
-/// Room for batches that a quiet connection keeps.
+/// Capacity, in batches, that an idle connection keeps.
 const KEPT_BATCHES_MAX: usize = 4;
 
 fn short(count: usize) -> u32 {
@@ -150,7 +150,7 @@ mod tests {
     fn only_the_late_commands_of_a_pipeline_are_slow() {
         let (mut timings, start) = (Timings::default(), Instant::now());
         let read = Bytes::from_static(b"get a b c");
-        // The numbers wrap, and 0 went to a built-in.
+        // Sequence numbers wrap, and 0 was used by a built-in command.
         for (seq, key) in [(u32::MAX - 1, 4..5), (u32::MAX, 6..7), (1, 8..9)] {
             timings.sent(seq, &CommandArgs::new(read.clone(), &[0..3, key]), start);
         }

@@ -31,15 +31,15 @@ fn describe(command: &Command) -> Value {
 }
 
 #[test]
-fn requests() {
+fn request_frames_match_golden_bytes() {
     Vectors::load("commands.txt").check("request", |bytes| {
         let (frames, mut out) = (take(&mut bytes.into()).unwrap(), Vec::new());
-        let value = match frames.asked(Instant::now()).next().unwrap().unwrap() {
-            Asked::Services(end, services) => {
+        let value = match frames.requests(Instant::now()).next().unwrap().unwrap() {
+            RequestFrame::Services(end, services) => {
                 put_services(&mut out, end, &services);
                 json!({ "executor": end.executor, "link": end.link, "services": services })
             }
-            Asked::Command(one) => {
+            RequestFrame::Command(one) => {
                 put_command(
                     &mut out,
                     one.id,
@@ -55,7 +55,7 @@ fn requests() {
 }
 
 #[test]
-fn responses() {
+fn response_frames_match_golden_bytes() {
     Vectors::load("commands.txt").check("response", |bytes| {
         let (frames, mut out) = (take(&mut bytes.into()).unwrap(), Vec::new());
         let answer = frames.answers().next().unwrap().unwrap();

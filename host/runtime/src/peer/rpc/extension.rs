@@ -17,12 +17,12 @@ const TAG: u8 = 250;
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Extension {
-    /// For its [`ClockReport`](crate::clock::ClockReport).
+    /// Requests the node's [`ClockReport`](crate::clock::ClockReport).
     Clocks,
 }
 
 impl Extension {
-    /// The extension in a request, if it is one.
+    /// Decodes a request; `None` if it is not an extension.
     pub fn decode(request: &[u8]) -> Option<Extension> {
         from_bytes(request.strip_prefix(&[TAG])?).ok()
     }
@@ -52,7 +52,7 @@ mod tests {
     use crate::peer::rpc::Rpc;
 
     #[test]
-    fn the_wire_form_does_not_change_and_is_no_released_request() {
+    fn extension_encoding_is_stable_and_does_not_decode_as_an_rpc_variant() {
         let request = Extension::Clocks.encode();
         assert_eq!(request, [250, 0]);
         assert_eq!(Extension::decode(&request), Some(Extension::Clocks));

@@ -5,7 +5,7 @@ use vnode_ring::{NodeName, PartitionId};
 
 use crate::replication::transfer::Kind;
 
-/// What a sender says to the receiver.
+/// A sender's request to acquire, renew or release a transfer permit at the receiver.
 #[derive(Serialize, Deserialize)]
 pub struct Receive {
     /// The sender.
@@ -14,13 +14,13 @@ pub struct Receive {
     pub kind: Kind,
     /// The partition that holds the rows.
     pub partition: PartitionId,
-    /// Its name, where the transfer is about one.
+    /// The service's name, if the transfer covers only one service.
     pub service: Option<String>,
-    /// That was all.
+    /// The transfer has finished.
     pub over: bool,
 }
 
-/// A part of a component that another node is asked for.
+/// A request for a chunk of a guest component.
 #[derive(Serialize, Deserialize)]
 pub struct ComponentRpc {
     /// The digest of the component.
@@ -29,7 +29,7 @@ pub struct ComponentRpc {
     pub from: u64,
 }
 
-/// Asks a witness which of these rows it holds unchanged.
+/// A request to check which of these rows another replica holds unchanged.
 #[derive(Serialize, Deserialize)]
 pub struct Verify {
     /// The name of the service.
@@ -42,7 +42,7 @@ pub struct Verify {
     pub rows: Vec<(u64, Vec<u8>, u64)>,
 }
 
-/// Asks for the next keys in a node's undo record of a rollout.
+/// A request for the next keys in a node's undo record of a rollout.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct UndoRpc {
     /// The service.

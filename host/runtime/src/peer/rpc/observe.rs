@@ -2,20 +2,20 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What one node asks another on behalf of an operator.
+/// A monitoring request that one node sends to another on behalf of an operator.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Observe {
-    /// Its wall clock, in milliseconds since 1970.
+    /// Requests the node's wall clock, in milliseconds since 1970.
     Clock,
-    /// Its [`KeyRate`]s.
+    /// Requests the node's [`KeyRate`]s.
     HotKeys,
-    /// A [`LogLines`].
+    /// Requests a service's [`LogLines`].
     Logs {
         /// The name of the service.
         service: String,
         /// The id of the last line that the reader has; without it, the newest lines.
         after: Option<u64>,
-        /// The most lines.
+        /// The maximum number of lines.
         limit: u32,
     },
 }
@@ -25,7 +25,7 @@ pub enum Observe {
 pub struct KeyRate {
     /// The name of the service.
     pub service: String,
-    /// The key, or its beginning.
+    /// The key, truncated if it is long.
     pub key: Vec<u8>,
     /// Commands per second.
     pub per_second: f64,
@@ -34,7 +34,7 @@ pub struct KeyRate {
 /// Consecutive lines of a service's log on one node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LogLines {
-    /// The id before that of the first line.
+    /// The id of the line just before the first one returned.
     pub after: u64,
     /// How many of the wanted lines had already been dropped.
     pub missed: u64,
@@ -51,7 +51,7 @@ pub struct LogLine {
     pub partition: Option<u16>,
     /// `error`, `warn`, `info`, `debug` or `trace`.
     pub level: String,
-    /// Whether it reports a failure of the guest.
+    /// Whether the line reports a trap of the guest.
     pub is_trap: bool,
     /// The text.
     pub message: String,

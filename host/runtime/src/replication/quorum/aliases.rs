@@ -1,7 +1,8 @@
-//! Replicas for which another one on the same node answers.
+//! Aliases: replicas that store no rows, because another replica on the same node answers for them.
 //!
-//! Only their own node knows of them. It sends them nothing, and counts the keeper's answer for
-//! them. Requests of other nodes go to the keeper when they arrive.
+//! That other one is the *backing replica* (`keeper` in the code). Only the local node knows its
+//! aliases. It sends them nothing, and counts the backing replica's answer for them. Requests from
+//! other nodes are redirected to the backing replica on arrival.
 
 use vnode::request::{Consistency, Request, Work};
 use vnode_replica::AliasState;
@@ -9,8 +10,8 @@ use vnode_ring::{PartitionId, Role};
 
 use super::Port;
 
-/// The answer of an alias to a command that runs on every replica. The alias lacks the rows for it,
-/// and its keeper has got that command too.
+/// The answer of an alias to a command that runs on every replica. The alias has no rows to run it
+/// on, and its backing replica receives the same command.
 pub(super) const SAME_AS_KEEPER: &[u8] = b"-ERR another replica on this node ran the command\r\n";
 
 /// The partition that takes a request in place of the local `partition`, if that is an alias.
@@ -21,7 +22,7 @@ pub(super) fn keeper(
 ) -> Option<PartitionId> {
     let alias = port.alias(request.service, partition, request.range)?;
     let is_taken = match request.work {
-        // Only background tasks name an owner as a fallback, and they mean that vnode's own rows.
+        // Only background tasks address an owner as a fallback; they want that vnode's own rows.
         _ if role == Role::Fallback => false,
         Work::Merge => alias.state == AliasState::Idle,
         Work::Each => alias.state != AliasState::Retiring,
@@ -31,7 +32,7 @@ pub(super) fn keeper(
     is_taken.then_some(alias.keeper)
 }
 
-/// Passes a request for an alias on to its keeper. Returns it unless it has been answered.
+/// Redirects a request for an alias to its backing replica. Returns `None` if it was answered here.
 pub(super) fn redirect(port: &mut impl Port, mut request: Box<Request>) -> Option<Box<Request>> {
     match keeper(port, &request, (request.partition, request.role)) {
         Some(_) if request.work == Work::Each => {

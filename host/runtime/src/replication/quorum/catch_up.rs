@@ -20,7 +20,7 @@ use super::read::{last_arrival, merge_of};
 use super::request::Purpose;
 use super::{Port, Replicator, SendOptions, in_flight, wait_for_one};
 
-/// The record of pulled digests starts over when it has so many.
+/// The set of pulled digests is cleared when it reaches this size.
 const PULLED_MAX: usize = 16 * 1024;
 
 /// The digests of tags whose rows a local vnode has merged. Each is specific to that vnode's actor.
@@ -36,13 +36,13 @@ impl Pulled {
     }
 }
 
-/// Something to do before the commands run.
+/// One step of catching up before the commands run.
 pub(super) enum Step {
     /// The local vnode merges some rows.
     Merge(Box<Request>),
     /// A replica sends its next rows of a tag.
     Pull(Box<Pull>),
-    /// All rows of a tag with this digest are merged.
+    /// Records that all rows of the tag with this digest are merged.
     Remember(u64),
 }
 
@@ -50,7 +50,7 @@ pub(super) enum Step {
 pub(super) struct Pull {
     pub(super) from: Holder,
     pub(super) hash: u64,
-    /// That replica's digest of the tag.
+    /// The source replica's digest of the tag.
     pub(super) digest: u64,
     /// Where the next page starts.
     pub(super) cursor: Vec<u8>,
@@ -58,9 +58,9 @@ pub(super) struct Pull {
     pub(super) fetch: Request,
 }
 
-/// Commands that wait for some steps.
+/// Read commands that wait for the local vnode to catch up.
 pub(super) struct CatchUp {
-    /// The next one is last.
+    /// The remaining steps, as a stack: the last one runs next.
     pub(super) steps: Vec<Step>,
     pub(super) commands: Vec<Looked>,
 }
@@ -96,7 +96,7 @@ impl CatchUp {
             role: pull.from.role,
             words: CommandArgs::copy([pull.cursor.as_slice()]),
             arrived: Instant::now(),
-            // A fallback must not answer in that replica's place.
+            // Disable rerouting, since a fallback must not answer for the source replica.
             tries: u8::MAX,
             ..pull.fetch.copy()
         });

@@ -1,9 +1,10 @@
-//! Lets the node that forwarded a write reply to its client without waiting for the coordinator.
+//! Lets the receiving node reply to a forwarded write without waiting for the coordinating replica.
 //!
-//! That node often holds a replica of the key. If its copy completes the quorum, the coordinator
-//! sends it the reply together with the rows, and it passes the reply on as soon as it has stored
-//! them. This saves a round trip. The coordinator does not rely on it: if another replica answers
-//! first, it sends the reply as usual, and the forwarding node ignores whichever comes second.
+//! The receiving node often holds a replica of the key. If its copy completes the quorum, the
+//! coordinating replica sends it the reply together with the rows, and it passes the reply on as
+//! soon as it has stored them. This saves a round trip. The coordinating replica does not rely on
+//! it: if another replica answers first, it sends the reply as usual, and the receiving node
+//! ignores whichever comes second.
 //!
 //! When all replies are delegated, no client waits for the replicas' answers, so these are batched.
 //! On two cores with 50 unpipelined clients, that halved the socket writes between three nodes.

@@ -1,6 +1,8 @@
-//! Whether this executor coordinates its node's ranges, and which commands have gone around a node.
+//! Whether this executor coordinates its node's ranges, and which commands were routed around a
+//! node.
 //!
-//! [`handover`](crate::replication::handover) changes the duty and waits for the detours.
+//! [`handover`](crate::replication::handover) changes the duty and waits for those commands, which
+//! are called *detours*.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,19 +15,19 @@ use super::{Port, Replicator, failover};
 /// What an executor does with the commands that its node should coordinate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Duty {
-    /// It runs them.
+    /// The executor runs the commands.
     #[default]
     Coordinating,
-    /// Like `Deferring`, but peers may have no link to this node yet. It holds the commands whose
-    /// quorum would need one.
+    /// Like `Deferring`, but peers may have no link to this node yet. Commands whose quorum would
+    /// need such a link are held.
     Returning,
-    /// It forwards them to the replica that stood in while the node was down.
+    /// The executor forwards the commands to the replica that substituted while the node was down.
     Deferring,
-    /// It holds them until those that it has forwarded are answered.
+    /// The executor holds new commands until the forwarded ones are answered.
     Resuming,
 }
 
-/// For each node, a token that every unanswered command which was routed around it shares.
+/// One token per node, shared by all unanswered commands that were routed around that node.
 #[derive(Default)]
 pub(super) struct Detours(BTreeMap<NodeName, Arc<()>>);
 
@@ -55,11 +57,11 @@ fn needs_any(port: &impl Port, request: &Request, is_away: impl Fn(&Holder) -> b
     away > 0 && holders.len() - away < wanted.r.max(wanted.w).into()
 }
 
-/// Forwards or holds a command during a handover. Returns it if it is to run here.
+/// Forwards or holds a command during a handover. Returns the command if it should run here.
 pub(super) fn divert(port: &mut impl Port, mut request: Box<Request>) -> Option<Box<Request>> {
     let has_stopped = |holder: &Holder| port.is_stopping(holder) && port.is_link_broken(holder);
     if needs_any(port, &request, has_stopped) {
-        // Fallbacks take its place as soon as it is seen as down.
+        // Hold the command until the stopped node is seen as down and fallbacks replace it.
         port.hold(request);
         return None;
     }

@@ -8,7 +8,7 @@ use super::{Port, Replicator};
 /// A command that waits for the replies of its replicas.
 pub(super) struct Each {
     pub(super) to: ReplyTo,
-    /// By replica; empty until it answers.
+    /// The reply of each replica; empty until that replica answers.
     pub(super) replies: Vec<Vec<u8>>,
     pub(super) traced: bool,
 }

@@ -9,13 +9,13 @@ use vnode_ring::{Holder, PartitionId};
 
 use super::{Port, SendOptions};
 
-/// The local replicas that have lately handed commands on, by service, partition and range. Each
-/// has a token that its unanswered commands share.
+/// The local replicas that have recently failed commands over, by service, partition and range.
+/// Each has a token that its unanswered commands share.
 #[derive(Default)]
 pub(super) struct HandedOn(BTreeMap<(u16, PartitionId, PartitionId), Arc<()>>);
 
 impl HandedOn {
-    /// Whether a command has to be held, because it could overtake those that were handed on.
+    /// Whether a command must be held, because it could overtake commands that were failed over.
     pub(super) fn blocks(&self, request: &Request) -> bool {
         let replica = (request.service, request.partition, request.range);
         self.0.contains_key(&replica)
@@ -27,8 +27,8 @@ impl HandedOn {
     }
 }
 
-/// Forwards a command that the local replica cannot coordinate for now. Once it can again, it waits
-/// for that command's reply.
+/// Forwards a command that the local replica cannot coordinate for now. The local replica resumes
+/// coordinating only after that command is answered.
 pub(super) fn hand_on(port: &mut impl Port, mut request: Box<Request>, holder: &Holder) {
     let replica = (request.service, request.partition, request.range);
     let token = port.replicator_mut().handed_on.0.entry(replica);
@@ -36,7 +36,7 @@ pub(super) fn hand_on(port: &mut impl Port, mut request: Box<Request>, holder: &
     forward(port, request, holder);
 }
 
-/// The replica that coordinates a range in place of the local one: the next reachable primary on
+/// The replica that coordinates a range in place of the local one: the next reachable owner on
 /// another node. It gets the reads too, because the local replica may miss writes.
 ///
 /// Only later replicas qualify, so that a command cannot loop.
@@ -44,13 +44,14 @@ pub(super) fn next_remote_primary(port: &impl Port, request: &Request) -> Option
     later_primaries(port, request).next()
 }
 
-/// The same for a store that refuses writes.
+/// The replica to fail over to when the local store refuses writes: the next reachable owner on a
+/// node that the request has not already passed.
 pub(super) fn next_node(port: &impl Port, request: &Request) -> Option<Holder> {
     later_primaries(port, request).find(|later| !has_passed(port, request, later))
 }
 
-/// Whether the node of a later replica also has one before the request's. The later one may be an
-/// alias of that, so the request would go in circles.
+/// Whether the node of a later replica also has a replica before the request's. The later one may
+/// be an alias of the earlier one, so the request would loop.
 pub(super) fn has_passed(port: &impl Port, request: &Request, later: &Holder) -> bool {
     let holders = port
         .view()
@@ -73,7 +74,7 @@ fn later_primaries(port: &impl Port, request: &Request) -> impl Iterator<Item = 
         .copied()
 }
 
-/// Forwards a command with what is left of its timeout.
+/// Forwards a command with its remaining timeout.
 pub(super) fn forward(port: &mut impl Port, mut request: Box<Request>, holder: &Holder) {
     if port.is_stopping(holder) {
         return port.hold(request);

@@ -1,7 +1,8 @@
-//! Which replicas a read asks: as few as its quorum needs, unless there is a reason to ask all.
+//! Chooses the replicas that a read queries: as few as its quorum needs, or sometimes all.
 //!
-//! The others are the read's *reserve*. They are asked when an answer does not count, or when none
-//! comes in time. Reads that ask all replicas keep read repair going, and show which are fastest.
+//! The others are the read's *reserve*. They are queried when an answer does not count, or when
+//! none arrives in time (a hedged read). Reads that query all replicas drive read repair, and show
+//! which replicas are fastest.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -16,31 +17,33 @@ use super::in_flight::RequestId;
 use super::request::{Purpose, QuorumRequest};
 use super::{Port, REPLICAS, Replicator, SendOptions, in_flight, incomplete};
 
-/// How long a read waits before it asks its reserve. A guest may hold a replica's thread for 20 ms.
+/// How long a read waits before it queries its reserve. A guest may block a replica for 20 ms.
 pub(super) const HEDGE_AFTER: Duration = Duration::from_millis(25);
-/// One of so many reads asks all replicas, and so does the first after a pause.
+/// One in this many reads queries all replicas, as does the first read after an idle `PAUSE`.
 pub(super) const SAMPLE_EVERY: u32 = 64;
 const PAUSE: Duration = Duration::from_millis(100);
-/// After a repair all reads do for so long, because a stale replica rarely lacks only one key.
+/// How long all reads query all replicas after a repair, since a stale replica rarely lacks only
+/// one key.
 const THOROUGH_FOR: Duration = Duration::from_secs(5);
 
-/// What one executor knows about the replicas of its reads.
+/// One executor's state for choosing the replicas of its reads.
 #[derive(Default)]
 pub(super) struct Fanout {
     last_read: Option<Instant>,
     since_sample: u32,
-    /// A command was chosen as a sample before its fetch.
+    /// A command was chosen as a sample before its fetch, so the next fetch goes to all replicas.
     owes_sample: bool,
     thorough_until: Option<Instant>,
-    /// For each node of the view that has lagged behind a quorum, the number of that event.
+    /// For each node that has answered after its quorum was met, the sequence number of its latest
+    /// lag.
     lagged: BTreeMap<u16, u64>,
     lags: u64,
-    /// The reads that had a reserve, and when they ask it. Oldest first.
+    /// The reads that have a reserve, each with the time to query it. Oldest first.
     hedges: VecDeque<(Instant, RequestId)>,
 }
 
 impl Fanout {
-    /// Whether a read that arrived at `now` should hear from all replicas.
+    /// Whether a read that arrived at `now` should query all replicas.
     fn wants_all(&mut self, now: Instant) -> bool {
         let last = self.last_read.replace(now);
         self.since_sample = match last.is_some_and(|last| now < last + PAUSE) {
@@ -55,7 +58,7 @@ impl Fanout {
         self.thorough_until = Some(now + THOROUGH_FOR);
     }
 
-    /// Makes the nodes that still owe an answer to a request the last choice.
+    /// Ranks the nodes that have not answered a request last for later reads.
     pub(super) fn note_laggards(&mut self, request: &QuorumRequest) {
         for holder in request.silent() {
             self.lags += 1;
@@ -63,7 +66,7 @@ impl Fanout {
         }
     }
 
-    /// Node numbers mean something else in a view with other members.
+    /// Forgets the lagging nodes if the members have changed, since node numbers then differ.
     pub(super) fn on_view_changed(&mut self, old: &View, new: &View) {
         if old.nodes() != new.nodes() {
             self.lagged.clear();
@@ -72,12 +75,12 @@ impl Fanout {
 }
 
 impl Replicator {
-    /// Whether a read may still have to ask its reserve.
+    /// Whether any read may still have to query its reserve.
     pub(crate) fn has_hedges(&self) -> bool {
         !self.fanout.hedges.is_empty()
     }
 
-    /// Asks the reserves of the reads that have waited long enough.
+    /// Queries the reserves of the reads that have waited for `HEDGE_AFTER`.
     pub(crate) fn hedge(port: &mut impl Port, now: Instant) {
         while let Some(&(due, id)) = port.replicator().fanout.hedges.front() {
             let Replicator {
@@ -90,7 +93,7 @@ impl Replicator {
             fanout.hedges.pop_front();
             if let Some(request) = request {
                 fanout.note_laggards(request);
-                ask_reserve(port, id);
+                query_reserve(port, id);
             }
         }
     }
@@ -110,7 +113,7 @@ fn is_unsettled(port: &impl Port, request: &Request) -> bool {
         || incomplete::is_incomplete(port, request)
 }
 
-/// Whether a command must make a quorum read even if a witness could stand in for it.
+/// Whether a command must make a quorum read even if a forwarded digest could replace it.
 pub(super) fn needs_fetch(port: &mut impl Port, command: &Request) -> bool {
     is_unsettled(port, command) || {
         let fanout = &mut port.replicator_mut().fanout;
@@ -144,15 +147,15 @@ pub(super) fn reserve(
     let others = (0..holders.len()).filter(|replica| !answering.contains(replica));
     let mut others: SmallVec<[usize; REPLICAS]> = others.collect();
     others.sort_by_key(|replica| holders.get(*replica).map(rank));
-    let is_enough = |asked: &usize| {
-        let replicas = answering.iter().chain(others.iter().take(*asked));
+    let is_enough = |queried: &usize| {
+        let replicas = answering.iter().chain(others.iter().take(*queried));
         request.collector.with(replicas.copied()) == Outcome::Enough
     };
-    let asked = (0..others.len()).find(is_enough).unwrap_or(others.len());
-    others.into_iter().skip(asked).collect()
+    let queried = (0..others.len()).find(is_enough).unwrap_or(others.len());
+    others.into_iter().skip(queried).collect()
 }
 
-/// Notes the replicas that a new read leaves out, and when it asks them.
+/// Records the reserve of a new read, and schedules its hedged request.
 pub(super) fn hold_in_reserve(port: &mut impl Port, id: RequestId, reserve: &[usize]) {
     let Replicator {
         fanout, requests, ..
@@ -164,7 +167,7 @@ pub(super) fn hold_in_reserve(port: &mut impl Port, id: RequestId, reserve: &[us
 }
 
 /// Sends the fetch of a read to the replicas that it has left out.
-pub(super) fn ask_reserve(port: &mut impl Port, id: RequestId) {
+pub(super) fn query_reserve(port: &mut impl Port, id: RequestId) {
     let Some(request) = in_flight(port).get_mut(id) else {
         return;
     };

@@ -1,4 +1,4 @@
-//! The table of quorum requests that have not ended.
+//! The table of quorum requests in flight.
 
 use slab::Slab;
 use tokio::time::Instant;

@@ -1,6 +1,6 @@
-//! Commands whose coordinator is an incomplete replica, which is no evidence that a key is absent.
+//! Commands whose coordinating replica is incomplete, and so cannot prove that a key is absent.
 //!
-//! The next primary runs them instead. The last one runs them itself after a quorum read, and
+//! The next owner runs them instead. The last owner runs them itself after a quorum read, and
 //! refuses those whose keys may be on a replica that did not answer.
 
 use vnode::failure::Failure;
@@ -18,8 +18,8 @@ pub(super) fn is_incomplete(port: &impl Port, request: &Request) -> bool {
         && port.replica_count(request.service) > 1
 }
 
-/// A later primary that is not known to be incomplete. Never an earlier one, so that a command
-/// cannot loop.
+/// A later owner that is not known to be incomplete. Never an earlier one, so that a command cannot
+/// loop.
 pub(super) fn next_primary(port: &impl Port, request: &Request) -> Option<Holder> {
     let view = port.view();
     let holders = view.holders(request.range, request.consistency.n.into());

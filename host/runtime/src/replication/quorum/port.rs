@@ -19,7 +19,7 @@ pub(crate) trait Port {
     /// The replicator that this port serves.
     fn replicator(&self) -> &Replicator;
 
-    /// The same, to change it.
+    /// Mutable access to the replicator.
     fn replicator_mut(&mut self) -> &mut Replicator;
 
     /// The view by which requests are routed.
@@ -40,13 +40,13 @@ pub(crate) trait Port {
     /// How many idle aliases the first replica of `range` has on this node.
     fn idle_aliases_of_first(&self, service: u16, range: PartitionId) -> u8;
 
-    /// The digest that a command's vnode has under its only key, if that is at hand.
+    /// The local vnode's digest of a command's only key, if it is available without waiting.
     fn local_digest(&self, request: &Request) -> Option<u64>;
 
     /// Whether the link to the holder's node has failed and is not restored yet.
     fn is_link_broken(&self, holder: &Holder) -> bool;
 
-    /// Whether the holder's node is stopping in good order, and will soon be seen as down.
+    /// Whether the holder's node is shutting down gracefully, and will soon be seen as down.
     fn is_stopping(&self, holder: &Holder) -> bool;
 
     /// The far end of an inbound link, if that link comes from the holder's node.
@@ -77,7 +77,7 @@ pub(crate) trait Port {
     /// Routes a command again, by the newest view.
     fn retry(&mut self, request: Box<Request>);
 
-    /// Keeps a command until the duty or the view changes, and routes it again then.
+    /// Holds a command until the duty or the view changes, then routes it again.
     fn hold(&mut self, request: Box<Request>);
 
     /// Delivers a reply.
@@ -92,7 +92,7 @@ pub(crate) trait Port {
     /// Fails a command whose deadline passed before it ran.
     fn time_out(&mut self, request: Box<Request>);
 
-    /// Completes a command of an inbound link without a reply, because its sender has one.
+    /// Completes a command of an inbound link without a reply, because its sender already has one.
     fn skip_reply(&mut self, link: u64);
 
     /// Counts rows that read repair sends to a replica.

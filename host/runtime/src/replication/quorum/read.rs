@@ -3,7 +3,7 @@
 //! 1. The local vnode looks up the digests of the command's keys.
 //! 2. [`Replicator::on_keys_looked_up`] sends them in a [`Work::Fetch`] to the replicas that
 //!    `fanout` chooses. Each answers with the objects that differ, and with its digest of the
-//!    [tag] if asked.
+//!    [tag] if requested.
 //! 3. Once the read quorum is met, the local vnode merges what it lacks (`catch_up`).
 //! 4. The guest runs the command on the local vnode, as it would without replicas.
 //!
@@ -27,7 +27,7 @@ use super::in_flight::RequestId;
 use super::request::{AnswerBytes, Purpose, QuorumRequest};
 use super::{Port, Replicator, in_flight, incomplete};
 
-/// The most commands that share one fetch. Its answer may hold a value for each.
+/// Maximum commands that share one fetch. Its answer may hold a value for each.
 const COMMANDS_PER_FETCH: usize = 32;
 
 impl Replicator {
@@ -92,8 +92,8 @@ fn fetch(port: &mut impl Port, commands: Vec<Looked>, tags: Vec<TagDigest>) {
     Replicator::decide(port, id);
 }
 
-/// A read normally does without the nodes that fail. Just after a stall it must not: the local
-/// replicas are the stale ones, and links may have broken because of the stall.
+/// The consistency for a command's read. A read normally tolerates failed nodes, but not just after
+/// a stall: the local replicas are then the stale ones, and the stall may have broken links.
 fn quorum_of(port: &impl Port, command: &Request) -> Consistency {
     let mut wanted = command.consistency;
     if port.replicator().has_stalled && wanted.node_confirms == 0 {
@@ -148,15 +148,15 @@ pub(super) fn last_arrival(commands: &[Looked]) -> Instant {
 
 /// A fetch for some commands of one vnode, and the answers to it.
 pub(super) struct Read {
-    /// Empty once the quorum is decided.
+    /// The commands that wait for the read; empty once the quorum is decided.
     pub(super) commands: Vec<Looked>,
-    /// The request that the other replicas got.
+    /// The request that was sent to the other replicas.
     pub(super) fetch: Box<Request>,
     /// The hash and local digest of each key. The digest of a missing object is 0.
     pub(super) local: Vec<Held>,
     /// The local digests of the tags that the read covers.
     pub(super) tags: Vec<TagDigest>,
-    /// By replica; empty until it answers.
+    /// The answer of each replica; empty until that replica answers.
     pub(super) answers: Vec<AnswerBytes>,
     /// When read repair repeats the fetch: each replica's digests from the first round.
     pub(super) earlier_digests: Option<Vec<Option<Vec<u64>>>>,
@@ -169,7 +169,7 @@ impl Read {
         Some(answers)
     }
 
-    /// The hash of each tag of which a replica has another digest, and that digest.
+    /// The tags whose digest on a replica differs from the local one: each hash with that digest.
     fn other_tags(&self, replica: usize) -> impl Iterator<Item = (u64, u64)> {
         let answer = self.answers.get(replica).filter(|_| !self.tags.is_empty());
         let theirs = answer.map(|answer| fetched_tags(answer, self.local.len()));
@@ -308,7 +308,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_batch_has_a_row_twice() {
+    fn duplicate_rows_are_added_to_a_batch_only_once() {
         let mut rows = UniqueRows::default();
         for key in [b"k", b"l", b"k"] {
             rows.add(RowKey { hash: 1, key }, b"object");

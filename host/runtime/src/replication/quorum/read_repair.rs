@@ -1,10 +1,10 @@
 //! Repairs the replicas that a read found to differ. No client waits for this.
 //!
 //! 1. A finished read that saw a difference becomes a [`PendingReadRepair`], because the cause may
-//!    be a write that is still on its way.
+//!    be a write that is still in flight.
 //! 2. After [`SETTLE_TIME`] the fetch is repeated.
 //! 3. If replicas still differ, the local vnode reads its objects, which by now include theirs.
-//! 4. Each primary gets the objects for which its digest differs and was the same in both rounds.
+//! 4. Each owner gets the objects for which its digest differs and was the same in both rounds.
 
 use std::time::Duration;
 
@@ -20,9 +20,9 @@ use super::read::{Read, UniqueRows, merge_of, row_key};
 use super::request::{AnswerBytes, Purpose};
 use super::{Port, Replicator, SendOptions, in_flight, wait_for_one};
 
-/// Time for a write to reach all replicas that it can reach soon.
+/// How long to wait for in-flight writes to reach all reachable replicas.
 pub(super) const SETTLE_TIME: Duration = Duration::from_millis(100);
-/// The most pending repairs. Anti-entropy finds the differences that are dropped.
+/// Maximum pending repairs. Further ones are dropped and left to anti-entropy.
 const PENDING_MAX: usize = 1024;
 
 /// A read that found a difference and waits to be repeated.
@@ -39,7 +39,7 @@ impl PendingReadRepair {
 
 /// A repair that waits for the local objects.
 pub(super) struct Repair {
-    /// The request for those objects.
+    /// The fetch that reads the local objects.
     fetch: Box<Request>,
     keys: Vec<Held>,
     targets: Vec<Target>,
@@ -48,7 +48,7 @@ pub(super) struct Repair {
 /// A replica that may be stale.
 struct Target {
     holder: Holder,
-    /// Its digest for each key; `None` if that changed between the two rounds.
+    /// The replica's digest for each key; `None` if it changed between the two rounds.
     digests: Vec<Option<u64>>,
 }
 
@@ -93,8 +93,7 @@ pub(super) fn fetch_again(port: &mut impl Port, pending: PendingReadRepair, now:
     Replicator::decide(port, id);
 }
 
-/// The primaries that answered in both rounds. A fallback only holds data for its primary, so it
-/// is not repaired.
+/// The owners that answered in both rounds. Fallbacks only hold hints, so they are not repaired.
 fn targets(
     holders: &[Holder],
     first_round: &[Option<Vec<u64>>],
@@ -113,9 +112,9 @@ fn targets(
     targets.collect()
 }
 
-/// Asks the local vnode for its objects. [`send_repairs`] gets the answer.
+/// Fetches the local vnode's objects. [`send_repairs`] handles the answer.
 fn read_local_objects(port: &mut impl Port, read: Read, targets: Vec<Target>) {
-    // No object has the digest 0, so the vnode returns all that it has.
+    // No object has the digest 0, so the vnode returns every object that it has.
     let args = read.local.iter().enumerate().flat_map(|(nth, held)| {
         let key = row_key(&read.fetch, nth, held).key;
         let missing = Held { digest: 0, ..*held };

@@ -1,7 +1,7 @@
-//! The time after a member's return in which a coordinator may have missed writes.
+//! The period after a member's return in which a coordinating replica may have missed writes.
 //!
-//! A plain `SET` does not read the other replicas, because the coordinator of a key has seen all
-//! its writes. That is not true just after a node returns, this one included: another node
+//! A plain `SET` does not read the other replicas, because a key's coordinating replica has seen
+//! all its writes. That is not true just after a node returns, this one included: another node
 //! coordinated meanwhile. Until the hints are delivered, such writes therefore read first.
 //! Otherwise they would become siblings of the values that they should replace, and could lose to
 //! them under clock skew.
@@ -14,7 +14,7 @@ use vnode_ring::{NodeName, PartitionId, View};
 
 use crate::replication::handover::is_returning;
 
-/// Hinted handoff starts as soon as the owner is back, and may take seconds.
+/// The length of the window. Hinted handoff starts when the owner is back, and may take seconds.
 pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
 
 /// The members that have returned recently, and when.
@@ -22,7 +22,7 @@ pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
 pub(super) struct RejoinWindow(BTreeMap<NodeName, Instant>);
 
 impl RejoinWindow {
-    /// Includes this node if it has just returned itself.
+    /// The initial window, which includes this node if it is returning to a cluster.
     pub(super) fn at_start(view: &View) -> RejoinWindow {
         let mut window = RejoinWindow::default();
         if is_returning(view) {
@@ -47,7 +47,7 @@ impl RejoinWindow {
             .retain(|_, since| now.saturating_duration_since(*since) < REJOIN_WINDOW);
     }
 
-    /// Whether one of the members holds a replica of the range.
+    /// Whether a recently returned member holds a replica of the range.
     pub(super) fn covers(&self, view: &View, range: PartitionId, n: u16) -> bool {
         !self.0.is_empty()
             && view.holders(range, n).iter().any(|holder| {

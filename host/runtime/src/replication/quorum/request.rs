@@ -35,7 +35,7 @@ type Status = Cow<'static, str>;
 pub(super) enum Purpose {
     /// The replicas merge the rows of a local write.
     Write(Written),
-    /// The replicas report what they hold under the keys of some commands.
+    /// The replicas report their objects for the keys of some commands.
     Read(Read),
     /// The local vnode merges what one replica reported to a read.
     Merge(CatchUp),
@@ -56,7 +56,7 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    /// Whether a client wants to know what each replica did.
+    /// Whether the client has requested a trace of what each replica did.
     pub(super) fn is_traced(&self) -> bool {
         match self {
             Purpose::Write(written) => written.trace.is_some(),
@@ -105,20 +105,20 @@ impl ReplicaAnswer {
 /// One replica of a request.
 struct Replica {
     holder: Holder,
-    /// It has reported that it may lack rows.
+    /// The replica has reported that it may lack rows.
     incomplete: bool,
-    /// How long its answer took, and its status.
+    /// The latency and status of the replica's answer, once it has arrived.
     answered: Option<(Duration, Status)>,
-    /// The version of its guest, if it has reported one.
+    /// The replica's guest version, if it has reported one.
     version: Option<Arc<str>>,
     /// For an alias, the position of the replica whose answer counts for it too.
     keeper: Option<usize>,
-    /// It has not been asked, because the others may suffice.
+    /// The replica has not been queried, because the others may suffice.
     is_reserve: bool,
 }
 
 impl Replica {
-    /// The replica as the quorum counts it: an incomplete primary is no better than a fallback.
+    /// The replica as the quorum counts it: an incomplete owner counts as a fallback.
     fn counts_as(&self) -> Holder {
         match self.incomplete {
             true => Holder {
@@ -138,7 +138,7 @@ pub(super) struct QuorumRequest {
     pub(super) started: Instant,
     deadline: Instant,
     pub(super) collector: Collector,
-    /// It has succeeded or failed, and only collects the remaining answers.
+    /// The request has succeeded or failed, and only collects the remaining answers.
     pub(super) decided: bool,
     pub(super) first_error: Option<AnswerBytes>,
     pub(super) purpose: Purpose,
@@ -197,7 +197,7 @@ impl QuorumRequest {
         }
     }
 
-    /// Counts the answer of the replica at `keeper` for the one at `alias` too, now or when it comes.
+    /// Counts the answer of the replica at `keeper` for the one at `alias` too, now or on arrival.
     pub(super) fn answer_like(&mut self, alias: usize, keeper: usize) {
         let Ok([copy, original]) = self.replicas.get_disjoint_mut([alias, keeper]) else {
             return;
@@ -213,7 +213,7 @@ impl QuorumRequest {
         }
     }
 
-    /// The first replica on the same node as the one at `position`, unless it is that one.
+    /// The first earlier replica on the same node as the one at `position`, if there is one.
     pub(super) fn first_on_node_of(&self, position: usize) -> Option<usize> {
         let node = self.replicas.get(position)?.holder.node;
         let mut earlier = self.replicas.iter().take(position);
@@ -260,8 +260,8 @@ impl QuorumRequest {
         }
     }
 
-    /// Counts the silent replicas as failed and returns the final outcome. They get no status, so
-    /// errors report them as timed out.
+    /// Counts the replicas that have not answered as failed, and returns the final outcome. They
+    /// get no status, so errors report them as timed out.
     pub(super) fn stop_waiting(&mut self) -> Outcome {
         for position in 0..self.replicas.len() {
             if self.collector.answer_of(position).is_none() {
@@ -271,7 +271,7 @@ impl QuorumRequest {
         self.collector.outcome()
     }
 
-    /// Whether a read has heard from neither a complete primary nor `n` incomplete ones.
+    /// Whether a read has answers from neither a complete owner nor `n` incomplete replicas.
     pub(super) fn is_inconclusive(&self, n: u16) -> bool {
         let is_evidence = |(position, replica): (usize, &Replica)| {
             replica.counts_as().is_primary()
@@ -281,26 +281,26 @@ impl QuorumRequest {
         incomplete < usize::from(n) && !self.replicas.iter().enumerate().any(is_evidence)
     }
 
-    /// Whether all that were asked have answered.
+    /// Whether all queried replicas have answered.
     pub(super) fn all_answered(&self) -> bool {
         self.silent().next().is_none()
     }
 
-    /// The replicas that were asked and have not answered.
+    /// The replicas that were queried and have not answered.
     pub(super) fn silent(&self) -> impl Iterator<Item = &Holder> {
         let replicas = self.replicas.iter();
         let silent = replicas.filter(|one| one.answered.is_none() && !one.is_reserve);
         silent.map(|one| &one.holder)
     }
 
-    /// Notes that the replicas at these positions are not asked yet.
+    /// Marks the replicas at these positions as not queried yet.
     pub(super) fn hold_in_reserve(&mut self, positions: &[usize]) {
         for (position, replica) in self.replicas.iter_mut().enumerate() {
             replica.is_reserve = positions.contains(&position);
         }
     }
 
-    /// The positions of the replicas that are not asked yet.
+    /// The positions of the replicas that have not been queried yet.
     pub(super) fn reserve(&self) -> impl Iterator<Item = usize> {
         let replicas = self.replicas.iter().enumerate();
         replicas.filter_map(|(position, one)| one.is_reserve.then_some(position))
@@ -310,12 +310,12 @@ impl QuorumRequest {
         self.reserve().next().is_some()
     }
 
-    /// The time from its start to its deadline.
+    /// The time from the request's start to its deadline.
     pub(super) fn time_allowed(&self) -> Duration {
         self.deadline.saturating_duration_since(self.started)
     }
 
-    /// The replicas in reserve and their positions. They count as asked from now on.
+    /// Takes the replicas in reserve, with their positions. They count as queried from now on.
     pub(super) fn take_reserve(&mut self) -> SmallVec<[(usize, Holder); REPLICAS]> {
         let replicas = self.replicas.iter_mut().enumerate();
         let reserve = replicas.filter_map(|(position, one)| {
@@ -343,7 +343,7 @@ impl QuorumRequest {
         self.replicas.iter().filter(is_ok).count()
     }
 
-    /// Counts how each replica of a read or write that has ended has answered.
+    /// Adds the outcome of each replica of a finished read or write to the metrics.
     pub(super) fn count_replicas(&self, counters: &ReplicaRequests) {
         if !matches!(
             self.purpose,
@@ -353,7 +353,7 @@ impl QuorumRequest {
         }
         for (position, replica) in self.replicas.iter().enumerate() {
             let outcome = match (self.collector.answer_of(position), &replica.answered) {
-                // The request has ended early.
+                // The request finished before this replica answered.
                 (None, _) => continue,
                 (Some(Answer::Failed), None) => ReplicaOutcome::Timeout,
                 (Some(Answer::Failed), Some(_)) => ReplicaOutcome::Error,
@@ -363,7 +363,7 @@ impl QuorumRequest {
         }
     }
 
-    /// The read and its replicas, if this request is one.
+    /// The read and its replicas, if this request is a read.
     pub(super) fn as_read(&mut self) -> Option<(&mut Read, impl Iterator<Item = Holder>)> {
         let Purpose::Read(read) = &mut self.purpose else {
             return None;
@@ -371,7 +371,7 @@ impl QuorumRequest {
         Some((read, self.replicas.iter().map(|one| one.holder)))
     }
 
-    /// The same for a request that has ended.
+    /// Like [`Self::as_read`], but consumes a finished request.
     pub(super) fn into_read(self) -> Option<(Read, SmallVec<[Holder; REPLICAS]>)> {
         let Purpose::Read(read) = self.purpose else {
             return None;

@@ -12,7 +12,7 @@ use super::request::{AnswerBytes, Purpose, describe_replica};
 use super::trace::Traced;
 use super::{Port, in_flight};
 
-/// The reason to refuse a write before it runs: too few primaries or nodes are up.
+/// The error that rejects a write before it runs, if too few owners or nodes are up.
 pub(super) fn unreachable_quorum(view: &View, request: &Request) -> Option<Failure> {
     let wanted = &request.consistency;
     let holders = view.holders(request.range, wanted.n.into());
@@ -28,7 +28,7 @@ pub(super) fn unreachable_quorum(view: &View, request: &Request) -> Option<Failu
     })
 }
 
-/// Sends an error to everyone who waits for a request that has missed its quorum.
+/// Sends an error to every client of a request that has missed its quorum.
 pub(super) fn fail(port: &mut impl Port, id: RequestId) {
     let ring_size = port.view().ring().size();
     let Some(request) = in_flight(port).get_mut(id) else {
@@ -46,7 +46,7 @@ pub(super) fn fail(port: &mut impl Port, id: RequestId) {
     }
     let elapsed_ms = request.elapsed().as_millis();
     let no_answer = || format!("no answer in {elapsed_ms}ms");
-    // Each client comes with whether it wants a trace.
+    // Each client is paired with whether it requested a trace.
     let (clients, reason) = match &mut request.purpose {
         Purpose::Write(written) => {
             let wanted = written.consistency.write_words();
@@ -86,7 +86,7 @@ pub(super) fn fail(port: &mut impl Port, id: RequestId) {
         Purpose::Repair(_) => return,
     };
     let steps = request.steps();
-    // If no replica succeeded, the first error says more than a count does.
+    // If no replica succeeded, the first error is more useful than a count of replicas.
     let cause = request.first_error.take();
     let cause = cause.filter(|_| request.successes() == 0);
     let error = cause.map_or_else(

@@ -51,11 +51,11 @@ struct TestPort {
     local: usize,
     commands: [CommandSpec; 2],
 
-    /// When all commands arrive, so that a slow test is no pause between reads.
+    /// The arrival time of all commands, so that a slow test does not look like an idle period.
     now: Instant,
     read_quorum: u8,
     has_gap: bool,
-    /// What the local vnode has under the key, if that is at hand.
+    /// The local vnode's digest of the key, if it is available.
     digest: Option<u64>,
     /// The state of the later replicas on this node, if they are aliases of the local one.
     aliases: Option<AliasState>,
@@ -88,7 +88,7 @@ impl TestPort {
         TestPort::of(3, local)
     }
 
-    /// The same in a cluster of up to three nodes, each of which has a replica of the range.
+    /// Like `at`, in a cluster of up to three nodes that each have a replica of the range.
     fn of(nodes: u64, local: usize) -> TestPort {
         let map = Arc::new(cluster(nodes));
         let up: BTreeSet<NodeName> = map.members().keys().cloned().collect();
@@ -164,10 +164,10 @@ impl TestPort {
     fn take_sent(&mut self, replica: usize) -> Sent {
         let is_for_it = |sent: &Sent| sent.holder == self.holders[replica];
         let position = self.sent.iter().position(is_for_it);
-        self.sent.remove(position.expect("a request was sent"))
+        self.sent.remove(position.expect("no request was sent to this replica"))
     }
 
-    /// A replica answers the oldest request that it was sent.
+    /// Makes a replica answer the oldest request that was sent to it.
     fn answer(&mut self, replica: usize, answer: &[u8]) {
         let sent = self.take_sent(replica);
         self.deliver(sent.request.reply_to, answer);
@@ -178,7 +178,7 @@ impl TestPort {
         Replicator::process_answers(self);
     }
 
-    /// Removes the replies that clients and peers have got.
+    /// Removes and returns the replies that were sent to clients and peers.
     fn take_replies(&mut self) -> Vec<String> {
         let replies = self.replies.drain(..);
         let text = |(_, reply)| String::from_utf8(reply).unwrap();
@@ -187,7 +187,7 @@ impl TestPort {
 
     /// Removes the only reply, which must be a `NOREPLICAS` error.
     fn take_shortfall(&mut self) -> String {
-        let [error]: [String; 1] = self.take_replies().try_into().expect("one reply");
+        let [error]: [String; 1] = self.take_replies().try_into().expect("expected exactly one reply");
         assert!(error.starts_with("-NOREPLICAS "), "{error}");
         error
     }

@@ -1,4 +1,4 @@
-//! Adds the coordinator's step to the reply of a traced command.
+//! Adds the coordinating replica's step to the reply of a traced command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub(super) struct Traced {
 
 /// Redirects the command's reply to [`on_reply`].
 pub(super) fn intercept_reply(port: &mut impl Port, request: &mut Request) {
-    // The commands of a batch cannot be traced separately.
+    // The commands of one guest call cannot be traced separately.
     request.alone = true;
     let step = Step {
         node: port.view().me().clone(),

@@ -36,8 +36,9 @@ impl Replicator {
         Self::on_witnessed(port, request, None);
     }
 
-    /// The same with the digest that a replica on another node has under the command's key. It is
-    /// given only if that replica and this one make the command's read quorum.
+    /// Like [`Self::on_command`], with the digest that a replica on another node has for the
+    /// command's key. The digest is given only if that replica and this one make up the read
+    /// quorum.
     pub(crate) fn on_witnessed(port: &mut impl Port, request: Box<Request>, witness: Option<u64>) {
         match request.work {
             Work::Command => {}
@@ -120,7 +121,7 @@ impl Replicator {
     pub(crate) fn on_write_committed(port: &mut impl Port, mut written: Written) {
         let (commit, on_disk) = (written.commit, written.consistency.dw > 0);
         let vnode = (written.service, written.partition, written.range);
-        // Decided after the commit, so that an alias which is being filled misses nothing.
+        // Check for aliases after the commit, so that an alias being filled misses no write.
         if written.trace.is_none()
             && aliases::is_sole(port, vnode, &written.consistency)
             && port.durability(commit, on_disk) == Verdict::Now
@@ -300,7 +301,8 @@ impl Replicator {
         Self::decide(port, id);
     }
 
-    /// Replies as soon as the outcome is certain, and ends the request once all have answered.
+    /// Replies as soon as the outcome is certain, and finishes the request once all replicas
+    /// answer.
     pub(super) fn decide(port: &mut impl Port, id: RequestId) {
         let Some(request) = port.replicator().requests.get(id) else {
             return;
@@ -309,7 +311,7 @@ impl Replicator {
         if !request.decided {
             match request.collector.outcome() {
                 Outcome::Waiting if all_answered && request.has_reserve() => {
-                    return fanout::ask_reserve(port, id);
+                    return fanout::query_reserve(port, id);
                 }
                 Outcome::Waiting => {}
                 // A trace reports on every replica.
@@ -370,7 +372,7 @@ impl Replicator {
         }
     }
 
-    /// Ends a request. A read goes on to repair the replicas that differ.
+    /// Removes a finished request. For a read, this starts read repair of differing replicas.
     pub(super) fn finish(port: &mut impl Port, id: RequestId) {
         let request = in_flight(port).remove(id);
         if let Some(request) = &request {
@@ -382,7 +384,7 @@ impl Replicator {
     }
 }
 
-/// Whether a witness stands in for the quorum read of a command.
+/// Whether a matching forwarded digest makes the command's quorum read unnecessary.
 fn is_witnessed(port: &mut impl Port, request: &Request, witness: Option<u64>) -> bool {
     witness.is_some()
         && request.trace.is_none()

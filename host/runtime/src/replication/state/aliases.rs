@@ -8,15 +8,15 @@ use super::keepers::Replicas;
 use super::{ReplicaState, State};
 
 impl ReplicaState {
-    /// The complete replicas of a service that may become aliases, each with its keeper.
+    /// The complete replicas of a service that may become aliases, each with its backing replica.
     pub fn redundant(&self, service: &Service) -> Vec<(ReplicaId, PartitionId)> {
         let state = self.lock();
         let replicas = state.replicas(service.storage_name(), service.n());
         replicas.map(Replicas::redundant).unwrap_or_default()
     }
 
-    /// Makes aliases of those of these replicas that are still redundant. Their keepers must have
-    /// got all their rows since `era`.
+    /// Turns the `merged` replicas into aliases, if they are still redundant. Their backing
+    /// replicas must have received all their rows since the recovery epoch `era`.
     pub fn retire(&self, era: u64, service: &Service, merged: &[(ReplicaId, PartitionId)]) {
         self.change(|state| {
             let (name, size) = (service.storage_name(), state.view.ring().size());
@@ -30,13 +30,13 @@ impl ReplicaState {
         });
     }
 
-    /// Whether the rows that this node has brought into its cluster may still be in only one of
-    /// their partitions.
+    /// Whether the rows that this node had before it joined may still be in only one partition.
     pub fn has_rows_to_spread(&self) -> bool {
         self.lock().record.has_joined
     }
 
-    /// Records that those rows are in all their partitions, unless it has joined again since `era`.
+    /// Records that the rows from before the join are in all their partitions, unless the node has
+    /// joined again since the recovery epoch `era`.
     pub fn finish_join(&self, era: u64) {
         self.change(|state| state.record.has_joined &= state.era != era);
     }
@@ -60,7 +60,7 @@ impl State {
         })
     }
 
-    /// Tells each service which of its replicas are incomplete, and which are aliases.
+    /// Updates each service's lists of incomplete replicas and aliases.
     pub(super) fn publish_gaps(&mut self) {
         for service in &self.services {
             let (name, n) = (service.storage_name(), service.n());
@@ -72,7 +72,7 @@ impl State {
             let gaps = self.record.complete.gaps(&self.view, name, n);
             let gaps = gaps.filter(|gap| !aliases.contains_key(gap)).collect();
             if service.gaps.replace(gaps, aliases) {
-                // A copy that began before now would leave out what the alias has missed.
+                // A copy that started earlier would lack the writes that the alias has missed.
                 self.era = self.era.wrapping_add(1);
             }
         }

@@ -35,7 +35,7 @@ impl Positions {
 /// The complete replicas of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Completeness {
-    /// The cluster whose rows these are.
+    /// The id of the cluster that the rows belong to.
     cluster: String,
     /// The size and generation of the ring that numbers the partitions.
     ring: (u16, u8),
@@ -65,7 +65,7 @@ impl Completeness {
         };
     }
 
-    /// What is complete in a partition of the current ring, which may have been resized since.
+    /// The complete replicas of a partition of the current ring, which may have been resized since.
     fn inherited(&self, service: &str, n: u16, now: RingSize, partition: PartitionId) -> Positions {
         let all = Positions::all(n);
         let before = RingSize::of_generation(self.ring.0.into(), self.ring.1).ok();

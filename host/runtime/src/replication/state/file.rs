@@ -1,4 +1,4 @@
-//! The file `replicas` in the store's directory, so that it shares the fate of the rows.
+//! The file `replicas`. It is in the store's directory, so it is copied or lost with the rows.
 
 use std::path::{Path, PathBuf};
 
@@ -17,8 +17,8 @@ pub(super) struct Record {
     pub(super) lineage: Lineage,
     /// Set while rows older than this may be deleted keys, milliseconds since 1970.
     pub(super) suspect_before_ms: Option<u64>,
-    /// Set from when the node replaces a member with rows in its store until it has asked its peers
-    /// about removed tombstones. The rows may be a copy from before that member joined.
+    /// Set from when the node replaces a member with rows in its store until it has checked with
+    /// its peers for removed tombstones. The rows may be a copy from before that member joined.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) unverified: bool,
     /// Set from when the node joins a cluster until its rows are in every partition that replicates

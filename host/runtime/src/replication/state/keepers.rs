@@ -1,7 +1,7 @@
 //! Which of a node's replicas need no rows of their own. Pure decisions.
 //!
-//! Where a node owns several replicas of a range, the first complete one is the *keeper* of those
-//! after it. See `docs/design/replication.md`.
+//! Where a node owns several replicas of a range, the first complete one is the *backing replica*
+//! (`keeper` in the code) of those after it. See `docs/design/replication.md`.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ pub(super) struct Replicas<'a> {
 }
 
 impl Replicas<'_> {
-    /// The replicas that have a keeper and are not complete. Any of `saved` may be on disk.
+    /// The replicas that have a backing replica and are not complete. Any of `saved` may be on
+    /// disk.
     pub(super) fn aliases(self, saved: &[&Completeness]) -> BTreeMap<ReplicaId, Alias> {
         let lacking = self
             .kept()
@@ -37,7 +38,7 @@ impl Replicas<'_> {
         lacking.map(alias).collect()
     }
 
-    /// The complete replicas that may become aliases, each with its keeper.
+    /// The complete replicas that may become aliases, each with its backing replica.
     pub(super) fn redundant(self) -> Vec<(ReplicaId, PartitionId)> {
         let is_redundant =
             |replica| self.is_in(self.complete, replica) && !self.needs_rows(replica);
@@ -46,7 +47,7 @@ impl Replicas<'_> {
             .collect()
     }
 
-    /// Each replica that has a keeper, with that keeper.
+    /// Each replica that has a backing replica, with the partition of the latter.
     fn kept(self) -> impl Iterator<Item = (ReplicaId, PartitionId)> {
         let size = self.view.ring().size();
         let owned = self.view.ring().partitions_of(self.view.me());

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-/// Runs in a history. A peer that was away for more of them causes one needless refill.
+/// Maximum runs in a history. A peer that was away for more runs causes one needless refill.
 const RUNS_MAX: usize = 256;
 
 /// A point in the history of one store.
@@ -28,7 +28,7 @@ impl Checkpoint {
     }
 }
 
-/// What a store has lost, by the word of a peer.
+/// What a store has lost, according to a peer's lineage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
     /// Writes, which other replicas can supply.
@@ -63,8 +63,8 @@ impl Lineage {
         }
     }
 
-    /// Notes that tombstones older than this are about to go. The time always rises, so that a
-    /// copy can tell that it missed a round.
+    /// Records that tombstones older than `ms` are about to be removed. The time always increases,
+    /// so that a copy can detect that it missed a round.
     pub(crate) fn reap_before(&mut self, ms: u64) {
         self.reaped_before_ms = ms.max(self.reaped_before_ms.saturating_add(1));
     }
@@ -82,8 +82,8 @@ impl Lineage {
         })
     }
 
-    /// Compares the lineage of member `me` with that of member `peer`, and learns from it. Each
-    /// loss is reported once.
+    /// Merges the lineage of member `peer` into that of member `me`, and returns any loss that this
+    /// reveals. Each loss is reported once.
     pub(crate) fn merge(&mut self, me: u64, peer: u64, theirs: &Lineage) -> Option<Loss> {
         let missed_reaping = theirs.reaped_before_ms > self.reaped_before_ms;
         self.reaped_before_ms = self.reaped_before_ms.max(theirs.reaped_before_ms);
@@ -111,7 +111,7 @@ impl Lineage {
     }
 
     /// This lineage with only the history that is on disk. A peer must not remember a checkpoint
-    /// that a crash can take back.
+    /// that a crash can undo.
     pub(crate) fn with_history_of(&self, saved: &Lineage) -> Lineage {
         Lineage {
             history: saved.history.clone(),
@@ -157,31 +157,31 @@ mod tests {
             self.nodes[node].start(self.runs);
         }
 
-        /// One message. Its reply may be lost.
-        fn tell(&mut self, from: usize, to: usize) -> Option<Loss> {
-            let said = self.nodes[from].clone();
-            (from != to).then(|| self.nodes[to].merge(to as u64, from as u64, &said))?
+        /// Sends one node's lineage to another, in one direction only.
+        fn send(&mut self, from: usize, to: usize) -> Option<Loss> {
+            let sent = self.nodes[from].clone();
+            (from != to).then(|| self.nodes[to].merge(to as u64, from as u64, &sent))?
         }
 
         fn reap(&mut self, reaper: usize) {
             for node in 0..NODES {
                 self.nodes[node].checkpoint();
-                assert_eq!(self.tell(node, reaper), None);
+                assert_eq!(self.send(node, reaper), None);
             }
             self.nodes[reaper].reap_before(0);
             for node in 0..NODES {
-                assert_eq!(self.tell(reaper, node), None);
+                assert_eq!(self.send(reaper, node), None);
             }
         }
 
-        /// Ordinary operation, in which nobody may report a loss.
+        /// Runs normal operations, in which no node may report a loss.
         fn operate(&mut self, steps: &[(u8, usize, usize)]) {
             for &(action, node, other) in steps {
                 match action {
                     0 => self.restart(node),
                     1 => self.reap(node),
                     2 => self.nodes[node].checkpoint(),
-                    _ => assert_eq!(self.tell(node, other), None),
+                    _ => assert_eq!(self.send(node, other), None),
                 }
             }
         }
@@ -193,7 +193,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_peer_exposes_a_copy_from_before_a_reap(
+        fn any_peer_detects_a_store_restored_from_before_tombstone_gc(
             before in steps(),
             after in steps(),
             reaper in 0..NODES,
@@ -208,25 +208,25 @@ mod tests {
             cluster.nodes[0] = copy;
             for _ in 0..restarts {
                 cluster.restart(0);
-                prop_assert_eq!(cluster.tell(0, witness), None);
+                prop_assert_eq!(cluster.send(0, witness), None);
             }
             let before_ms = cluster.nodes[witness].reaped_before_ms;
-            prop_assert_eq!(cluster.tell(witness, 0), Some(Loss::Deletes { before_ms }));
-            prop_assert_eq!(cluster.tell(witness, 0), None);
-            cluster.tell(0, witness);
+            prop_assert_eq!(cluster.send(witness, 0), Some(Loss::Deletes { before_ms }));
+            prop_assert_eq!(cluster.send(witness, 0), None);
+            cluster.send(0, witness);
             prop_assert!(cluster.nodes[witness].knows(0, &cluster.nodes[0]));
         }
     }
 
     #[test]
-    fn a_copy_that_missed_no_reap_has_only_lost_writes() {
+    fn restored_store_that_missed_no_tombstone_gc_has_lost_only_writes() {
         let mut cluster = Cluster::new();
         cluster.reap(1);
         let copy = cluster.nodes[0].clone();
         cluster.restart(0);
-        cluster.tell(0, 1);
+        cluster.send(0, 1);
         cluster.nodes[0] = copy;
         cluster.restart(0);
-        assert_eq!(cluster.tell(1, 0), Some(Loss::Writes));
+        assert_eq!(cluster.send(1, 0), Some(Loss::Writes));
     }
 }

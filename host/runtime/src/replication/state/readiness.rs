@@ -1,8 +1,8 @@
 //! Whether a node has caught up with the writes that it missed. Pure state.
 //!
-//! Once it has, it stays so: hints that arise later must not take a serving node out of a load
-//! balancer. The exception is a node that caught up while it reached nobody, as the first node of a
-//! cold start or a lone survivor must. It still waits for the hints of each peer that appears.
+//! A node that has caught up stays ready: later hints must not take a serving node out of a load
+//! balancer. The exception is a node that caught up while no peer was reachable, such as the first
+//! node of a cold start or a lone survivor. It still waits for the hints of each peer that appears.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use super::peers_up;
 pub(super) struct Readiness {
     /// The peers that this run has compared lineages with, and whether each holds hints for it.
     has_hints: BTreeMap<NodeName, bool>,
-    /// The node has been ready as an owner since it last may have lost rows.
+    /// The node has been ready as an owner since its last possible loss of rows.
     caught_up: bool,
     /// The peers that have not answered since the node caught up alone.
     unasked: BTreeSet<NodeName>,

@@ -1,4 +1,4 @@
-//! What the members report about their replicas, and what follows from it. Pure decisions.
+//! The members' reports about their replicas, and the refill decisions based on them. Pure logic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,23 +9,23 @@ use vnode_ring::{MemberStatus, NodeName, PartitionId, View};
 
 use super::completeness::Completeness;
 
-/// What one member says about itself.
+/// One member's report about its own replicas.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// Changes whenever the node may have lost rows: at a start, when a restore is detected, and
-    /// when an alias has to store rows again.
+    /// The recovery epoch. It changes whenever the node may have lost rows: at a start, when a
+    /// restore is detected, and when an alias has to store rows again.
     pub(crate) era: u64,
-    /// The epoch of its cluster map.
+    /// The epoch of the member's cluster map.
     pub(crate) epoch: u64,
-    /// The members that it sends writes to.
+    /// The nodes that the member sees as up and sends writes to.
     pub(crate) up: BTreeSet<NodeName>,
     pub(crate) complete: Completeness,
     pub(crate) reaped_before_ms: u64,
-    /// The services that it runs, by name.
+    /// The services that the member runs, by name.
     pub services: BTreeMap<String, ServiceReport>,
-    /// Services that it has rows of and does not run.
+    /// The services that the member has rows of but does not run.
     pub unserved: BTreeSet<String>,
-    /// It has incomplete replicas, or writes that another node has missed.
+    /// The member has incomplete replicas, or holds writes that another node has missed.
     pub is_catching_up: bool,
 }
 
@@ -43,23 +43,23 @@ pub type Location<'a> = (&'a NodeName, PartitionId);
 
 /// The reports of all members that are up, this node included.
 pub struct Survey {
-    /// The view in which the members were asked.
+    /// The view in which the reports were requested.
     pub view: Arc<View>,
     /// `None` for a member whose release keeps no record.
     pub reports: BTreeMap<NodeName, Option<Report>>,
 }
 
-/// What is known of one primary replica.
+/// The known state of one owner's replica.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Primary {
     Complete,
     Incomplete,
-    /// It may hold rows that cannot be read now.
+    /// The replica may hold rows that cannot be read now.
     Unavailable,
 }
 
 impl Survey {
-    /// Checks that the members see one cluster. Only then does every later write reach this node.
+    /// Checks that the members agree on the cluster. Only then do all later writes reach this node.
     pub fn check_agreement(&self) -> Result<(), String> {
         let me = self.view.me();
         let own = self.report(me).map(|report| &report.services);
@@ -92,10 +92,11 @@ impl Survey {
         })
     }
 
-    /// The vnodes whose rows make a replica of this node complete, or why it has to wait.
+    /// The vnodes to refill a local replica from, or the reason why the refill has to wait.
     ///
-    /// They are all that are up and hold anything. That suffices if one of them is complete, or if
-    /// no primary is missing: then nobody has more, which is how a cluster starts cold.
+    /// The sources are all vnodes that are up and have rows. That suffices if one of them is
+    /// complete, or if no owner is missing: then no other rows exist, as at the cold start of a
+    /// cluster.
     pub fn sources(
         &self,
         service: &str,
@@ -127,7 +128,7 @@ impl Survey {
                 }
             }
         }
-        // Hints first: those that are handed off meanwhile are then found at their owners.
+        // Read the fallbacks first, so that hints handed off meanwhile are found at their owners.
         hints.append(&mut owners);
         Ok(hints)
     }
@@ -144,7 +145,7 @@ impl Survey {
         let mut obstacle = None;
         for &((node, partition), state) in &primaries {
             let why = match self.reports.get(node) {
-                // Even a member that is marked down may return, and would take the deleted keys in.
+                // Even a member that is marked down may return, and would accept the deleted keys.
                 None => "is not up; start it, or force-remove it",
                 _ if state != Primary::Complete || node == self.view.me() => continue,
                 Some(None) => "runs an older release; upgrade it",

@@ -96,8 +96,8 @@ fn a_resize_keeps_only_partitions_that_were_wholly_complete() {
     assert_eq!(record.gaps(&large, "kv", 3).count(), 14 * 3);
 }
 
-/// The state and the keeper of the later replicas of range 0 on the node `a`. An `x` in a record
-/// marks a complete replica.
+/// The alias state and backing replica of the later replicas of range 0 on the node `a`. An `x` in
+/// a record marks a complete replica.
 fn later_replicas(map: &ClusterMap, record: &str, saved: &str) -> String {
     let (view, range) = (view(map, &name("a")), eight().at(0));
     let record_of = |marks: &str| {
@@ -132,7 +132,7 @@ fn later_replicas(map: &ClusterMap, record: &str, saved: &str) -> String {
 }
 
 #[test]
-fn only_a_complete_replica_has_aliases_and_they_idle_once_that_is_on_disk() {
+fn alias_needs_a_complete_backing_replica_and_is_idle_once_recorded_on_disk() {
     let alone = cluster(1, eight(), &["a"]);
     for (record, saved, expected) in [
         ("xxx", "xxx", "Redundant(0) Redundant(0)"),
@@ -146,7 +146,7 @@ fn only_a_complete_replica_has_aliases_and_they_idle_once_that_is_on_disk() {
 }
 
 #[test]
-fn an_alias_is_filled_if_it_moves_or_would_be_left_without_a_keeper() {
+fn alias_is_filled_if_it_or_its_backing_replica_moves() {
     let mut map = cluster(1, eight(), &["a"]);
     let card = Card {
         number: 1,
@@ -162,7 +162,7 @@ fn an_alias_is_filled_if_it_moves_or_would_be_left_without_a_keeper() {
     })
     .unwrap();
     map.apply(&map.plan().unwrap().commit()).unwrap();
-    // Every other partition moves.
+    // Every second partition moves to the new node.
     let (lacking, complete) = match map.transfers().contains_key(&eight().at(0)) {
         true => ("Filling(0) Filling(0)", "- -"),
         false => ("Filling(0) Idle(0)", "- Redundant(0)"),
@@ -182,7 +182,7 @@ enum Peer {
     MarkedDown,
 }
 
-/// The survey of the first owner of range 0 when the other two are like this.
+/// The survey made by the first owner of range 0, with the other two owners in these states.
 fn survey(peers: [Peer; 2]) -> Survey {
     let mut map = cluster(1, eight(), &["a", "b", "c", "d"]);
     let owners = map.ring().owners().to_vec();
@@ -218,7 +218,7 @@ fn survey(peers: [Peer; 2]) -> Survey {
     }
 }
 
-/// How many sources that owner's replica has; `None` if it has to wait.
+/// How many refill sources the first owner of range 0 has; `None` if it has to wait.
 fn sources(service: &str, peers: [Peer; 2]) -> Option<usize> {
     let (partition, range) = (eight().at(0), eight().at(0));
     Some(
@@ -230,12 +230,12 @@ fn sources(service: &str, peers: [Peer; 2]) -> Option<usize> {
 }
 
 #[test]
-fn an_older_release_is_no_source_for_a_service_that_it_does_not_run() {
+fn old_release_is_not_a_refill_source_for_a_service_it_does_not_run() {
     assert_eq!(sources("added", [Peer::OldRelease; 2]), Some(0));
 }
 
 #[test]
-fn a_restored_copy_waits_for_every_member_that_could_be_its_witness() {
+fn restored_store_waits_for_any_member_that_could_verify_its_rows() {
     use Peer::*;
     for (peers, expected) in [
         ([Away, Complete], Some(true)),
@@ -253,7 +253,7 @@ fn a_restored_copy_waits_for_every_member_that_could_be_its_witness() {
 }
 
 #[test]
-fn a_complete_replica_that_cannot_be_a_witness_yet_is_waited_for() {
+fn restored_store_waits_for_a_complete_replica_that_cannot_verify_it_yet() {
     for (peer, advice) in [
         (Peer::OldRelease, "upgrade it"),
         (Peer::Complete, "has not heard"),
@@ -292,7 +292,7 @@ fn a_node_that_caught_up_alone_waits_once_for_the_hints_of_each_peer() {
 }
 
 #[test]
-fn a_refill_needs_one_complete_replica_or_all_of_them() {
+fn refill_needs_one_complete_replica_or_all_owners_available() {
     use Peer::*;
     for (peers, expected) in [
         ([Complete, Complete], Some(2)),

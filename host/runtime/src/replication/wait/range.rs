@@ -1,4 +1,4 @@
-//! Where the writes of one connection to one range are known to be. No I/O.
+//! Tracks which replicas are known to have one connection's writes to one range. No I/O.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use vnode_ring::{Holder, NodeName, PartitionId};
 /// The vnode that ran a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// Whoever owns this partition: rows move with it.
+    /// The current owner of this partition, since rows move with their partition.
     Owner(PartitionId),
     /// A fallback, while no owner was up.
     Fallback(Box<(NodeName, PartitionId)>),
@@ -56,7 +56,7 @@ impl RangeWrites {
         self.confirmed.contains(&owner.partition)
     }
 
-    /// How many of the nodes of these owners have all the writes, not counting the first.
+    /// The number of nodes among these owners that have all the writes, not counting the first.
     pub(crate) fn replicas(&self, up: &[Holder]) -> usize {
         let confirmed = up.iter().filter(|owner| self.is_confirmed(owner));
         let nodes: BTreeSet<u16> = confirmed.map(|owner| owner.node).collect();
@@ -71,8 +71,8 @@ impl RangeWrites {
         })
     }
 
-    /// Owners that, together with the fallbacks, have all the writes. `up` are those of the `n`
-    /// owners that are up. `None` if a write may be only on the others.
+    /// Owners that, together with the fallbacks, have all the writes. `up` lists those of the `n`
+    /// owners that are up. `None` if some write may exist only on owners that are down.
     pub(crate) fn sources(&self, up: &[Holder], n: usize) -> Option<Vec<Holder>> {
         if let Some(owner) = up.iter().find(|owner| self.is_confirmed(owner)) {
             return Some(vec![*owner]);
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn without_its_origin_a_write_is_found_only_if_a_copy_must_be_left() {
+    fn with_its_origin_down_a_write_has_sources_only_if_a_copy_must_be_up() {
         let [a, b, c] = owners([0, 1, 2]);
         let mut writes = RangeWrites::default();
         writes.add(Origin::Owner(a.partition), 2);
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_count_once_and_only_until_the_next_write() {
+    fn replica_count_counts_each_node_once_and_resets_on_a_write() {
         let all = owners([0, 1, 0]);
         let mut writes = RangeWrites::default();
         all.iter().for_each(|owner| writes.confirm(owner));

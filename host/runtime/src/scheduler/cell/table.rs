@@ -1,4 +1,4 @@
-//! All cells of a node, by number: those for the ring that there is, and for those before and after it.
+//! The table of a node's cells, by number, for the current ring and those before and after it.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
@@ -12,45 +12,46 @@ use vnode_wasm::Hook;
 
 use crate::scheduler::cell::VnodeCell;
 
-/// What can be seen of a cell.
+/// A snapshot of a cell, for status and metrics.
 #[derive(Clone, Debug)]
 pub struct CellView {
-    /// The position of its service.
+    /// The index of the cell's service.
     pub service: usize,
-    /// Its partition.
+    /// The cell's partition.
     pub partition: PartitionId,
-    /// What the vnode was when it last came back.
+    /// The vnode's statistics when it last returned to the cell.
     pub figures: Figures,
-    /// Commands that wait.
+    /// The number of queued commands.
     pub mailbox: usize,
-    /// Whether it is on a slow thread.
+    /// Whether the vnode is on the blocking pool.
     pub lent: bool,
     /// Whether the node owns the partition.
     pub owned: bool,
 }
 
-/// Rings that a node can have cells for, one after another, until it starts again.
+/// Maximum number of rings that a node can have cells for between restarts.
 const RINGS_MAX: usize = 64;
-/// In the number of a cell: bits below the number of its ring.
+/// A cell number holds its ring's index above this many bits.
 const RING_SHIFT: u32 = 24;
-/// Services that a node can have had until it starts again. Their cells fit below [`RING_SHIFT`].
+/// Maximum services that a node can host between restarts. Their cells fit below [`RING_SHIFT`].
 pub const SERVICE_SLOTS: usize = (1 << RING_SHIFT) / RingSize::MAX as usize;
-/// The number of no cell.
+/// A cell number that refers to no cell.
 pub const NO_CELL: usize = usize::MAX;
-/// The ring of a generation that has no cells.
+/// The ring index of a generation that has no cells.
 const NO_RING: u8 = u8::MAX;
 
 /// The cells for one ring: those of the first service in ring order, then those of the next.
 struct RingCells {
     size: RingSize,
-    /// By service, made on first use.
+    /// The cells of each service, allocated on first use.
     services: Box<[OnceLock<ServiceCells>]>,
 }
 
 type ServiceCells = Box<[Mutex<VnodeCell>]>;
 
-/// The cells of a node, by number; see `Runtime::cell`. There are as many as partitions of services, and while the ring is
-/// resized as many again for the next one. Numbers are never used twice, so what is sent to a cell of another ring is noticed.
+/// The cells of a node, by number. There is one for each partition of each service, and during a
+/// resize another set for the next ring. Numbers are never reused, so a message for a cell of
+/// another ring is detected.
 pub struct VnodeTable {
     services: AtomicUsize,
     /// By service: whether it has been purged.
@@ -61,7 +62,7 @@ pub struct VnodeTable {
 }
 
 impl VnodeTable {
-    /// Empty cells for each partition of so many services.
+    /// Creates empty cells for each partition of `services` services.
     pub fn new(services: usize, size: RingSize) -> VnodeTable {
         let cells = VnodeTable {
             services: AtomicUsize::new(services),
@@ -75,7 +76,8 @@ impl VnodeTable {
         cells
     }
 
-    /// Makes empty cells for a ring, unless there are some. False if there was a resize too many since the node started.
+    /// Creates empty cells for a ring, unless it has some. Returns false if there have been too
+    /// many resizes since the node started.
     pub fn open(&self, size: RingSize) -> bool {
         if self.has(size) {
             return true;
@@ -99,12 +101,12 @@ impl VnodeTable {
         false
     }
 
-    /// Includes the cells of another service in those of the node.
+    /// Adds the cells of a new service.
     pub(crate) fn add_service(&self, service: usize) {
         self.services.fetch_max(service + 1, Ordering::Release);
     }
 
-    /// Leaves the cells of a purged service out from now on.
+    /// Excludes the cells of a purged service from now on.
     pub(crate) fn retire_service(&self, service: usize) {
         if let Some(retired) = self.retired.get(service) {
             retired.store(true, Ordering::Release);
@@ -127,21 +129,21 @@ impl VnodeTable {
             .filter_map(|(index, retired)| (!retired.load(Ordering::Acquire)).then_some(index))
     }
 
-    /// The numbers of a service's cells, in every ring that there has been.
+    /// The numbers of a service's cells, in all current and former rings.
     pub fn numbers_of(&self, service: usize) -> Vec<usize> {
         self.numbers()
             .filter(|number| self.service_of(*number) == service)
             .collect()
     }
 
-    /// A ring is no more: if one of its generation comes again, it gets cells of its own.
+    /// Retires a ring. A later ring with the same generation gets new cells.
     pub fn retire(&self, size: RingSize) {
         if let Some(known) = self.by_generation.get(usize::from(size.generation())) {
             known.store(NO_RING, Ordering::Release);
         }
     }
 
-    /// Rings whose cells are closed. There may be rows by their numbers.
+    /// The rings whose cells are closed. The store may still have rows under their partition ids.
     pub fn closed(&self) -> impl Iterator<Item = RingSize> {
         let known = self.by_generation.iter();
         let known = known.map(|known| usize::from(known.load(Ordering::Acquire)));
@@ -169,7 +171,7 @@ impl VnodeTable {
         Some((number, self.rings.get(number)?.get()?))
     }
 
-    /// The number of the cell for a partition of a service; that of no cell if there is none.
+    /// The number of the cell for a partition of a service, or [`NO_CELL`].
     pub(crate) fn number(&self, service: usize, partition: PartitionId) -> usize {
         let Some((number, ring)) = self.ring_of(partition) else {
             return NO_CELL;
@@ -178,12 +180,12 @@ impl VnodeTable {
         VnodeTable::number_of(number, at)
     }
 
-    /// The ring of a cell, as a number from 0 on, and its place there.
+    /// Splits a cell number into its ring's index and its offset in that ring.
     pub(crate) fn place_of(number: usize) -> (usize, usize) {
         (number >> RING_SHIFT, number & ((1 << RING_SHIFT) - 1))
     }
 
-    /// The number of the cell at a place of a ring; see [`place_of`](VnodeTable::place_of).
+    /// Builds a cell number; the inverse of [`place_of`](VnodeTable::place_of).
     pub(crate) fn number_of(ring: usize, at: usize) -> usize {
         ring << RING_SHIFT | at
     }
@@ -197,7 +199,7 @@ impl VnodeTable {
     fn cell(&self, number: usize) -> Option<&Mutex<VnodeCell>> {
         let (ring, at) = VnodeTable::place_of(number);
         let ring = self.rings.get(ring)?.get()?;
-        // A power of two.
+        // The ring size is a power of two.
         let size = usize::from(ring.size.get());
         let cells = ring.services.get(at >> size.trailing_zeros())?;
         let cells =
@@ -205,13 +207,13 @@ impl VnodeTable {
         cells.get(at & (size - 1))
     }
 
-    /// The numbers of all cells, those of rings that are no more too.
+    /// The numbers of all cells, including those of retired rings.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = usize> {
         let rings = (0..RINGS_MAX).map_while(|ring| Some((ring, self.count(ring)?)));
         rings.flat_map(|(ring, count)| (0..count).map(move |at| VnodeTable::number_of(ring, at)))
     }
 
-    /// The position of the service of a cell.
+    /// The index of a cell's service.
     pub fn service_of(&self, number: usize) -> usize {
         let (ring, at) = VnodeTable::place_of(number);
         let ring = self.rings.get(ring).and_then(OnceLock::get);
@@ -226,12 +228,12 @@ impl VnodeTable {
         Some(size.at(number))
     }
 
-    /// Whether a cell has no vnode, not even one that somebody has just now.
+    /// Whether a cell has no vnode at all, not even one that a thread has taken.
     pub fn is_vacant(&self, number: usize) -> bool {
         self.lock(number).is_none_or(|cell| !cell.placed)
     }
 
-    /// Takes a vnode out of its cell for good, if it is there.
+    /// Permanently removes a vnode from its cell, if it is there.
     pub fn remove(&self, number: usize) -> Option<Box<Vnode>> {
         let mut cell = self.lock(number)?;
         let vnode = cell.take_away()?;
@@ -248,7 +250,7 @@ impl VnodeTable {
         }
     }
 
-    /// The cells of a ring.
+    /// Snapshots of all cells of a ring.
     pub fn views(&self, size: RingSize) -> impl Iterator<Item = CellView> {
         let cells = self
             .services()
@@ -266,7 +268,7 @@ impl VnodeTable {
         })
     }
 
-    /// Whether every vnode is in its cell and nothing waits for it.
+    /// Whether every vnode is in its cell and has no queued work.
     pub fn idle(&self) -> bool {
         let mut cells = self.numbers().filter_map(|number| self.lock(number));
         cells.all(|cell| {
@@ -275,10 +277,10 @@ impl VnodeTable {
         })
     }
 
-    /// Tells a guest of the [new owner](VnodeCell::set_new_owner) of its partition, once, and stops
-    /// it. A later command would start it again. Returns false if the vnode is in use, in which
-    /// case the caller has to try again.
-    #[must_use = "the guest may not have been told"]
+    /// Notifies a guest once of the [new owner](VnodeCell::set_new_owner) of its partition, and
+    /// stops the guest. A later command would start it again. Returns false if the vnode is in use,
+    /// in which case the caller has to try again.
+    #[must_use = "the guest may not have been notified"]
     pub fn finish_handoff(&self, number: usize, budget: Duration) -> bool {
         let cell = self.lock(number);
         let Some(mut cell) = cell.filter(|cell| cell.has_unannounced_owner()) else {
@@ -293,7 +295,7 @@ impl VnodeTable {
             let Some(owner) = owner.filter(|_| !vnode.service().is_strong()) else {
                 return;
             };
-            // It owns nothing now, whatever it says.
+            // The handoff is already done, so the hook's result is ignored.
             drop(vnode.hear(&Hook::HandoffFinished(owner.to_string()), budget));
             vnode.terminate("another node serves the partition", budget);
             vnode.rest();
@@ -301,13 +303,15 @@ impl VnodeTable {
         true
     }
 
-    /// Does something with a vnode out of turn, if it is here. Whoever asks has the cell looked at afterwards.
+    /// Runs `act` on a vnode, bypassing its mailbox, if the vnode is in its cell. The caller must
+    /// wake the cell afterwards.
     pub fn with<T>(&self, number: usize, act: impl FnOnce(&mut Vnode) -> T) -> Option<T> {
         let vnode = self.lock(number)?.take_away()?;
         Some(self.lend(number, vnode, act))
     }
 
-    /// The same for background work, which must not touch a vnode during a swap or a resize.
+    /// Like [`VnodeTable::with`], for background work, which must not touch a vnode during a swap
+    /// or a resize.
     pub(crate) fn with_unreserved<T>(
         &self,
         number: usize,
@@ -331,7 +335,8 @@ impl VnodeTable {
         done
     }
 
-    /// Takes a vnode away for good, if it is there, after its guest was told why.
+    /// Permanently takes a vnode from its cell, if it is there, and terminates its guest with
+    /// `reason`.
     pub(crate) fn terminate(&self, number: usize, reason: &str, budget: Duration) {
         let vnode = self.lock(number).and_then(|mut cell| cell.vnode.take());
         if let Some(mut vnode) = vnode {
@@ -339,7 +344,7 @@ impl VnodeTable {
         }
     }
 
-    /// The cell, for a moment: nobody runs a guest while he holds it.
+    /// Locks a cell. Hold the lock only briefly, and never while running a guest.
     pub fn lock(&self, number: usize) -> Option<MutexGuard<'_, VnodeCell>> {
         let cell = self.cell(number)?;
         Some(cell.lock())
@@ -351,15 +356,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_handoff_stays_unfinished_while_the_vnode_is_in_use_unless_the_partition_returns() {
+    fn handoff_stays_unfinished_while_the_vnode_is_in_use_and_disowned() {
         let size = RingSize::new(16).unwrap();
         let cells = VnodeTable::new(1, size);
         let number = cells.number(0, size.at(3));
         let owner = "b@test".parse().unwrap();
         let finish = || cells.finish_handoff(number, Duration::ZERO);
         cells.lock(number).unwrap().set_new_owner(&owner);
-        assert!(finish(), "a vacant cell has no guest to tell");
-        // A cell that is placed and empty has its vnode on some thread.
+        assert!(finish(), "a vacant cell has no guest to notify");
+        // A cell that is placed but empty has its vnode on some thread.
         cells.lock(number).unwrap().placed = true;
         cells.lock(number).unwrap().set_new_owner(&owner);
         assert!(!finish());
@@ -369,12 +374,12 @@ mod tests {
     }
 
     #[test]
-    fn no_two_seats_of_any_two_rings_have_one_number() {
+    fn cell_numbers_are_unique_across_rings() {
         let first = RingSize::new(16).unwrap();
         let second = first.next_generation(32).unwrap();
         let third = second.next_generation(16).unwrap();
         let cells = VnodeTable::new(2, first);
-        assert_eq!(cells.number(0, second.at(1)), NO_CELL, "not made yet");
+        assert_eq!(cells.number(0, second.at(1)), NO_CELL, "ring not opened yet");
         assert!(cells.open(second) && cells.open(third) && cells.open(first));
         let mut numbers: Vec<usize> = Vec::new();
         for size in [first, second, third] {
@@ -394,17 +399,17 @@ mod tests {
     }
 
     #[test]
-    fn a_seat_that_waits_for_nobody_is_idle_with_a_vnode_or_without() {
+    fn table_is_idle_unless_a_placed_vnode_is_taken() {
         let first = RingSize::new(8).unwrap();
         let cells = VnodeTable::new(1, first);
         assert!(cells.open(first.next_generation(16).unwrap()));
-        assert!(cells.idle(), "nobody has sat there yet");
+        assert!(cells.idle(), "cells without vnodes must be idle");
         cells.lock(0).unwrap().placed = true;
-        assert!(!cells.idle(), "somebody has the vnode");
+        assert!(!cells.idle(), "a taken vnode must not count as idle");
     }
 
     #[test]
-    fn a_node_makes_no_seats_without_end() {
+    fn number_of_rings_with_cells_is_bounded() {
         let mut size = RingSize::new(8).unwrap();
         let cells = VnodeTable::new(1, size);
         cells.retire(size);

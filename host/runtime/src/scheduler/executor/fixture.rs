@@ -36,7 +36,7 @@ use crate::scheduler::inbox::Message;
 use crate::scheduler::vnodes;
 use crate::{Limits, Runtime, Stamps};
 
-/// The timeout of a command, far longer than it takes.
+/// The command timeout in tests, far longer than any command takes.
 pub(crate) const WITHIN: Duration = Duration::from_secs(20);
 
 const NAME: &str = "node@test";
@@ -56,24 +56,24 @@ impl TestNode {
     }
 
     pub(crate) fn on_disk() -> TestNode {
-        TestNode::start(|path| Engine::disk(path, DiskSettings::default()).expect("a store"))
+        TestNode::start(|path| Engine::disk(path, DiskSettings::default()).expect("open the disk store"))
     }
 
     fn start(open_store: impl FnOnce(&Path) -> Engine) -> TestNode {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("create a temporary directory");
         let config = Config::default();
         let control = Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
             .build()
-            .expect("a control runtime");
+            .expect("build the control runtime");
         let service = Arc::new(counter_service(&config));
         let cluster = control.block_on(found_cluster(folder.path().join("cluster"), &service));
         let engine = Arc::new(open_store(&folder.path().join("store")));
         let acknowledge = engine.acknowledge();
         let runtime = Runtime::new(
             vec![service],
-            cluster.first_view().expect("a view"),
+            cluster.first_view().expect("get the cluster's first view"),
             EXECUTORS,
             Limits::from(&config),
             Stamps {
@@ -91,18 +91,18 @@ impl TestNode {
         }
     }
 
-    /// Runs `look` on an executor's thread.
-    pub(crate) fn look<T: Send + 'static>(
+    /// Runs `inspect` on an executor's thread, and returns its result.
+    pub(crate) fn inspect<T: Send + 'static>(
         &self,
         executor: usize,
-        look: impl FnOnce(&mut Executor) -> T + Send + 'static,
+        inspect: impl FnOnce(&mut Executor) -> T + Send + 'static,
     ) -> T {
         let (sender, result) = mpsc::channel();
         let inbox = &self.runtime.scheduler.inboxes()[executor];
         inbox.send(Message::Inspect(Box::new(move |executor| {
-            drop(sender.send(look(executor)));
+            drop(sender.send(inspect(executor)));
         })));
-        result.recv().expect("the executor answers")
+        result.recv().expect("the executor should return a result")
     }
 
     /// Connects a client to the first executor.
@@ -112,14 +112,14 @@ impl TestNode {
         client
     }
 
-    /// An `INCR` of `key`, and where its reply arrives.
+    /// Builds an `INCR` of `key`, and the receiver for its reply.
     pub(crate) fn incr(&self, key: &str) -> (Box<Request>, oneshot::Receiver<Vec<u8>>) {
-        let service = self.runtime.service_at(0).expect("a service");
+        let service = self.runtime.service_at(0).expect("service 0 should exist");
         let hash = service.placement.hash_of(key.as_bytes());
         let range = self.runtime.ring_size().range_of(hash);
         let (to, answer) = oneshot::channel();
         let request = Box::new(Request {
-            command: service.command_number("INCR").expect("a command"),
+            command: service.command_number("INCR").expect("the guest should have INCR"),
             partition: range,
             range,
             hash,
@@ -139,25 +139,25 @@ impl TestNode {
             inbox.send(Message::Drain(done));
             let drained = async { tokio::time::timeout(WITHIN, drained).await };
             let drained = self.control.block_on(drained);
-            assert_eq!(drained, Ok(Ok(())), "the executor drains");
+            assert_eq!(drained, Ok(Ok(())), "the executor did not drain in time");
         }
         inboxes.iter().for_each(|inbox| inbox.send(Message::End));
         for executor in self.executors {
-            executor.join().expect("the executor stops");
+            executor.join().expect("the executor thread panicked");
         }
-        self.runtime.engine.close().expect("the store closes");
+        self.runtime.engine.close().expect("close the store");
     }
 }
 
 /// The two ends of a loopback connection: a blocking one for the test, and one for an executor.
 pub(crate) fn socket_pair() -> (TcpStream, TcpStream) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let client = TcpStream::connect(listener.local_addr().expect("an address"));
-    let client = client.expect("a connection");
-    client.set_read_timeout(Some(WITHIN)).expect("a timeout");
-    let (accepted, _) = listener.accept().expect("its other end");
-    accepted.set_nonblocking(true).expect("a socket");
-    accepted.set_nodelay(true).expect("a socket");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind a loopback port");
+    let client = TcpStream::connect(listener.local_addr().expect("get the listener's address"));
+    let client = client.expect("connect to the listener");
+    client.set_read_timeout(Some(WITHIN)).expect("set the read timeout");
+    let (accepted, _) = listener.accept().expect("accept the connection");
+    accepted.set_nonblocking(true).expect("set a socket option");
+    accepted.set_nodelay(true).expect("set a socket option");
     (client, accepted)
 }
 
@@ -168,12 +168,12 @@ pub(crate) fn not_found(request: Box<Request>) -> Looked {
     Looked { request, held }
 }
 
-/// Compiled once for all tests.
+/// The `counter` guest, compiled once for all tests.
 static COUNTER: LazyLock<Arc<Guest>> = LazyLock::new(|| {
     let folders = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
     let mut files = folders.map(|folder| folder.join("target/guests/counter.wasm"));
     let file = files.find(|file| file.exists());
-    let bytes = std::fs::read(file.expect("counter.wasm; run `make guests`")).expect("a guest");
+    let bytes = std::fs::read(file.expect("counter.wasm; run `make guests`")).expect("read counter.wasm");
     let config = Config::default();
     let limits = vnode_wasm::Limits {
         memory_bytes_max: config.memory_per_vnode,
@@ -186,9 +186,9 @@ static COUNTER: LazyLock<Arc<Guest>> = LazyLock::new(|| {
         key_bytes_max: config.limits.key_bytes_max,
         value_bytes_max: config.limits.value_bytes_max,
     };
-    let engine = vnode_wasm::Engine::new(limits, RingSize::MAX as usize).expect("an engine");
+    let engine = vnode_wasm::Engine::new(limits, RingSize::MAX as usize).expect("create the Wasm engine");
     let components = ComponentStore::new(engine, PathBuf::new(), None, BTreeSet::new());
-    with_guest_stack(|| components.load(&bytes).expect("the guest loads"))
+    with_guest_stack(|| components.load(&bytes).expect("load the counter guest"))
 });
 
 fn counter_service(config: &Config) -> Service {
@@ -209,37 +209,37 @@ async fn found_cluster(directory: PathBuf, service: &Service) -> Arc<Cluster> {
         digest: COUNTER.digest().to_owned(),
     };
     let founding = Founding {
-        name: NodeName::new(NAME).expect("a name"),
+        name: NodeName::new(NAME).expect("valid node name"),
         addresses: Addresses::default(),
         guests: BTreeMap::from([(service.name().to_owned(), guest)]),
         location: None,
         n: 1,
         replicas: BTreeMap::from([(service.name().to_owned(), 1)]),
-        ring: (RingSize::new(8).expect("a ring size"), HashId::V1),
+        ring: (RingSize::new(8).expect("valid ring size"), HashId::V1),
         tls: None,
     };
     let opened = Cluster::open(directory, founding, SmallRng::seed_from_u64(1)).await;
-    opened.expect("a cluster").0
+    opened.expect("open the cluster").0
 }
 
 fn create_vnodes(runtime: &Runtime) {
     let (service, size) = (
-        runtime.service_at(0).expect("a service"),
+        runtime.service_at(0).expect("service 0 should exist"),
         runtime.ring_size(),
     );
     let names = size.partitions().map(|one| (service.name(), one.id()));
     let stores = runtime.engine.open_all(&names.collect::<Vec<_>>());
-    for (partition, store) in size.partitions().zip(stores.expect("stores")) {
+    for (partition, store) in size.partitions().zip(stores.expect("open the partition stores")) {
         let vnode = vnodes::create(runtime, service, (size, partition), store);
         let cell = runtime.scheduler.cell(0, partition);
         let cells = runtime.scheduler.cells();
-        cells.place(cell, vnode.expect("a vnode"));
+        cells.place(cell, vnode.expect("create a vnode"));
     }
 }
 
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
 fn spawn_executors(runtime: &Arc<Runtime>) -> Vec<JoinHandle<()>> {
-    let pool = BlockingPool::with_stack(1, stack_bytes()).expect("a blocking pool");
+    let pool = BlockingPool::with_stack(1, stack_bytes()).expect("start the blocking pool");
     let greeter = Arc::new(Greeter::new(&runtime.cluster));
     let server = Arc::new(TestServer {
         runtime: Arc::clone(runtime),
@@ -253,9 +253,9 @@ fn spawn_executors(runtime: &Arc<Runtime>) -> Vec<JoinHandle<()>> {
             let tasks = Builder::new_current_thread().enable_all().build();
             let info = Arc::clone(&server);
             let executor = Executor::run(index, server, info, acknowledge, pool, greeter);
-            LocalSet::new().block_on(&tasks.expect("a runtime"), executor);
+            LocalSet::new().block_on(&tasks.expect("build the executor's runtime"), executor);
         });
-        thread.expect("a thread")
+        thread.expect("spawn a thread")
     };
     (0..EXECUTORS).map(spawn).collect()
 }
@@ -268,12 +268,12 @@ fn stack_bytes() -> usize {
 fn with_guest_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(stack_bytes());
-        let thread = thread.spawn_scoped(scope, work).expect("a thread");
-        thread.join().expect("no panic")
+        let thread = thread.spawn_scoped(scope, work).expect("spawn a thread");
+        thread.join().expect("the guest-stack thread panicked")
     })
 }
 
-/// What executors need from the server.
+/// A stub of the server, with the parts that executors need.
 struct TestServer {
     runtime: Arc<Runtime>,
     clients: AtomicU64,

@@ -124,7 +124,7 @@ impl Port for Executor {
     }
 
     fn skip_reply(&mut self, link: u64) {
-        self.inbound.forgo(link);
+        self.inbound.skip_reply(link);
     }
 
     fn count_repaired(&mut self, rows: usize) {

@@ -28,7 +28,7 @@ use crate::scheduler::cell::tests::request;
 use crate::scheduler::inbox::Message;
 
 fn clients_of(node: &TestNode, executor: usize) -> Vec<u64> {
-    node.look(executor, |executor| {
+    node.inspect(executor, |executor| {
         let mut clients = Vec::new();
         executor
             .connections()
@@ -44,19 +44,19 @@ fn a_client_that_moves_between_executors_loses_nothing() {
     let mut client = node.connect();
     client
         .write_all(b"CLIENT SETNAME wanderer\r\n")
-        .expect("sends");
+        .expect("write to the socket");
     read_exactly(&mut client, "+OK\r\n");
     let mut expected = String::new();
     for round in 0..50 {
         let burst: String = (0..20).map(|_| "*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n").collect();
         // The last request of a burst comes in two parts, with the move in between.
         let (first, rest) = burst.split_at(burst.len() - 7);
-        client.write_all(first.as_bytes()).expect("sends");
+        client.write_all(first.as_bytes()).expect("write to the socket");
         let (from, to) = (round % 2, (round + 1) % 2);
-        node.look(from, move |executor| {
+        node.inspect(from, move |executor| {
             executor.connections().move_to(to, |_| true)
         });
-        client.write_all(rest.as_bytes()).expect("sends");
+        client.write_all(rest.as_bytes()).expect("write to the socket");
         expected.clear();
         (0..20).for_each(|nth| expected += &format!(":{}\r\n", round * 20 + nth + 1));
         read_exactly(&mut client, &expected);
@@ -64,13 +64,14 @@ fn a_client_that_moves_between_executors_loses_nothing() {
             std::thread::yield_now();
         }
     }
-    client.write_all(b"CLIENT GETNAME\r\n").expect("sends");
+    client.write_all(b"CLIENT GETNAME\r\n").expect("write to the socket");
     read_exactly(&mut client, "$8\r\nwanderer\r\n");
     drop((client, other));
     node.drain();
 }
 
-/// Sends so many commands more over a link that is asked to move with one of them half on its way, and returns when it has.
+/// Sends these commands over a link, and starts moving the link to the other executor while the
+/// last one is half sent. Returns once the link has moved.
 fn send_and_move(
     node: &TestNode,
     link: &mut TcpStream,
@@ -84,14 +85,14 @@ fn send_and_move(
         frame::put_command(&mut frames, id, epoch, &node.incr("k").0, (None, &[]));
     }
     let (first, rest) = frames.split_at(frames.len() - 7);
-    link.write_all(first).expect("sends");
+    link.write_all(first).expect("write to the socket");
     let to = 1 - from;
     let move_on = move |executor: &mut Executor| executor.inbound.move_to(to, |_| true);
-    node.look(from, move_on);
-    link.write_all(rest).expect("sends");
-    while node.look(to, |executor| executor.inbound.count()) == 0 {
-        // It stays where it is when the commands take too long.
-        node.look(from, move_on);
+    node.inspect(from, move_on);
+    link.write_all(rest).expect("write to the socket");
+    while node.inspect(to, |executor| executor.inbound.count()) == 0 {
+        // The move is cancelled if the commands take too long, so request it again.
+        node.inspect(from, move_on);
     }
 }
 
@@ -105,17 +106,17 @@ fn a_link_that_moves_between_executors_loses_nothing() {
     let mut services = Vec::new();
     let end = LinkEnd::default();
     frame::put_services(&mut services, end, &forward::service_names(runtime));
-    link.write_all(&services).expect("sends");
+    link.write_all(&services).expect("write to the socket");
     for round in 0..50 {
         send_and_move(&node, &mut link, round * 20..round * 20 + 20, round % 2);
     }
     let (mut buffer, mut replies) = (BytesMut::new(), BTreeMap::new());
     while replies.len() < 1000 {
         let mut chunk = [0; 4096];
-        let count = link.read(&mut chunk).expect("replies");
-        assert!(count > 0, "the link ended after {} replies", replies.len());
+        let count = link.read(&mut chunk).expect("read replies from the socket");
+        assert!(count > 0, "the link closed after {} replies", replies.len());
         buffer.extend_from_slice(&chunk[..count]);
-        for reply in frame::take(&mut buffer).expect("frames").answers() {
+        for reply in frame::take(&mut buffer).expect("decode reply frames").answers() {
             let Ok(Answer::Reply(id, reply)) = reply else {
                 panic!("{reply:?}");
             };
@@ -130,10 +131,10 @@ fn a_link_that_moves_between_executors_loses_nothing() {
 }
 
 #[test]
-fn a_reply_does_not_wait_for_one_that_takes_long() {
+fn ready_replies_are_sent_while_a_later_command_is_blocked() {
     let node = TestNode::in_memory();
     let runtime = &node.runtime;
-    let placement = &runtime.service_at(0).expect("a service").placement;
+    let placement = &runtime.service_at(0).expect("service 0 should exist").placement;
     let range_of = |key: &str| {
         let hash = placement.hash_of(key.as_bytes());
         runtime.ring_size().range_of(hash)
@@ -142,11 +143,11 @@ fn a_reply_does_not_wait_for_one_that_takes_long() {
     let (slow, range) = slow
         .into_iter()
         .find(|(_, range)| *range != range_of("k"))
-        .expect("a key of another partition");
+        .expect("find a key in another partition");
     runtime.scheduler.set_frozen(range, true);
     let mut client = node.connect();
     let burst = format!("INCR k\r\nINCR k\r\nINCR {slow}\r\nINCR k\r\n");
-    client.write_all(burst.as_bytes()).expect("sends");
+    client.write_all(burst.as_bytes()).expect("write to the socket");
     read_exactly(&mut client, ":1\r\n:2\r\n");
     runtime.scheduler.set_frozen(range, false);
     read_exactly(&mut client, ":1\r\n:3\r\n");
@@ -155,43 +156,43 @@ fn a_reply_does_not_wait_for_one_that_takes_long() {
 }
 
 #[test]
-fn whoever_waits_for_several_vnodes_is_answered_when_the_time_is_over() {
+fn split_request_fails_with_noreplicas_at_its_deadline() {
     let node = TestNode::in_memory();
     let (to, mut answer) = oneshot::channel();
-    let nobody_waits = node.look(0, |executor| {
+    let is_idle = node.inspect(0, |executor| {
         let to = ReplyTo::Task(to);
         wait_for_parts(executor, to, 2, Instant::now());
         executor.refuse_overdue();
         executor.replicator.is_idle()
     });
-    assert!(nobody_waits, "else the node does not drain");
-    let answer = answer.try_recv().expect("an answer");
+    assert!(is_idle, "a leftover quorum request would block the drain");
+    let answer = answer.try_recv().expect("receive the reply");
     assert!(answer.starts_with(b"-NOREPLICAS "), "{answer:?}");
     node.drain();
 }
 
 #[test]
-fn what_a_command_has_seen_is_on_disk_before_its_answer() {
+fn reply_waits_until_the_data_it_read_is_on_disk() {
     let node = TestNode::on_disk();
     let (first, answer) = node.incr("k");
-    node.look(0, |executor| executor.submit(first));
-    answer.blocking_recv().expect("its guest runs");
+    node.inspect(0, |executor| executor.submit(first));
+    answer.blocking_recv().expect("receive the warm-up reply");
     let ((write, written), (read, seen)) = (node.incr("k"), node.incr("k"));
     let service = &node.runtime.registry.initial()[0];
     let read = Box::new(Request {
-        command: service.command_number("COUNT").expect("a command"),
+        command: service.command_number("COUNT").expect("the guest should have COUNT"),
         words: CommandArgs::copy([b"COUNT".as_slice(), b"k"]),
         ..*read
     });
-    // The disk of a store that is never written makes no progress.
-    let folder = tempfile::tempdir().expect("a folder");
+    // A store that is never written never syncs, so its handle simulates a stalled disk.
+    let folder = tempfile::tempdir().expect("create a temporary directory");
     let settings = DiskSettings {
         durability: Durability::Always,
         ..DiskSettings::default()
     };
-    let unused = Engine::disk(&folder.path().join("store"), settings).expect("a store");
+    let unused = Engine::disk(&folder.path().join("store"), settings).expect("open the disk store");
     let stuck = unused.acknowledge();
-    let waiting = node.look(0, |executor| {
+    let waiting = node.inspect(0, |executor| {
         let disk = std::mem::replace(&mut executor.acknowledge, stuck);
         for request in [write, read] {
             executor.stage(request);
@@ -201,37 +202,37 @@ fn what_a_command_has_seen_is_on_disk_before_its_answer() {
         executor.parked.len()
     });
     assert_eq!(waiting, 2);
-    // The disk is there after all.
-    node.look(0, Executor::pass);
-    assert_eq!(written.blocking_recv().expect("an answer"), b":2\r\n");
-    assert_eq!(seen.blocking_recv().expect("an answer"), b":2\r\n");
+    // The real disk's handle is back, so this pass releases the parked replies.
+    node.inspect(0, Executor::pass);
+    assert_eq!(written.blocking_recv().expect("receive the reply"), b":2\r\n");
+    assert_eq!(seen.blocking_recv().expect("receive the reply"), b":2\r\n");
     node.drain();
 }
 
 #[test]
-fn commands_that_are_heard_together_have_the_time_of_the_last_one() {
+fn commands_sharing_a_quorum_read_use_the_latest_deadline() {
     let node = TestNode::in_memory();
     let ((first, _), (last, answer)) = (node.incr("k"), node.incr("k"));
     let first = Box::new(Request {
         arrived: last.arrived - 2 * WITHIN,
         ..*first
     });
-    node.look(0, move |executor| {
+    node.inspect(0, move |executor| {
         Replicator::on_keys_looked_up(executor, [first, last].map(|one| (not_found(one), None)));
         executor.refuse_overdue();
     });
-    assert_eq!(answer.blocking_recv().expect("an answer"), b":1\r\n");
+    assert_eq!(answer.blocking_recv().expect("receive the reply"), b":1\r\n");
     node.drain();
 }
 
 #[test]
-fn writes_of_one_call_have_the_time_of_the_last_one() {
+fn writes_of_one_guest_call_use_the_latest_deadline() {
     let node = TestNode::in_memory();
     let runtime = &node.runtime;
     let (request, answer) = node.incr("k");
     let range = request.range;
-    node.look(0, |executor| executor.submit(request));
-    answer.blocking_recv().expect("its guest runs");
+    node.inspect(0, |executor| executor.submit(request));
+    answer.blocking_recv().expect("receive the warm-up reply");
     // One of three replicas does not answer for now.
     let behind = runtime.ring_size().after(range, 1);
     runtime.scheduler.set_frozen(behind, true);
@@ -252,9 +253,9 @@ fn writes_of_one_call_have_the_time_of_the_last_one() {
                 });
                 (request, answer)
             });
-    let (first, _first) = requests.next().expect("a key");
-    let (last, answer) = requests.next().expect("a key");
-    node.look(0, move |executor| {
+    let (first, _first) = requests.next().expect("find a key in the range");
+    let (last, answer) = requests.next().expect("find a key in the range");
+    node.inspect(0, move |executor| {
         executor.submit(Box::new(Request {
             arrived: over - WITHIN,
             ..*first
@@ -264,14 +265,14 @@ fn writes_of_one_call_have_the_time_of_the_last_one() {
     while Instant::now() <= over {
         std::thread::yield_now();
     }
-    node.look(0, Executor::refuse_overdue);
+    node.inspect(0, Executor::refuse_overdue);
     runtime.scheduler.set_frozen(behind, false);
-    assert_eq!(answer.blocking_recv().expect("an answer"), b":1\r\n");
+    assert_eq!(answer.blocking_recv().expect("receive the reply"), b":1\r\n");
     node.drain();
 }
 
 #[test]
-fn a_write_is_later_than_all_that_was_merged_before_though_its_clock_is_behind() {
+fn write_timestamp_exceeds_merged_timestamps_even_if_the_clock_is_behind() {
     let node = TestNode::in_memory();
     let size = node.runtime.ring_size();
     let (first, answer) = node.incr("k");
@@ -282,21 +283,21 @@ fn a_write_is_later_than_all_that_was_merged_before_though_its_clock_is_behind()
         w: 2,
         ..first.consistency
     };
-    node.look(0, move |executor| {
+    node.inspect(0, move |executor| {
         executor.submit(Box::new(Request {
             now_ms: now_ms + 30_000,
             consistency,
             ..*first
         }));
     });
-    assert_eq!(answer.blocking_recv().expect("an answer"), b":1\r\n");
+    assert_eq!(answer.blocking_recv().expect("receive the reply"), b":1\r\n");
     let others = (0..).map(|n| node.incr(&format!("k{n}")));
     let mut others = others.filter(|(request, _)| request.range == behind);
-    let (second, answer) = others.next().expect("a key");
-    node.look(0, move |executor| {
+    let (second, answer) = others.next().expect("find a key in the range");
+    node.inspect(0, move |executor| {
         executor.submit(Box::new(Request { now_ms, ..*second }));
     });
-    assert_eq!(answer.blocking_recv().expect("an answer"), b":1\r\n");
+    assert_eq!(answer.blocking_recv().expect("receive the reply"), b":1\r\n");
     let (to, answer) = oneshot::channel();
     let page = Box::new(Request {
         work: Work::Page,
@@ -307,12 +308,13 @@ fn a_write_is_later_than_all_that_was_merged_before_though_its_clock_is_behind()
         reply_to: ReplyTo::Task(to),
         ..*request(2)
     });
-    node.look(0, |executor| executor.stage(page));
-    let answer = answer.blocking_recv().expect("an answer");
-    let (rows, _) = page_of(&answer).expect("a page");
+    node.inspect(0, |executor| executor.stage(page));
+    let answer = answer.blocking_recv().expect("receive the reply");
+    let (rows, _) = page_of(&answer).expect("decode the page of rows");
     let mut stamps: Vec<_> = Changes::new(rows)
         .map(|change| {
-            let object = ObjectRef::parse(change.object.expect("an object")).expect("one");
+            let object = ObjectRef::parse(change.object.expect("row should have an object"))
+                .expect("parse the object");
             (change.row.key == b"k", object.hlc())
         })
         .collect();
@@ -325,7 +327,7 @@ fn a_write_is_later_than_all_that_was_merged_before_though_its_clock_is_behind()
 }
 
 #[test]
-fn rows_that_waited_for_a_node_in_vain_are_taken_in_by_the_next_one() {
+fn merge_for_a_lost_node_is_retried_with_a_fresh_timeout() {
     let node = TestNode::in_memory();
     let (request, answer) = node.incr("k");
     let rows = Box::new(Request {
@@ -334,26 +336,26 @@ fn rows_that_waited_for_a_node_in_vain_are_taken_in_by_the_next_one() {
         arrived: request.arrived - 2 * WITHIN,
         ..*request
     });
-    node.look(0, move |executor| {
-        let gone = NodeName::new("gone@test").expect("a name");
+    node.inspect(0, move |executor| {
+        let gone = NodeName::new("gone@test").expect("valid node name");
         executor.lost(&gone, rows, Happened::Perhaps);
     });
-    assert_eq!(answer.blocking_recv().expect("an answer"), b"+");
+    assert_eq!(answer.blocking_recv().expect("receive the reply"), b"+");
     node.drain();
 }
 
 #[test]
-fn a_command_whose_time_was_over_before_its_turn_says_nothing_of_the_guest() {
+fn command_that_times_out_while_queued_is_not_counted_against_the_guest() {
     let node = TestNode::in_memory();
     let (request, answer) = node.incr("k");
     let (number, arrived) = (request.command, request.arrived - 2 * WITHIN);
-    node.look(0, move |executor| {
+    node.inspect(0, move |executor| {
         executor.submit(Box::new(Request {
             arrived,
             ..*request
         }));
     });
-    let answer = answer.blocking_recv().expect("an answer");
+    let answer = answer.blocking_recv().expect("receive the reply");
     assert!(answer.starts_with(b"-TIMEOUT "), "{answer:?}");
     let service = &node.runtime.registry.initial()[0];
     assert_eq!(busy_count(service, number), 1);
@@ -371,6 +373,6 @@ fn busy_count(service: &Service, command: u16) -> u64 {
 
 fn read_exactly(client: &mut TcpStream, expected: &str) {
     let mut reply = vec![0; expected.len()];
-    client.read_exact(&mut reply).expect("replies");
+    client.read_exact(&mut reply).expect("read replies from the socket");
     assert_eq!(String::from_utf8_lossy(&reply), expected);
 }

@@ -1,4 +1,4 @@
-//! Replicas that share a node. With two nodes, the first and the last replica do.
+//! Tests of replicas that share a node. With two nodes, the first and the last replica do.
 
 use vnode::replica::DONE;
 use vnode::request::{Request, Work};
@@ -20,7 +20,7 @@ fn port(nodes: u64, aliases: AliasState) -> TestPort {
 }
 
 #[test]
-fn a_sole_copy_answers_without_another_request() {
+fn replica_with_only_idle_aliases_meets_the_quorum_alone() {
     let mut port = port(1, AliasState::Idle);
     let get = port.command(GET);
     Replicator::on_command(&mut port, get);
@@ -31,7 +31,7 @@ fn a_sole_copy_answers_without_another_request() {
 }
 
 #[test]
-fn a_sole_copy_waits_for_its_disk() {
+fn replica_with_only_idle_aliases_replies_once_its_write_is_durable() {
     let mut port = port(1, AliasState::Idle);
     port.durability = Verdict::Wait;
     set(&mut port, |command| command.consistency.w = 3);
@@ -63,9 +63,9 @@ fn an_alias_that_is_being_filled_stores_writes() {
 }
 
 #[test]
-fn a_request_for_an_alias_goes_to_its_keeper_unless_it_is_about_its_own_rows() {
+fn alias_redirects_to_its_backing_replica_except_for_its_own_rows() {
     use AliasState::{Filling, Idle};
-    for (state, work, role, taker) in [
+    for (state, work, role, expected) in [
         (Idle, Work::Merge, Role::Primary, 0),
         (Idle, Work::Fetch, Role::Primary, 0),
         (Idle, Work::Command, Role::Primary, 0),
@@ -85,14 +85,14 @@ fn a_request_for_an_alias_goes_to_its_keeper_unless_it_is_about_its_own_rows() {
         Replicator::on_command(&mut port, request);
         let queued = port.queued.pop().unwrap();
         assert_eq!(
-            queued.partition, port.holders[taker].partition,
+            queued.partition, port.holders[expected].partition,
             "{state:?} {work:?}"
         );
     }
 }
 
 #[test]
-fn a_command_for_each_replica_counts_the_result_of_a_remote_keeper_for_its_alias() {
+fn per_replica_command_counts_a_remote_backing_replica_for_its_alias() {
     for (result, reply) in [(":1\r\n", ":1\r\n"), ("-ERR no\r\n", "-NOREPLICAS")] {
         let mut port = TestPort::of(2, 1);
         port.commands[usize::from(SET)].kind = CommandKind::Each;
@@ -109,7 +109,7 @@ fn a_command_for_each_replica_counts_the_result_of_a_remote_keeper_for_its_alias
 }
 
 #[test]
-fn two_replicas_on_one_node_are_no_read_quorum() {
+fn two_replicas_on_one_node_do_not_form_a_read_quorum() {
     let mut port = port(2, AliasState::Idle);
     get(&mut port, Some(1));
     assert!(port.queued.is_empty());
@@ -118,7 +118,7 @@ fn two_replicas_on_one_node_are_no_read_quorum() {
 }
 
 #[test]
-fn a_read_does_without_a_failed_node_unless_its_own_has_stalled() {
+fn read_tolerates_a_failed_node_unless_the_local_node_has_stalled() {
     for has_stalled in [false, true] {
         let mut port = port(2, AliasState::Idle);
         port.replicator.set_stalled(has_stalled);

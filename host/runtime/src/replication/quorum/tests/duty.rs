@@ -1,4 +1,4 @@
-//! Commands on a node that has not taken its ranges back yet.
+//! Tests of commands on a restarted node that has not resumed coordinating its ranges yet.
 
 use vnode::request::Work;
 
@@ -12,7 +12,7 @@ fn set(port: &mut TestPort, duty: Duty) {
 }
 
 #[test]
-fn a_deferred_command_is_a_detour_until_the_stand_in_answers() {
+fn command_forwarded_to_a_substitute_is_tracked_until_it_is_answered() {
     let mut port = TestPort::new();
     set(&mut port, Duty::Deferring);
     set(&mut port, Duty::Resuming);
@@ -24,7 +24,7 @@ fn a_deferred_command_is_a_detour_until_the_stand_in_answers() {
 }
 
 #[test]
-fn a_node_without_a_stand_in_coordinates_at_once() {
+fn returning_node_coordinates_at_once_if_no_substitute_is_reachable() {
     for duty in [Duty::Deferring, Duty::Resuming] {
         let mut port = TestPort::new();
         port.broken_links = port.holders[1..].to_vec();
@@ -34,7 +34,7 @@ fn a_node_without_a_stand_in_coordinates_at_once() {
 }
 
 #[test]
-fn a_command_with_a_token_never_runs_without_replication() {
+fn idempotency_token_is_rejected_on_the_causal_path() {
     let mut port = TestPort::new();
     let mut command = port.command(SET);
     command.work = Work::Once;
@@ -55,7 +55,7 @@ fn a_command_waits_for_fallbacks_only_if_stopped_replicas_leave_no_quorum() {
 }
 
 #[test]
-fn a_command_for_a_stopping_stand_in_is_held_as_this_nodes_own() {
+fn command_for_a_stopping_substitute_is_held_for_the_local_replica() {
     let mut port = TestPort::new();
     port.stopping.push(port.holders[1]);
     set(&mut port, Duty::Deferring);

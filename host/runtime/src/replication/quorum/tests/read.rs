@@ -51,7 +51,7 @@ pub(super) fn has(version: u64) -> Vec<u8> {
 pub(super) fn get(port: &mut TestPort, version: Option<u64>) {
     let command = port.command(GET);
     Replicator::on_command(port, command);
-    let request = port.queued.pop().expect("it runs locally");
+    let request = port.queued.pop().expect("the command should be queued locally");
     assert_eq!(request.work, Work::Look);
     let digest = |version| ObjectRef::parse(&object(version)).unwrap().digest();
     let held = Held {
@@ -63,7 +63,7 @@ pub(super) fn get(port: &mut TestPort, version: Option<u64>) {
     Replicator::process_answers(port);
 }
 
-/// Removes the requests for the local vnode, and returns what they ask for.
+/// Removes the requests for the local vnode, and returns their kinds of work.
 pub(super) fn take_queued(port: &mut TestPort) -> Vec<Work> {
     port.queued.drain(..).map(|request| request.work).collect()
 }
@@ -103,7 +103,7 @@ fn a_read_merges_newer_data_before_it_runs() {
 }
 
 #[test]
-fn a_read_whose_merge_fails_neither_runs_nor_fails_over_while_the_store_works() {
+fn read_returns_a_merge_error_without_failover_if_the_store_is_healthy() {
     let mut port = TestPort::new();
     get(&mut port, Some(1));
     port.answer(1, &has(2));
@@ -115,7 +115,7 @@ fn a_read_whose_merge_fails_neither_runs_nor_fails_over_while_the_store_works() 
 }
 
 #[test]
-fn a_read_fails_when_r_is_out_of_reach() {
+fn read_fails_when_the_read_quorum_becomes_impossible() {
     let mut port = TestPort::new();
     get(&mut port, Some(1));
     port.answer(1, b"-BUSY\r\n");
@@ -161,7 +161,7 @@ fn second_round() -> TestPort {
     port
 }
 
-/// The local vnode gives version 3 to the repair.
+/// Answers the repair's local fetch with version 3.
 fn read_local_object(port: &mut TestPort) {
     let fetch = port.queued.pop().unwrap();
     assert_eq!(fetch.work, Work::Fetch);
@@ -198,7 +198,7 @@ fn read_repair_skips_a_key_that_is_still_changing() {
 }
 
 #[test]
-fn an_incomplete_replica_forwards_commands_to_the_next_primary() {
+fn incomplete_replica_forwards_commands_to_the_next_owner() {
     let mut port = TestPort::new();
     port.has_gap = true;
     let command = port.command(GET);
@@ -217,7 +217,8 @@ fn an_incomplete_answer_does_not_count_while_a_complete_replica_may_answer() {
     assert_merges(&port.queued[0], 1);
 }
 
-/// The last replica is incomplete and coordinates a read. So is the first, which lacks the key.
+/// A read coordinated by the last replica, which is incomplete. The first replica is incomplete
+/// too, and lacks the key.
 fn two_incomplete_replicas(version: Option<u64>) -> TestPort {
     let mut port = TestPort::at(2);
     port.has_gap = true;
@@ -257,8 +258,8 @@ const TAG: TagDigest = TagDigest {
     digest: 100,
 };
 
-/// Takes a command that may read undeclared rows up to the answer of one other replica, which has
-/// these digests of its tag.
+/// Runs a command that may read undeclared rows until one other replica has answered with these
+/// digests of its tag.
 fn get_with_tag(port: &mut TestPort, theirs: &[u64]) {
     let looked = Looked {
         request: port.command(GET),
@@ -283,7 +284,7 @@ fn page(hashes: &[u64]) -> Vec<u8> {
 }
 
 #[test]
-fn a_tag_is_not_pulled_from_a_replica_that_is_equal_empty_or_of_the_last_release() {
+fn tag_is_not_pulled_from_an_equal_empty_or_old_release_replica() {
     for theirs in [&[TAG.digest][..], &[0], &[]] {
         let mut port = TestPort::new();
         get_with_tag(&mut port, theirs);
@@ -310,7 +311,7 @@ fn a_tag_that_differs_is_pulled_once_and_merged_before_the_command_runs() {
 }
 
 #[test]
-fn a_command_whose_pull_fails_does_not_run() {
+fn command_is_retried_if_pulling_its_tag_fails() {
     let mut port = TestPort::new();
     get_with_tag(&mut port, &[200]);
     port.answer(1, b"-BUSY\r\n");
@@ -319,7 +320,7 @@ fn a_command_whose_pull_fails_does_not_run() {
 }
 
 #[test]
-fn a_refilled_replica_waits_for_the_commands_that_it_has_handed_on() {
+fn refilled_replica_waits_for_the_commands_that_it_failed_over() {
     let mut port = TestPort::new();
     for has_gap in [true, false] {
         port.has_gap = has_gap;

@@ -16,14 +16,14 @@ use crate::scheduler::executor::fixture::{TestNode, WITHIN, not_found};
 
 /// A write whose reply is delegated to replica 1.
 fn delegated_write() -> Written {
-    let asked = request(1);
+    let template = request(1);
     let mut replies = HeldReplies::default();
     replies.add(ReplyTo::Nobody, b"+OK\r\n");
     replies.leave(1, |_| Some((LinkEnd::default(), 1)));
     Written {
-        service: asked.service,
-        partition: asked.partition,
-        range: asked.range,
+        service: template.service,
+        partition: template.partition,
+        range: template.range,
         consistency: Consistency::single(WITHIN),
         rows: Vec::new(),
         commit: Commit::NONE,
@@ -34,11 +34,11 @@ fn delegated_write() -> Written {
 }
 
 #[test]
-fn a_replica_that_is_asked_anew_gives_out_no_replies() {
+fn rerouted_merge_cancels_its_delegated_replies() {
     let node = TestNode::in_memory();
-    // Partition 100 is of another ring. Such a copy may be split among several vnodes.
+    // Partition 100 is on another ring, so its copy may be split among several vnodes.
     for partition in [0, 100] {
-        let is_left = node.look(0, move |executor| {
+        let is_left = node.inspect(0, move |executor| {
             let purpose = Purpose::Write(delegated_write());
             let id = start_uncounted(executor, Instant::now() + WITHIN, purpose);
             let partition = PartitionId::from_id(partition);
@@ -49,19 +49,19 @@ fn a_replica_that_is_asked_anew_gives_out_no_replies() {
                 reply_to: executor.replicator.address(id, 1),
                 ..*request(2)
             }));
-            let ended = in_flight(executor).take_purpose(id).expect("it waits");
+            let ended = in_flight(executor).take_purpose(id).expect("request should be in flight");
             matches!(ended, Purpose::Write(written) if written.replies.are_left())
         });
-        assert!(!is_left, "as partition {partition}");
+        assert!(!is_left, "reply still delegated for partition {partition}");
     }
     node.drain();
 }
 
 #[test]
-fn no_command_runs_without_what_other_replicas_hold() {
+fn command_fails_if_a_replicas_object_cannot_be_merged() {
     let node = TestNode::in_memory();
     let (request, answer) = node.incr("k");
-    node.look(0, move |executor| {
+    node.inspect(0, move |executor| {
         let command = not_found(request);
         let held = command.held[0];
         let read = Read {
@@ -82,17 +82,17 @@ fn no_command_runs_without_what_other_replicas_hold() {
         read::run_commands(executor, id);
         in_flight(executor).remove(id);
     });
-    let answer = answer.blocking_recv().expect("an answer");
+    let answer = answer.blocking_recv().expect("receive the reply");
     assert!(answer.starts_with(b"-ERR "), "{}", answer.escape_ascii());
     node.drain();
 }
 
 #[test]
-fn a_command_runs_on_the_next_replica_when_what_others_hold_cannot_be_merged_here() {
+fn command_fails_over_if_the_local_store_refuses_the_merge() {
     let (mut first, second) = (TestPort::new(), TestNode::in_memory());
     let mut commands = (0..).map(|n| second.incr(&format!("k{n}")));
     let command = commands.find(|(request, _)| request.range == first.range);
-    let (mut request, answer) = command.expect("a key");
+    let (mut request, answer) = command.expect("find a key in the range");
     request.work = Work::Look;
     request.consistency.n = 2;
     let merge = Purpose::Merge(CatchUp {
@@ -104,7 +104,7 @@ fn a_command_runs_on_the_next_replica_when_what_others_hold_cannot_be_merged_her
     assert!(first.queued.is_empty());
 
     let forwarded = first.take_sent(1).request;
-    second.look(0, |executor| Replicator::on_command(executor, forwarded));
-    assert_eq!(answer.blocking_recv().expect("an answer"), b":1\r\n");
+    second.inspect(0, |executor| Replicator::on_command(executor, forwarded));
+    assert_eq!(answer.blocking_recv().expect("receive the reply"), b":1\r\n");
     second.drain();
 }

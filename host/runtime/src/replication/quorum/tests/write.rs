@@ -41,12 +41,12 @@ pub(super) fn set(port: &mut TestPort, change: impl FnOnce(&mut Request)) {
     let mut command = port.command(SET);
     change(&mut command);
     Replicator::on_command(port, command);
-    let command = port.queued.pop().expect("it runs locally");
+    let command = port.queued.pop().expect("the command should be queued locally");
     assert_eq!(command.work, Work::Command);
     commit(port, command);
 }
 
-/// Makes a command one that the node of replica 1 has forwarded.
+/// Marks a command as forwarded by the node of replica 1.
 fn forwarded(command: &mut Request) {
     command.reply_to = ReplyTo::Peer {
         executor: 0,
@@ -91,7 +91,7 @@ fn the_local_replica_counts_only_once_its_commit_is_durable() {
 }
 
 #[test]
-fn a_write_fails_as_soon_as_w_is_out_of_reach() {
+fn write_fails_as_soon_as_the_write_quorum_becomes_impossible() {
     let mut port = TestPort::new();
     set(&mut port, |command| command.consistency.w = 3);
     port.answer(1, FULL);
@@ -106,7 +106,7 @@ fn a_write_fails_as_soon_as_w_is_out_of_reach() {
 }
 
 #[test]
-fn a_write_that_needs_a_missing_primary_is_refused_before_it_runs() {
+fn write_that_needs_a_down_owner_is_refused_before_it_runs() {
     let mut port = TestPort::new();
     port.view = Arc::new(port.view_without(2));
     let mut command = port.command(SET);
@@ -146,7 +146,7 @@ fn a_late_answer_does_not_count_for_the_next_write() {
 }
 
 #[test]
-fn a_fallback_that_replaces_a_primary_does_not_count_for_pw() {
+fn fallback_that_replaces_an_owner_does_not_count_for_pw() {
     let mut port = TestPort::new();
     set(&mut port, |command| command.consistency.pw = 2);
     let copy = port.take_sent(1).request;
@@ -191,7 +191,7 @@ fn a_write_reads_first_while_a_replica_has_just_rejoined() {
 }
 
 #[test]
-fn a_read_only_node_forwards_commands_to_the_next_reachable_primary() {
+fn read_only_node_forwards_commands_to_the_next_reachable_owner() {
     let mut port = TestPort::new();
     port.read_only = true;
     port.broken_links.push(port.holders[1]);
@@ -208,7 +208,7 @@ fn a_read_only_node_forwards_commands_to_the_next_reachable_primary() {
 }
 
 #[test]
-fn the_last_replica_reports_that_its_store_refuses() {
+fn last_replica_returns_the_store_error_instead_of_failing_over() {
     let mut port = TestPort::at(2);
     let command = port.command(SET);
     Replicator::on_store_refused(&mut port, command, FULL);
@@ -217,7 +217,7 @@ fn the_last_replica_reports_that_its_store_refuses() {
 }
 
 #[test]
-fn a_command_for_each_replica_gets_the_first_good_reply_at_w() {
+fn per_replica_command_returns_the_first_success_once_w_is_met() {
     let mut port = TestPort::new();
     port.commands[usize::from(SET)].kind = CommandKind::Each;
     let command = port.command(SET);
