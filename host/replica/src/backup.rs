@@ -1,8 +1,8 @@
 //! Reads rows for a backup, and stages those of a restore or an import.
 //!
-//! A span that must be read atomically can be larger than any page. Its reader has it *watched*:
-//! each page then also brings the earlier rows that have changed since the page before. After every
-//! page the reader has the span as it is at that moment, up to its cursor.
+//! A span that must be read atomically can be larger than any page, so its reader *watches* it:
+//! each page then also carries the earlier rows that have changed since the previous page. After
+//! every page the reader has the span's current state, up to its cursor.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow, RangeInclusive};
@@ -15,17 +15,17 @@ use vnode_store::{Batch, Change, Liveness, RowKey, Scan, StoreError};
 use crate::internal::{counts, is_internal, is_live};
 use crate::{Replica, ReplicaError, cursor, memo, tasks};
 
-/// Bytes of rows that are read without serving anything else.
+/// The bytes of rows that one page reads, during which the vnode serves nothing else.
 const PAGE_BYTES: usize = 64 * 1024;
 /// Bytes of changed rows in one page. If more have changed, the page has no new rows.
 const CHANGED_BYTES: usize = 1024 * 1024;
-/// Readers that watch one replica at a time.
+/// The most readers that watch one replica at a time.
 const WATCHES_MAX: usize = 4;
 /// A watch is dropped once this much has changed between two pages, counted in bytes of cursors
 /// and with repetitions. That also ends the watch of a reader that has gone.
 const NOTED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Asks for a page of rows.
+/// A request for a page of rows.
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct Read {
     /// The cursor of the first row.
@@ -91,7 +91,7 @@ impl Watches {
     }
 }
 
-/// Whether a row means nothing in another cluster.
+/// Whether a row is useless in another cluster, and so is left out of backups.
 fn is_transient(key: &[u8], object: &[u8]) -> bool {
     is_internal(key, object) && (memo::is_memo(key) || tasks::is_hold(key))
 }
@@ -116,7 +116,8 @@ impl Replica {
         let Some(mut watch) = watch.filter(fits) else {
             return Ok(None);
         };
-        // The others will be read as they are then.
+        // Changed rows from `read.from` on need no tracking: the scan will read their current
+        // state.
         drop(watch.changed.split_off(&read.from));
         let changed = self.take_changed_rows(&mut watch.changed)?;
         let mut page = match watch.changed.is_empty() {
@@ -181,8 +182,8 @@ impl Replica {
         })
     }
 
-    /// Stages a row of a backup with its history. A strong replica overwrites and a causal one
-    /// merges, so both can repeat it.
+    /// Stages a row of a backup with its causal history. A strong replica overwrites and a causal
+    /// one merges, so repeating the call is safe.
     pub fn stage_restored(
         &mut self,
         row: RowKey<'_>,

@@ -19,7 +19,7 @@ pub(crate) enum ChangeTracker {
     Unknown,
     /// The cursors of the changed rows.
     Rows {
-        /// Not taken yet.
+        /// Cursors that have not been taken yet.
         waiting: BTreeSet<Vec<u8>>,
         /// Taken but not confirmed: the receiver may have failed to store them.
         taken: Vec<Vec<u8>>,
@@ -62,7 +62,7 @@ impl ChangeTracker {
     /// whether none are left, or `None` if the changes are unknown.
     ///
     /// # Errors
-    /// Those of `wants`. Nothing is taken then.
+    /// Propagates errors from `wants`; nothing is taken then.
     fn take<E>(
         &mut self,
         mut wants: impl FnMut(&[u8]) -> Result<bool, E>,
@@ -191,7 +191,7 @@ mod tests {
             self.own.insert(vec![row], self.writes);
         }
 
-        /// Returns whether all was taken.
+        /// Returns whether all changed rows were taken.
         fn copy(&mut self, most: usize, writes: &[u8], stored: bool) -> bool {
             let mut rows = BTreeMap::new();
             let all = self.changed.take(|place| {
@@ -213,7 +213,7 @@ mod tests {
     proptest! {
         /// Despite failures and concurrent writes, the target ends up with the latest rows.
         #[test]
-        fn what_was_taken_and_not_stored_comes_again(steps in prop::collection::vec(step(), 0..80)) {
+        fn unconfirmed_rows_are_returned_again(steps in prop::collection::vec(step(), 0..80)) {
             let mut pair = Pair {
                 changed: ChangeTracker::watch(),
                 own: BTreeMap::new(),
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_a_limit_nothing_is_known() {
+    fn tracking_stops_once_a_limit_is_exceeded() {
         let place = |n: usize| n.to_be_bytes().to_vec();
         let mut changed = ChangeTracker::watch();
         changed.record((0..ROWS_MAX).map(place));

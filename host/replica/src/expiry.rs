@@ -1,8 +1,8 @@
 //! Frees the rows whose deadlines have passed.
 //!
-//! A causal replica empties them, which changes no digest, so each does it for itself. In a strong
-//! service only the primary removes them, through its log. It also removes every expired row that a
-//! command has read before it replies, so that a successor with a slower clock cannot show it
+//! Each causal replica empties its own expired rows, which changes no digest. In a strong service
+//! only the primary removes them, through its log. Before it replies, it also removes every expired
+//! row that the command has read, so that a successor with a slower clock cannot show the row
 //! again.
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub struct ExpirySchedule {
 }
 
 impl ExpirySchedule {
-    /// Asks for a sweep of a partition at this time, unless an earlier one is due.
+    /// Schedules a sweep of a partition at `due_ms`, unless an earlier one is scheduled.
     pub fn add(&self, partition: PartitionId, due_ms: u64) {
         let mut due = self.due.lock();
         let due = due.entry(partition).or_insert(due_ms);
@@ -50,7 +50,7 @@ impl ExpirySchedule {
     }
 }
 
-/// A replica's part in expiry.
+/// One replica's expiry state.
 #[derive(Default)]
 pub(crate) struct Expiry {
     schedule: Arc<ExpirySchedule>,

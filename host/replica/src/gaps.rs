@@ -1,4 +1,4 @@
-//! The replicas of one service that lack rows, as the data threads look them up.
+//! A lookup table, for the executors, of one service's replicas that lack rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,23 +8,23 @@ use vnode_ring::{PartitionId, RingSize};
 
 use crate::ReplicaId;
 
-/// A replica that lacks rows, and for which a complete one on the same node answers.
+/// A replica that lacks rows and is served by a complete *backing replica* on the same node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Alias {
-    /// The partition of the complete replica. It comes earlier in the preference list.
+    /// The partition of the backing replica. It comes earlier in the preference list.
     pub keeper: PartitionId,
     /// Whether the alias stores writes, and why.
     pub state: AliasState,
 }
 
-/// What an [`Alias`] does with writes.
+/// How an [`Alias`] handles writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AliasState {
-    /// It leaves them to its keeper.
+    /// The alias stores nothing; its backing replica takes the writes.
     Idle,
-    /// It stores them, because a handoff or a resize needs it to become complete.
+    /// The alias stores writes, because a handoff or a resize needs it to become complete.
     Filling,
-    /// It stores them, because the record on disk still says that it is complete.
+    /// The alias stores writes, because the record on disk still marks it as complete.
     Retiring,
 }
 
@@ -73,13 +73,13 @@ impl Gaps {
         tables.aliases.get(&ReplicaId { partition, range }).copied()
     }
 
-    /// Whether that replica is an idle alias.
+    /// Whether the replica of `range` on `partition` is an idle alias.
     pub fn is_idle(&self, partition: PartitionId, range: PartitionId) -> bool {
         let alias = self.alias(partition, range);
         alias.is_some_and(|alias| alias.state == AliasState::Idle)
     }
 
-    /// The aliases in one state, each with its keeper.
+    /// The aliases in one state, each with the partition of its backing replica.
     pub fn aliases(&self, state: AliasState) -> Vec<(ReplicaId, PartitionId)> {
         let tables = self.tables.read();
         let aliases = tables.aliases.iter().filter(|(_, one)| one.state == state);
@@ -107,8 +107,8 @@ impl Gaps {
         tables.idle_of_first.get(&range).copied().unwrap_or(0)
     }
 
-    /// Replaces everything after the record has changed. Returns whether an idle alias is one no
-    /// longer: it has missed writes, and gets them again from now on.
+    /// Replaces all entries after the replica record has changed. Returns whether any alias stopped
+    /// being idle: it has missed writes, and receives them again from now on.
     pub fn replace(
         &self,
         incomplete: BTreeSet<ReplicaId>,

@@ -1,8 +1,8 @@
-//! Names the copy of one range that one partition holds.
+//! Identifies the copy of one range that one partition holds.
 
 use vnode_ring::{PartitionId, RingSize};
 
-/// The position of `partition` in the preference list of `range`, were that list endless.
+/// The index of `partition` in the preference list of `range`, extended around the whole ring.
 pub fn position(size: RingSize, partition: PartitionId, range: PartitionId) -> u16 {
     partition.number().wrapping_sub(range.number()) % size.get()
 }
@@ -12,6 +12,6 @@ pub fn position(size: RingSize, partition: PartitionId, range: PartitionId) -> u
 pub struct ReplicaId {
     /// The partition that stores the copy.
     pub partition: PartitionId,
-    /// The range whose keys it holds.
+    /// The range whose keys the copy holds.
     pub range: PartitionId,
 }

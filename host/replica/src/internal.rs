@@ -1,11 +1,11 @@
-//! Rows that the host keeps among those of a service. Guests neither see nor count them.
+//! Internal rows, which the host stores among a service's rows. Guests neither see nor count them.
 
 use vnode_ring::{Dot, Hlc, ObjectRef, VersionRef, encode_successor, is_private};
 use vnode_store::{Batch, Change, Liveness, RowKey, StoreError};
 
 use crate::{Replica, ReplicaError};
 
-/// Their keys begin with this. The schema tells them from a guest's rows with such keys.
+/// The key prefix of internal rows. `SCHEMA` distinguishes them from guest rows with such keys.
 pub(crate) const PREFIX: &[u8] = b"\xffhost:";
 const SCHEMA: u32 = u32::MAX;
 
@@ -23,12 +23,12 @@ pub(crate) fn versions<'a>(
     versions.filter(|version| version.schema == SCHEMA && version.value.is_some())
 }
 
-/// The first of them.
+/// The first version of an internal row that has a value.
 pub(crate) fn version<'a>(key: &[u8], object: &'a [u8]) -> Option<VersionRef<'a>> {
     versions(key, object).next()
 }
 
-/// Whether a key looks like the host's. That is all that is known of a removed row.
+/// Whether a key has the internal prefix. A removed row has no object, so only this can be checked.
 #[inline]
 pub fn is_internal_key(key: &[u8]) -> bool {
     key.starts_with(PREFIX)
@@ -45,14 +45,14 @@ pub(crate) fn is_live(key: &[u8], object: &[u8]) -> bool {
     ObjectRef::parse(object).is_ok_and(|object| counts(key, &object))
 }
 
-/// The same for an object that is parsed already.
+/// Like `is_live`, for an object that is already parsed.
 #[inline]
 pub(crate) fn counts(key: &[u8], object: &ObjectRef<'_>) -> bool {
     let is_own = |version: VersionRef<'_>| version.schema == SCHEMA;
     object.is_live() && !is_private(key) && !(is_internal_key(key) && object.versions().any(is_own))
 }
 
-/// What a change of a guest's row means for the number of keys. Private rows are no keys.
+/// The effect of a change to a guest's row on the key count. Private rows do not count as keys.
 #[inline]
 pub(crate) fn counted(key: &[u8], live: Liveness) -> Liveness {
     if is_private(key) { UNCOUNTED } else { live }
@@ -102,8 +102,9 @@ impl Replica {
 
     /// Stages a new version of an internal row, which replicates in either mode. `None` deletes it.
     ///
-    /// Its stamp is exactly `now_ms`, even after a later one: stamps order nothing here, and the
-    /// index of tasks uses them to recognise rows that were written while a clock was ahead.
+    /// Its timestamp is exactly `now_ms`, even if the previous one is later: timestamps order
+    /// nothing here, and the task index uses them to recognise rows written while a clock was
+    /// ahead.
     pub(crate) fn update_internal(
         &mut self,
         row: RowKey<'_>,

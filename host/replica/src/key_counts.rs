@@ -1,7 +1,7 @@
-//! Counts the keys of a range and their deadlines, for as long as somebody reads the count.
+//! Counts the keys of a range and their deadlines, for as long as the count is being read.
 //!
-//! A [`KeyCounter`] is filled by an incremental scan, and every commit updates the part that was
-//! scanned. That costs a read for each write, so a counter that nobody reads is dropped.
+//! A [`KeyCounter`] is filled by an incremental scan, and every commit updates the scanned part.
+//! That costs a read for each write, so an unused counter is dropped.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -17,25 +17,25 @@ use crate::{Replica, cursor, internal};
 /// The limits of one step of the scan.
 const STEP_ROWS: usize = 1024;
 const STEP_BYTES: usize = 1024 * 1024;
-/// A counter is dropped after this many more writes without a read than its range had rows. By
-/// then its updates have cost more than a new scan.
+/// A counter is dropped when the writes since its last read exceed its range's row count by this
+/// many. By then its updates have cost more than a new scan.
 const UNREAD_WRITES_MAX: u64 = 65_536;
 
-/// The keys of one or more ranges. Field order is wire format.
+/// The key count of one or more ranges. Field order is wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyCount {
     /// Keys with a value, including expired ones that have not been freed yet.
     pub keys: u64,
-    /// Those of them that have a deadline.
+    /// Keys that have a deadline.
     pub expiring: u64,
-    /// The sum of these deadlines, in milliseconds since 1970.
+    /// The sum of the keys' deadlines, in milliseconds since the Unix epoch.
     pub deadline_sum_ms: u128,
     /// Ranges whose keys are included only in part, or not at all.
     pub uncounted_ranges: u64,
 }
 
 impl KeyCount {
-    /// A range of which nothing is known.
+    /// The count of one range that has not been scanned.
     pub const UNKNOWN: KeyCount = KeyCount {
         keys: 0,
         expiring: 0,
@@ -64,7 +64,7 @@ impl KeyCount {
         self.deadline_sum_ms = self.deadline_sum_ms.saturating_sub(other.deadline_sum_ms);
     }
 
-    /// What one row adds. An unreadable object adds nothing.
+    /// One row's contribution to the count. An unreadable object contributes nothing.
     fn of_row(key: &[u8], object: &[u8]) -> KeyCount {
         let object = ObjectRef::parse(object).ok();
         let Some(object) = object.filter(|object| internal::counts(key, object)) else {
@@ -201,7 +201,7 @@ impl KeyCounters {
 }
 
 impl Replica {
-    /// The counter of a range, which is made on first use. Each call takes its scan a step further.
+    /// The counter of a range, created on first use. Each call advances its scan by one step.
     pub fn count_keys(&mut self, range: PartitionId) -> Result<Arc<KeyCounter>, StoreError> {
         let counter = Arc::clone(self.key_counters.0.entry(range).or_default());
         // The step works on a copy, so that readers do not wait for the disk.

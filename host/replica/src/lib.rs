@@ -1,11 +1,11 @@
 //! One partition's rows as a replica: versioned writes, merges, hash trees and change tracking.
 //!
-//! A [`Replica`] owns the partition's store. Changes are staged in a batch and applied together by
+//! A [`Replica`] owns the partition's store. Changes are staged in a write batch and applied by
 //! [`Replica::commit`]. Values are opaque bytes here, so nothing in this crate needs a guest.
 //!
 //! - `replica` has the type, the staging of local writes and the commit.
 //! - `writer` gives each local write its dot and timestamp.
-//! - `merge` stages what other replicas ask for: merges and conditional removals.
+//! - `merge` stages the merges and conditional removals that other replicas request.
 //! - `read` answers their queries: digests, pages of rows, tombstones and tree leaves.
 //! - `trees` keeps the hash trees for anti-entropy, and `changes` tracks writes during a resize.
 //! - `tags` has the digests by which a quorum read covers all rows of a tag.
@@ -14,7 +14,7 @@
 //! - `key_counts` counts keys and deadlines for `INFO`, and `range_counters` feeds the metrics.
 //! - `surplus` detects rows of ranges that the partition does not replicate.
 //! - `log`, `overwrite`, `memo` and `internal` serve strong services: positions, copying without
-//!   merging, replies for safe retries, and the rows that hold those.
+//!   merging, stored replies for safe retries, and the rows that hold those.
 //! - `backup` reads rows for a backup, and stages those of a restore.
 //! - `id` and `gaps` name replicas and list those that are incomplete or aliases.
 

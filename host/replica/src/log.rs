@@ -13,7 +13,7 @@ const POSITION_KEY: &[u8] = b"\xffhost:position";
 
 /// The state of a replica in strong mode.
 pub(crate) struct Log {
-    /// Positions mean nothing in another cluster.
+    /// The cluster's id, because a position is valid only in the cluster that wrote it.
     cluster: u64,
     pub(crate) position: Option<Position>,
     /// The term in which commands may commit, while the node is the primary.
@@ -87,30 +87,30 @@ impl Replica {
         self.commit().map(drop)
     }
 
-    /// Lets commands commit in a term, or no longer.
+    /// Allows commands to commit in `term`; `None` forbids commits.
     pub fn set_term(&mut self, term: Option<u64>) {
         if let Some(log) = &mut self.log {
             log.term = term;
         }
     }
 
-    /// Whether [`take_written`](Self::take_written) has any.
+    /// Whether [`take_written`](Self::take_written) would return any log entries.
     pub fn has_written(&self) -> bool {
         self.log.as_ref().is_some_and(|log| !log.written.is_empty())
     }
 
-    /// The commits of commands since the last call.
+    /// Takes the log entries that commands have committed since the last call.
     pub fn take_written(&mut self) -> impl Iterator<Item = strong::Batch> {
         self.log.iter_mut().flat_map(|log| log.written.drain(..))
     }
 
-    /// The position of the next batch, while commands may commit.
+    /// The position of the next log entry; `None` unless commands may commit.
     pub(crate) fn next_position(&self) -> Option<Position> {
         let log = self.log.as_ref()?;
         Some(log.position?.next(log.term?))
     }
 
-    /// Commits the staged changes of a command as the next batch of the log.
+    /// Commits the staged changes of a command as the next log entry.
     pub(crate) fn commit_to_log(&mut self) -> Result<Option<vnode_store::Commit>, StoreError> {
         let Some(position) = self.next_position() else {
             self.roll_back();

@@ -1,7 +1,8 @@
-//! The first reply to a command with an idempotency token, stored in the command's own batch.
+//! Stored replies (*memos*): the first reply to a command with an idempotency token, stored in the
+//! command's own write batch.
 //!
-//! No wall clock decides when it expires. A memo carries the position of its batch, and a primary
-//! removes it once it has known that position for long enough by its monotonic clock.
+//! Expiry does not use the wall clock. A stored reply carries the position of its log entry, and a
+//! primary removes it once it has known that position for long enough by its monotonic clock.
 
 use std::ops::{Bound, ControlFlow};
 use std::time::{Duration, Instant};
@@ -14,11 +15,11 @@ use crate::{Replica, cursor, internal};
 
 /// A reply is kept for at least this long.
 pub const MEMO_RETENTION: Duration = Duration::from_secs(15 * 60);
-/// Every so many memos, expired ones are removed from the next [`SWEEP_ROWS`] rows.
+/// After this many stored replies, expired ones are removed from the next [`SWEEP_ROWS`] rows.
 const SWEEP_EVERY: u32 = 8;
 const SWEEP_ROWS: usize = 256;
 
-/// Where a reply is remembered.
+/// The location of a stored reply.
 #[derive(Clone, Debug)]
 pub struct Memo {
     hash: u64,
@@ -26,14 +27,15 @@ pub struct Memo {
 }
 
 impl Memo {
-    /// The memo called `name`, beside the rows with this hash.
+    /// The stored reply called `name`, placed with the rows of this hash.
     pub fn new(hash: u64, name: u128) -> Memo {
-        // In hexadecimal, the key has no braces through which a client could give it that hash.
+        // A hexadecimal key has no braces, so a client cannot use a hash tag to address the same
+        // row.
         let key = [internal::PREFIX, format!("{name:032x}").as_bytes()].concat();
         Memo { hash, key }
     }
 
-    /// Where it is stored.
+    /// The row that holds the reply.
     pub fn row(&self) -> RowKey<'_> {
         RowKey {
             hash: self.hash,
@@ -42,19 +44,20 @@ impl Memo {
     }
 }
 
-/// Whether the key of an internal row is that of a memo. Other rows have no position as their dot.
+/// Whether an internal row's key is that of a stored reply. Only those rows have a position as
+/// their dot.
 pub(crate) fn is_memo(key: &[u8]) -> bool {
     let name = key.strip_prefix(internal::PREFIX);
     name.is_some_and(|name| name.iter().all(u8::is_ascii_hexdigit))
 }
 
-/// How far the removal of expired memos has come.
+/// The progress of the sweep that removes expired stored replies.
 #[derive(Default)]
 pub(crate) struct Sweep {
     memos: u32,
     /// The cursor of the last row seen; empty at the start of the range.
     reached: Vec<u8>,
-    /// Memos before this position are old enough.
+    /// Replies stored before this position have expired.
     expired: Option<Position>,
     /// The position that expires next, and when it was reached.
     ageing: Option<(Position, Instant)>,
@@ -74,12 +77,12 @@ impl Sweep {
 }
 
 impl Replica {
-    /// The reply that a memo holds.
+    /// Reads a stored reply.
     pub fn recall(&mut self, memo: &Memo) -> Result<Option<&[u8]>, StoreError> {
         self.get_internal(memo.row())
     }
 
-    /// Stages a memo that does not exist yet. `now` is the time of the monotonic clock.
+    /// Stages a stored reply that does not exist yet. `now` is the time of the monotonic clock.
     pub fn stage_memo(
         &mut self,
         memo: &Memo,

@@ -1,4 +1,4 @@
-//! Stages the changes that other replicas ask for: merges and conditional removals.
+//! Stages the changes that other replicas request: merges and conditional removals.
 
 use vnode_protocol::descriptor::MergePolicy;
 use vnode_ring::{Life, Merged, ObjectRef, merge_encoded};
@@ -47,7 +47,7 @@ impl Replica {
             }
         }
         let before = old.as_ref().is_some_and(|old| counts(row.key, old));
-        // A task that was set must survive the concurrent completion of the one that it replaced.
+        // A newly set task must survive the concurrent completion of the task that it replaced.
         let is_task = || is_internal(row.key, bytes);
         if policy == MergePolicy::LastWrite && merged.versions_len() != 1 && !is_task() {
             let mut latest = old.map(|ours| ours.to_object()).unwrap_or_default();
@@ -78,7 +78,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Stages the removal of a tombstone if it still has this digest.
+    /// Tombstone GC: stages the removal of a tombstone if it still has this digest.
     ///
     /// Unlike [`forget`](Self::forget) this keeps the actor: the caller has checked that no replica
     /// holds a version that the tombstone replaced.

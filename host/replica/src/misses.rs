@@ -16,17 +16,17 @@ impl Replica {
         self.store.misses().map(Misses::defer).is_some()
     }
 
-    /// The number of reads that have failed for that reason.
+    /// The number of reads that have failed because they needed the disk.
     pub fn count_misses(&mut self) -> usize {
         self.store.misses().map_or(0, |misses| misses.count())
     }
 
-    /// Lets reads wait again, and returns the loads for those that failed.
+    /// Lets reads block on the disk again, and returns the loads that the failed reads need.
     pub fn take_misses(&mut self) -> Vec<Load> {
         self.store.misses().map(Misses::take).unwrap_or_default()
     }
 
-    /// Brings a row into the cache. An error is left to whoever reads it next.
+    /// Loads a row into the cache. Errors are ignored; the next read of the row reports them.
     pub fn touch(&mut self, row: RowKey<'_>) {
         if !self.store.is_cached(row) {
             drop(self.store.get(row));

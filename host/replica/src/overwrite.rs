@@ -1,4 +1,4 @@
-//! Makes the rows of a strong replica equal to another's: batches and pages replace, never merge.
+//! Makes a strong replica's rows equal to another's: log entries and pages replace, never merge.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -45,7 +45,7 @@ impl Rows for Replica {
         })
     }
 
-    /// Empty for a range without rows, which needs no tree.
+    /// Returns an empty summary for a range without rows, which needs no tree.
     fn summarize(&mut self) -> Option<Vec<u8>> {
         let mut summary = Vec::new();
         if self.has_rows_in_range()? {
@@ -111,8 +111,8 @@ impl Replica {
         hash_span(first, last)
     }
 
-    /// Stages batches and a page, as far as they are in this replica's range. Returns false, and
-    /// stages only some removals, if the page removes too many rows.
+    /// Stages the parts of the log entries and the page that are in this replica's range. Returns
+    /// false, and stages only some removals, if the page removes too many rows.
     pub fn stage_overwrite(
         &mut self,
         batches: &[strong::Batch],
@@ -179,8 +179,8 @@ impl Replica {
         }
     }
 
-    /// Stores migrated values of those rows that have not changed since they were read. That
-    /// changes no digest and no position, so each copy does it for itself.
+    /// Stores the migrated values of rows that have not changed since they were read. This changes
+    /// no digest or position, so each copy does it independently.
     pub fn rewrite(&mut self, rows: &[u8]) -> Result<(), ReplicaError> {
         self.roll_back();
         for change in Changes::new(rows) {
@@ -281,7 +281,7 @@ fn scan_of(span: &Span, to_hash: u64) -> Scan<'_> {
     }
 }
 
-/// Whether a row that is not before a span lies in it.
+/// Whether a row lies in a span, given that it is not before the span's start.
 fn contains(span: &Span, row: RowKey<'_>) -> bool {
     span.until
         .as_ref()

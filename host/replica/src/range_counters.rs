@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::Replica;
 
-/// What a guest does with a range of keys.
+/// A guest's operation on a range of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RangeOperation {
-    /// Reads a page of it.
+    /// Reads one page of the range.
     Read,
-    /// Deletes a page of it.
+    /// Deletes one page of the range.
     Delete,
 }
 

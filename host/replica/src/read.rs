@@ -14,8 +14,8 @@ use crate::{Replica, ReplicaError, cursor};
 
 /// Rows that one search for tombstones examines.
 const TOMBSTONE_ROWS: usize = 4096;
-/// Rows of one page of a leaf, which has all rows of a tag. An executor lists, fetches or merges so
-/// many without serving anything else.
+/// The most rows in one page of a leaf; a leaf can be large because it has all rows of a tag. An
+/// executor lists, fetches or merges one page without serving anything else.
 const LEAF_ROWS: usize = 2048;
 
 /// The digests of rows, by [`cursor`].

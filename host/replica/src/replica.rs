@@ -61,7 +61,7 @@ pub struct Replica {
     pub(crate) stamps: Stamps,
     pub(crate) watches: Watches,
     private_deletions: u64,
-    /// What the last command has published.
+    /// The pub/sub messages that the last command published.
     pub(crate) published: Vec<Publication>,
 }
 
@@ -297,7 +297,7 @@ impl Replica {
         }
     }
 
-    /// The same for changes that are not replicated, even in strong mode.
+    /// Like [`commit`](Self::commit), but adds no log entry, even in strong mode.
     pub fn commit_locally(&mut self) -> Result<Option<Commit>, StoreError> {
         if self.staged.is_empty() || self.is_dry_run() {
             return Ok(None);
@@ -305,7 +305,7 @@ impl Replica {
         let commit = self.apply();
         match commit {
             Ok(commit) => self.last_commit = Some(commit),
-            // They include changes that the store rejected.
+            // The digests already include changes that the store rejected.
             Err(_) => self.clear_digests(),
         }
         mem::swap(&mut self.staged, &mut self.committed);

@@ -28,7 +28,7 @@ impl Replica {
         self.stage_values(row, earlier, now_ms).map(|()| true)
     }
 
-    /// The same, whatever the row holds.
+    /// Like `restore`, without checking the row's current digest.
     pub(crate) fn stage_values(
         &mut self,
         row: RowKey<'_>,

@@ -1,12 +1,13 @@
 //! Decides which commands a full store accepts: those that add no data on balance.
 //!
-//! Only values count. With deadlines and causal contexts, a key could neither be given an expiry
-//! nor lose a short member.
+//! Only value bytes count. If deadlines and causal contexts counted too, a full store would refuse
+//! to set an expiry, or to remove a short member from a collection.
 
 use vnode_ring::ObjectRef;
 use vnode_store::{RowKey, Store, StoreError};
 
-/// A value that gets a deadline may grow by this much, for a guest's own record of it.
+/// A value that gets a deadline may grow by this much, so that the guest can record the deadline
+/// too.
 const DEADLINE_BYTES: usize = 32;
 
 /// Whether storing these objects would add data.
@@ -29,7 +30,7 @@ pub(crate) fn adds_data<'a>(
     Ok(added > removed)
 }
 
-/// The values of an object.
+/// The total size of an object's values, and whether any of them expires.
 #[derive(Clone, Copy)]
 struct Values {
     bytes: usize,

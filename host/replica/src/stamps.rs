@@ -1,7 +1,8 @@
-//! Stamps for optimistic locking: a key keeps its stamp until it changes.
+//! Watch versions (*stamps*) for optimistic locking: a key keeps its watch version until it
+//! changes.
 //!
-//! Stamps live in memory and are never reused. One that is forgotten, or that another replica has
-//! issued, only makes a key look changed.
+//! Watch versions are kept in memory and never reused. If one is forgotten, or was issued by
+//! another replica, the key merely appears to have changed.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{Replica, is_internal_key};
 
-/// With more stamps, a replica forgets all.
+/// A replica forgets all its watch versions when it would exceed this many.
 const STAMPS_MAX: usize = 16 * 1024;
 
-/// The state of a key at one time.
+/// A watch version: identifies the state of a key at one time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Stamp {
     /// Identifies one opening of one replica.
@@ -23,7 +24,8 @@ pub struct Stamp {
     number: u64,
 }
 
-/// The numbers of the stamps in force, by hash and by the digest of a key; `None` is the whole tag.
+/// The current watch version numbers, by hash and key digest; a digest of `None` means the whole
+/// tag.
 #[derive(Default)]
 pub(crate) struct Stamps {
     numbers: BTreeMap<(u64, Option<u64>), u64>,
@@ -31,7 +33,8 @@ pub(crate) struct Stamps {
 }
 
 impl Stamps {
-    /// Drops the stamps that a batch outdates. Only rows that clients can name count for a tag.
+    /// Drops the watch versions that a write batch invalidates. A tag's version depends only on
+    /// rows that clients can address.
     #[inline]
     pub(crate) fn note_batch(&mut self, batch: &Batch) {
         if self.numbers.is_empty() {
@@ -51,7 +54,7 @@ impl Stamps {
 }
 
 impl Replica {
-    /// The stamp of a row, or of all rows with its hash.
+    /// The watch version of a row, or with `whole_tag` of all rows with its hash.
     pub fn stamp(&mut self, row: RowKey<'_>, whole_tag: bool) -> Stamp {
         let (dot, Stamps { numbers, issued }) = (self.first_dot(), &mut self.stamps);
         let whole_tag = whole_tag && !is_internal_key(row.key);

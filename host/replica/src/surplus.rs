@@ -26,7 +26,7 @@ impl Replica {
         self.idle
     }
 
-    /// Sets those positions.
+    /// Sets the positions at which this partition is an idle alias.
     pub fn set_idle_positions(&mut self, idle: u8) {
         if self.idle != idle {
             self.idle = idle;

@@ -1,8 +1,8 @@
-//! Digests of tags, which show a coordinator whether it has missed writes to any of their rows.
+//! Tag digests, which show a coordinating replica whether it has missed writes to any row of a tag.
 //!
-//! A digest covers the causal contexts of a tag's rows, without the entries of the coordinator's
-//! own actor. The coordinator has all of its own writes, and those on their way to a replica must
-//! not count as a difference.
+//! A digest covers the causal contexts of a tag's rows, except the entries of the coordinating
+//! replica's own actor. That replica has all of its own writes, and those still in flight to
+//! another replica must not count as a difference.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -13,14 +13,14 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{Replica, cursor};
 
-/// A tag with up to so many rows is cheap to scan again.
+/// A tag with at most this many rows is cheap to scan again.
 const SMALL_ROWS: usize = 16;
-/// When the cache has so many digests it drops those of small tags, or all if few are small.
+/// At this many digests the cache drops those of small tags, or all of them if few are small.
 const CACHED_MAX: usize = 4096;
 /// Rows of one step of a scan.
 const STEP_ROWS: usize = 1024;
 
-/// The digests of tags, by the tag's hash and the coordinator's actor.
+/// The digests of tags, by the tag's hash and the coordinating replica's actor.
 #[derive(Default)]
 pub(crate) struct TagDigests(BTreeMap<(u64, u64), Cached>);
 
@@ -98,7 +98,7 @@ impl Replica {
     }
 }
 
-/// A row's share of a digest. An unreadable object has none.
+/// A row's contribution to a tag digest. An unreadable object contributes nothing.
 fn row_digest(key: &[u8], object: &[u8], actor: u64) -> u64 {
     let context = ObjectRef::parse(object).map(|object| object.context());
     let dots = context.iter().flat_map(|context| context.dots());

@@ -1,13 +1,13 @@
-//! Tasks: the timers, messages and HTTP requests that commands leave for later.
+//! Tasks: the timers, messages and HTTP requests that commands schedule.
 //!
-//! A task is an internal row under the tag of the command that made it, written in that command's
-//! commit. So it is replicated, handed off and resized like the tag's other rows.
+//! A task is an internal row under the tag of the command that created it, written in that
+//! command's commit. So it is replicated, handed off and resized like the tag's other rows.
 //!
 //! - This file writes tasks, and `task` defines them.
-//! - `index` and `queues` find those that are due, and `agenda` tells the node's dispatcher.
-//! - `inbox` lets a receiver recognise a message that it has had.
+//! - `index` and `queues` find the tasks that are due, and `agenda` notifies the node's dispatcher.
+//! - `inbox` lets a receiver detect duplicate messages.
 //! - `cause` keeps idempotency keys stable across a restore, and `census` counts tasks.
-//! - `hold` keeps messages back during a backup.
+//! - `hold` holds messages back during a backup.
 
 mod agenda;
 mod cause;
@@ -45,7 +45,7 @@ use crate::{Replica, ReplicaError, internal};
 /// The key of the row with the number of a tag's last message.
 const LAST_SEQ_KEY: &[u8] = b"\xffhost:sent";
 
-/// One version of a task's row. Whatever was decided about it lapses when the row changes.
+/// One version of a task's row. A result for this version is ignored once the row has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct TaskVersion {
     /// The task.
@@ -54,24 +54,24 @@ pub struct TaskVersion {
     pub digest: u64,
 }
 
-/// A task as it was read.
+/// A task read from the store.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct StoredTask {
-    /// Its row.
+    /// The task's id and the version of its row.
     pub version: TaskVersion,
-    /// Its content.
+    /// The task's content.
     pub task: Task,
 }
 
-/// What has become of a task. Variant order is wire format.
+/// The outcome of a task attempt, or an operator's action on it. Variant order is wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Settlement {
-    /// It has run.
+    /// The task ran successfully.
     Succeeded,
     /// An attempt has failed. If the task was at fault, with the number of such failures that make
     /// it a dead letter.
     Failed(String, Option<u32>),
-    /// An operator wants a dead letter tried again. A message goes to the end of its queue.
+    /// An operator retries a dead letter. A message goes to the end of its queue.
     Revived,
     /// An operator drops a dead letter.
     Discarded,
@@ -80,15 +80,15 @@ pub enum Settlement {
 /// The changes of one commit to the tasks of a tag. A commit may change a row only once.
 type Changes = BTreeMap<TaskId, Option<Row>>;
 
-/// A task's row, and when it was written. Of concurrent versions, the one that was set last counts,
-/// however often another was retried.
+/// Decodes a task's row, with the time of its write. Among concurrent versions the one set last
+/// wins, however often another was retried.
 fn read(key: &[u8], object: &[u8]) -> Option<(Row, u64)> {
     let versions = internal::versions(key, object);
     let rows = versions.filter_map(|one| Some((decode::<Row>(one.value?)?, one.hlc.millis())));
     rows.max_by_key(|(row, _)| row.task.set_ms)
 }
 
-/// A task that was read, with what only its replica needs to know.
+/// A stored task, with metadata that stays within its replica.
 struct Found {
     stored: StoredTask,
     /// See [`Cause`].
@@ -116,8 +116,8 @@ impl Replica {
         Ok(self.task_at(version)?.is_some())
     }
 
-    /// Stages what a command of the tag with this hash has deferred. If the command ran for a task,
-    /// that has succeeded; the command may have replaced or cancelled it.
+    /// Stages the deferred actions of a command of the tag with this hash. If the command ran for a
+    /// task, that task is marked as succeeded, unless the command replaced or cancelled it.
     pub fn stage_deferred(
         &mut self,
         of: (u64, Option<TaskVersion>),
@@ -127,7 +127,8 @@ impl Replica {
         self.stage_caused(of, None, deferred, now_ms)
     }
 
-    /// The same for a command that may have run for a message.
+    /// Like [`stage_deferred`](Self::stage_deferred), for a command that may have run for a
+    /// message.
     #[doc(hidden)]
     pub fn stage_caused(
         &mut self,
@@ -172,7 +173,7 @@ impl Replica {
         self.stage_tasks(hash, changes, last_seq, now_ms)
     }
 
-    /// Stages what has become of a task, unless its row has changed since.
+    /// Stages the outcome of a task, unless its row has changed since `version`.
     pub fn stage_settlement(
         &mut self,
         version: TaskVersion,
@@ -182,7 +183,8 @@ impl Replica {
         self.stage_settlement_with_delay(version, settlement, (now_ms, 0))
     }
 
-    /// The same with the least time that a failed task has to wait.
+    /// Like [`stage_settlement`](Self::stage_settlement), with a minimum retry delay for a failed
+    /// task.
     #[doc(hidden)]
     pub fn stage_settlement_with_delay(
         &mut self,
@@ -232,18 +234,18 @@ impl Replica {
         }
     }
 
-    /// Removes those publications.
+    /// Takes the publications kept by [`note_published`](Self::note_published).
     pub fn take_published(&mut self) -> Vec<Publication> {
         std::mem::take(&mut self.published)
     }
 
-    /// Whether the last commit has changed a task or taken a message.
+    /// Whether the last commit changed a task or stored the receipt of a message.
     pub fn has_committed_tasks(&self) -> bool {
         let mut rows = self.committed().changes().map(|change| change.row);
         rows.any(|row| TaskId::of_row(row).is_some() || inbox::is_receipt(row.key))
     }
 
-    /// Whether there is any task or private row. This reads the rows up to the first.
+    /// Whether the store has any task or private row. Scans until it finds the first.
     pub fn holds_uncounted(&mut self) -> Result<bool, ReplicaError> {
         let scan = Scan {
             from: Bound::Unbounded,

@@ -256,7 +256,7 @@ mod tests {
         /// For any page size and any progress of its own scan, the tree is complete after the last
         /// page and has each row once.
         #[test]
-        fn a_tree_grows_by_the_pages_that_are_read_for_others(
+        fn a_tree_is_completed_from_pages_read_for_other_purposes(
             rows in prop::collection::btree_set(row(), 0..40),
             page_rows in 1..10_usize,
             scanned in prop::option::of(0..40_usize),
@@ -286,9 +286,8 @@ mod tests {
             prop_assert_eq!(growing.tree.live(), Some(inside.count() as u64));
         }
 
-        /// A page that would leave a gap is ignored.
         #[test]
-        fn a_page_from_further_on_is_left_alone(rows in prop::collection::btree_set(row(), 2..40)) {
+        fn a_page_that_would_leave_a_gap_is_ignored(rows in prop::collection::btree_set(row(), 2..40)) {
             let (size, range) = (RingSize::new(8).unwrap(), PartitionId::from_id(2));
             let rows: Vec<_> = rows.into_iter().collect();
             let mut growing = RangeTree::new(size, range);

@@ -7,7 +7,8 @@ use vnode_store::Batch;
 use crate::Replica;
 use crate::tasks::Agenda;
 
-/// With more tags, all are reported. Those that are still awaited come back.
+/// At this many watched tags, all are reported as changed. Commands that still wait watch theirs
+/// again.
 const WATCHED_MAX: usize = 64 * 1024;
 
 /// The hashes of the awaited tags.
@@ -15,7 +16,7 @@ const WATCHED_MAX: usize = 64 * 1024;
 pub(crate) struct Watched(BTreeSet<u64>);
 
 impl Watched {
-    /// Follows a batch that has been applied. The host's own rows do not count.
+    /// Reports the watched tags that an applied write batch changed. Internal rows are ignored.
     #[inline]
     pub(crate) fn note_batch(&mut self, batch: &Batch, agenda: &Agenda) {
         if self.0.is_empty() {
@@ -30,7 +31,7 @@ impl Watched {
 }
 
 impl Replica {
-    /// Has the next change of the tag with this hash reported to the agenda, once.
+    /// Reports the next change of the tag with this hash to the [`Agenda`], once.
     pub fn watch(&mut self, hash: u64) {
         if self.is_dry_run() {
             return;

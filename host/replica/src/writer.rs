@@ -13,7 +13,7 @@ pub struct Update<'a> {
     pub value: Option<&'a [u8]>,
     /// The schema of the value.
     pub schema: u32,
-    /// The coordinator's wall clock, in milliseconds.
+    /// The coordinating replica's wall clock, in milliseconds.
     pub now_ms: u64,
 }
 
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stamps_do_not_follow_a_clock_that_has_leapt() {
+    fn timestamps_recover_after_the_clock_jumped_far_ahead() {
         let now = 1_000_000;
         let mut writer = Writer::new(vnode_store::Dot { actor: 1, seq: 0 });
         let there = writer.tick(None, now + 2 * AHEAD_MAX_MS);
@@ -164,6 +164,6 @@ mod tests {
         assert!(replaced > there, "a write is later than what it has seen");
         let other = writer.tick(None, now);
         assert_eq!(other.millis(), now);
-        assert!(writer.tick(None, now - 1000) > other, "a small step");
+        assert!(writer.tick(None, now - 1000) > other, "a small step back keeps the order");
     }
 }

@@ -32,15 +32,15 @@ impl fmt::Debug for SecretHash {
 /// One user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// What the user may do.
+    /// The user's permissions.
     pub grant: Grant,
-    /// In PHC string format.
+    /// The password hash, in PHC string format.
     pub password: SecretHash,
-    /// The tokens that stand for this user, oldest first.
+    /// Hashes of the user's tokens, oldest first.
     pub tokens: Vec<SecretHash>,
 }
 
-/// The users by name. Access control is on while there is any, and one of them is an admin then.
+/// The users by name. Access control is on while any user exists; at least one is then an admin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Users(Arc<BTreeMap<String, Arc<User>>>);
 
@@ -53,14 +53,14 @@ pub enum UserEvent {
     Changed(Option<Grant>, Option<SecretHash>),
     /// Removes the user.
     Removed {
-        /// Whether it may be the last one, which turns access control off.
+        /// Allows removing the last user, which turns access control off.
         may_be_last: bool,
     },
     /// Adds a token.
     TokenIssued(SecretHash),
     /// Removes all tokens but the newest `keep`.
     TokensRevoked {
-        /// How many stay.
+        /// The number of tokens to keep.
         keep: u8,
     },
 }
@@ -77,11 +77,11 @@ pub enum UserError {
     /// The name is taken.
     #[error("the user {0} exists already")]
     Exists(String),
-    /// Nobody could manage users afterwards.
+    /// The change would leave the cluster without an admin.
     #[error("the first user must be an admin, and a cluster with users must keep one")]
     NoAdmin,
-    /// Access control would be off afterwards.
-    #[error("{0} is the last user, without whom anybody can do anything")]
+    /// Removing the last user would turn access control off.
+    #[error("{0} is the last user; removing it would turn access control off")]
     Last(String),
     /// The cluster has [`USERS_MAX`] users.
     #[error("a cluster has at most {USERS_MAX} users")]
@@ -94,7 +94,7 @@ pub enum UserError {
 /// Checks the name of a user, which appears unquoted in logs, URLs and tokens.
 ///
 /// # Errors
-/// Says which names are valid.
+/// [`UserError::Invalid`], with a message that describes valid names.
 pub fn check_name(name: &str) -> Result<(), UserError> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._@-".contains(c);
     let is_valid = name.len() <= NAME_BYTES_MAX
@@ -126,7 +126,7 @@ impl Users {
         self.0.iter().map(|(name, user)| (name.as_str(), &**user))
     }
 
-    /// The users after an event.
+    /// Returns the users with `event` applied.
     ///
     /// # Errors
     /// See [`UserError`].
@@ -154,7 +154,7 @@ impl Users {
     }
 }
 
-/// One user after an event; `None` if it is removed.
+/// Applies an event to one user. Returns `None` if it removes the user.
 fn changed(name: &str, old: Option<User>, event: &UserEvent) -> Result<Option<User>, UserError> {
     let Some(mut user) = old else {
         return match event {
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_user_goes_only_on_request() {
+    fn removing_the_last_user_must_be_allowed_explicitly() {
         let users = Users::default().after("ada", &added(Role::Admin)).unwrap();
         let remove = |may_be_last| users.after("ada", &UserEvent::Removed { may_be_last });
         assert_eq!(remove(false), Err(UserError::Last("ada".into())));

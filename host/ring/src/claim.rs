@@ -1,19 +1,20 @@
-//! Claim: which node should own which partition.
+//! Ring claim: assigns partitions to nodes.
 //!
-//! Owns the choice of owners and the report on how safe a choice is. It never changes a ring and never moves data: a plan is made
-//! of what it answers, and somebody commits it. Equal arguments give equal answers on every node.
+//! This module chooses owners and reports how safe the choice is. It never changes a ring or moves
+//! data: its result becomes a plan, which an operator commits. Equal arguments give equal results
+//! on every node.
 //!
-//! What is wanted, the first things first:
+//! Goals, most important first:
 //!
 //! 1. as few preference lists as possible with two replicas on one node,
-//! 2. as few as possible with replicas in fewer locations than there could be,
+//! 2. as few as possible with replicas in fewer locations than are available,
 //! 3. as few as possible that would be bad after the loss of a node or a location,
-//! 4. shares by weight, rounded, unless the first two force others,
-//! 5. few partitions that move.
+//! 4. shares proportional to weight, rounded, unless goals 1 and 2 require others,
+//! 5. few partition moves.
 //!
-//! What is bad after a loss is worth moving a fifth more partitions than must move, and no more. Next: `claim/quotas.rs` for how
-//! many partitions each node gets, `claim/keep.rs` for a ring that stays close to the present one, `claim/layout.rs` for one
-//! from scratch, `claim/safety.rs` for the report.
+//! Goal 3 may cost at most a fifth more moves than the minimum. See `claim/quotas.rs` for the
+//! number of partitions per node, `claim/keep.rs` for a ring close to the current one,
+//! `claim/layout.rs` for a ring from scratch and `claim/safety.rs` for the report.
 
 mod improve;
 mod keep;
@@ -30,27 +31,29 @@ pub use self::safety::{Cure, Safety, Spread, safety};
 use self::spacing::{Assignment, Spacing};
 use crate::ring::NodeName;
 
-/// How many partitions and their surroundings a claim may look at; a second of work, and far more than a good ring needs.
-const LOOKS_MAX: usize = 300_000;
+/// Search budget of a claim, in partition evaluations: about a second of work, and far more than a
+/// typical ring needs.
+const EVALUATIONS_MAX: usize = 300_000;
 
-/// How often a ring is claimed again; two or three times settle it.
+/// The most iterations of a claim; it usually converges in two or three.
 const STEPS_MAX: usize = 16;
 
-/// The most partitions a claim tries to turn a ring from scratch by, times the ring size.
-const TURNS_MAX: usize = 1 << 24;
+/// Limits the rotations tried for a fresh layout: their number times the ring size.
+const ROTATIONS_MAX: usize = 1 << 24;
 
 /// A node that may own partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claimer {
     /// The node.
     pub node: NodeName,
-    /// What it shares with other nodes that may fail together with it, such as a rack; a node without one shares nothing.
+    /// The node's failure domain, such as a rack. A node without one is its own failure domain.
     pub location: Option<String>,
-    /// Its share of the ring, in relation to the weights of the others. 100 is usual; with 0 it owns nothing.
+    /// The node's share of the ring, relative to the other weights. 100 is usual; with 0 it owns
+    /// nothing.
     pub weight: u16,
 }
 
-/// Why nothing can be claimed.
+/// Why a ring claim failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimError {
     /// There is no claimer with a weight above 0.
@@ -62,18 +65,18 @@ pub enum ClaimError {
         /// The node.
         node: NodeName,
     },
-    /// Preference lists of no replicas.
+    /// The replica count `n` is 0.
     #[error("n is 0; a key needs at least one replica")]
     NoReplicas,
 }
 
-/// Who should own each partition, in ring order, so that preference lists of `n` are safe.
+/// Returns an owner for each partition, in ring order, so that preference lists of `n` are safe.
 ///
-/// `owners` has the present owners. Those that are not among the claimers, or have the weight 0, lose all they own. The order of
-/// the claimers is of no consequence.
+/// `owners` has the current owners. Those that are not among the claimers, or have weight 0, lose
+/// all their partitions. The order of the claimers does not matter.
 ///
 /// # Errors
-/// Refuses `n` = 0, claimers that name a node twice, and claimers of which none may own anything.
+/// Fails if `n` is 0, a node is listed twice, or no claimer has a weight above 0.
 pub fn claim(
     owners: &[NodeName],
     claimers: &[Claimer],
@@ -99,10 +102,11 @@ fn width(n: u16, partitions: usize) -> usize {
 }
 
 fn assign(members: &Members, before: &Assignment, n: usize) -> Assignment {
-    let mut budget = Budget(LOOKS_MAX);
+    let mut budget = Budget(EVALUATIONS_MAX);
     let spacing = Spacing::new(members, before.len(), n);
     let mut ring = step(members, &spacing, before, &mut budget);
-    // It is claimed again until it stays as it is: otherwise the next plan would move partitions for no reason to be seen.
+    // Iterate to a fixed point. Otherwise the next plan would move partitions for no visible
+    // reason.
     for _ in 1..STEPS_MAX {
         let next = step(members, &spacing, &ring, &mut budget);
         if next == ring {
@@ -122,17 +126,17 @@ fn step(
 ) -> Assignment {
     let owned = members.owned(before);
     let quotas = quotas::quotas(members, before.len(), spacing.list, &owned);
-    let moves_least = keep::moves_least(&owned, &quotas);
+    let min_moves = keep::min_moves(&owned, &quotas);
     let judge = Judge {
         members,
         spacing,
         before,
-        moves_worth: moves_least + moves_least / 5,
+        moves_allowed: min_moves + min_moves / 5,
     };
     let Some(mut fresh) = best_layout(members, &quotas, &judge) else {
         return before.clone();
     };
-    if judge.rate(&fresh) <= ((0, 0), 0, 0, moves_least) {
+    if judge.rate(&fresh) <= ((0, 0), 0, 0, min_moves) {
         return fresh;
     }
     let mut kept = before.clone();
@@ -157,12 +161,12 @@ fn best_layout(members: &Members, quotas: &[usize], judge: &Judge<'_>) -> Option
         let patterns = [Pattern::Blocks, Pattern::Diagonal, Pattern::Even];
         patterns.map(|pattern| layout::layout(groups, quotas, pattern, judge.spacing.extended))
     });
-    let turned = layouts.map(|layout| turned(&layout, judge.before));
-    turned.min_by_key(|layout| judge.rate(layout))
+    let rotated = layouts.map(|layout| rotated(&layout, judge.before));
+    rotated.min_by_key(|layout| judge.rate(layout))
 }
 
-/// The ring turned so that the fewest partitions change their owner.
-fn turned(ring: &Assignment, before: &Assignment) -> Assignment {
+/// Rotates the ring so that the fewest partitions change owner.
+fn rotated(ring: &Assignment, before: &Assignment) -> Assignment {
     let turn = |by: usize| {
         Assignment(
             ring.0
@@ -174,7 +178,7 @@ fn turned(ring: &Assignment, before: &Assignment) -> Assignment {
                 .collect(),
         )
     };
-    let turns = (TURNS_MAX / ring.len().max(1)).min(ring.len());
+    let turns = (ROTATIONS_MAX / ring.len().max(1)).min(ring.len());
     let moves = |by: &usize| turn(*by).moves_from(before);
     (0..turns)
         .min_by_key(moves)

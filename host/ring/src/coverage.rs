@@ -1,7 +1,7 @@
-//! Coverage plans: which vnodes to ask so that every key is answered for exactly once.
+//! Coverage plans: which vnodes to query so that every key is covered exactly once.
 //!
-//! Owns the choice of vnodes and of each one's keyspace filter. Only primaries are asked; a fallback may hold next to nothing.
-//! It never judges who is up, and it sends nothing.
+//! This module chooses the vnodes and their keyspace filters. Only owners are queried, because a
+//! fallback may hold almost nothing. The caller decides which nodes are up and sends the requests.
 
 use std::fmt;
 
@@ -13,22 +13,22 @@ use crate::ring::{NodeName, Ring};
 /// Error messages name at most this many partitions.
 const NAMED_MAX: usize = 16;
 
-/// One vnode to ask, and what it is to answer for.
+/// One vnode to query, and the ranges that it covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CoverageVnode {
     /// The vnode's partition.
     pub partition: PartitionId,
-    /// Its owner.
+    /// The partition's owner.
     pub node: NodeName,
-    /// The keyspace filter: it answers for the keys whose *first replica* is on one of these partitions, and for no others.
-    /// In ring order, never empty. [`RingSize::hash_range`] gives the hashes.
+    /// The keyspace filter: the vnode covers exactly the keys whose *first replica* is on one of
+    /// these partitions. In ring order, never empty. [`RingSize::hash_range`] gives the hashes.
     pub ranges: Vec<PartitionId>,
 }
 
 /// A plan that may leave ranges out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CoveragePlan {
-    /// The vnodes to ask; no vnode twice, no range twice.
+    /// The vnodes to query. No vnode or range appears twice.
     pub vnodes: Vec<CoverageVnode>,
     /// The ranges none of whose replicas is up, ascending.
     pub missing: Vec<PartitionId>,
@@ -37,7 +37,7 @@ pub struct CoveragePlan {
 /// Why there is no full plan.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CoverageError {
-    /// Some ranges have no primary that is up.
+    /// All owners of some ranges are down.
     #[error(
         "none of the {n} replicas is up for keys of {}; bring a node back or ask for partial results",
         Named(partitions)
@@ -50,14 +50,14 @@ pub enum CoverageError {
     },
 }
 
-/// A plan over the whole key space with as few vnodes as possible.
+/// Plans coverage of the whole key space with as few vnodes as possible.
 ///
-/// The vnode of partition p holds the keys whose first replica is on p or on one of the `n - 1` partitions before it. Plans for
-/// different `offset`s start at different places on the ring, which spreads the work; equal arguments give equal plans. `n` is
-/// brought between 1 and the ring size.
+/// The vnode of partition p holds the keys whose first replica is on p or on one of the `n - 1`
+/// partitions before it. Different `offset`s start at different positions on the ring, which
+/// spreads the load; equal arguments give equal plans. `n` is clamped between 1 and the ring size.
 ///
 /// # Errors
-/// Names the ranges that no primary which is up holds.
+/// Lists the ranges whose owners are all down.
 pub fn coverage_plan(
     ring: &Ring,
     up: &impl Fn(&NodeName) -> bool,
@@ -74,12 +74,13 @@ pub fn coverage_plan(
     })
 }
 
-/// As [`coverage_plan`], but leaves out what cannot be covered and says so.
+/// Like [`coverage_plan`], but lists the ranges that cannot be covered instead of failing.
 ///
-/// Going round the ring, the best vnode for the next range is the furthest one that still holds it. That gives a smallest
-/// cover when the round begins right after the last range of one of its vnodes. A vnode holds only `n` ranges, so a smallest
-/// cover has such a place among any `n + 1` neighbours; trying those is enough (Lee and Lee, "On a circle-cover minimization
-/// problem", 1984). The candidates are riak's: primaries only, never fallbacks.
+/// The algorithm walks the ring and greedily picks the furthest vnode that still holds the next
+/// range. The cover is minimal if the walk starts right after the last range of a vnode in some
+/// minimal cover. A vnode holds only `n` ranges, so it is enough to try `n + 1` consecutive starts
+/// (Lee and Lee, "On a circle-cover minimization problem", 1984). As in riak, only owners are
+/// candidates, never fallbacks.
 #[must_use]
 pub fn partial_coverage_plan(
     ring: &Ring,
@@ -92,7 +93,7 @@ pub fn partial_coverage_plan(
     let available: Vec<bool> = ring.owners().iter().map(up).collect();
     let offset = u16::try_from(offset % u64::from(size.get())).unwrap_or_default();
     let first = size.at(offset);
-    // Of equally small covers the first is taken, so that the offset decides.
+    // Among equally small covers the first wins, so the offset determines the choice.
     let best = (0..=n)
         .map(|steps| Cover::from(size, &available, n, size.after(first, steps)))
         .min_by_key(|cover| cover.arcs.len())
@@ -112,14 +113,14 @@ pub fn partial_coverage_plan(
     }
 }
 
-/// Neighbouring ranges, from `start` on, that one vnode answers for.
+/// Consecutive ranges from `start` that one vnode covers.
 struct Arc {
     vnode: PartitionId,
     start: PartitionId,
     width: u16,
 }
 
-/// What one round along the ring found.
+/// The result of one walk around the ring.
 #[derive(Default)]
 struct Cover {
     arcs: Vec<Arc>,
@@ -140,7 +141,7 @@ impl Cover {
             let furthest = (0..n).rev().find(|&ahead| is_up(size.after(start, ahead)));
             done += match furthest {
                 Some(ahead) => {
-                    // The last vnode of the round also holds ranges the first ones have answered for.
+                    // The last vnode also holds ranges that the first vnodes already cover.
                     let width = (ahead + 1).min(size.get() - done);
                     let vnode = size.after(start, ahead);
                     cover.arcs.push(Arc {
@@ -160,7 +161,7 @@ impl Cover {
     }
 }
 
-/// Partitions in words: `partitions 3, 4 and 20 more`.
+/// Formats a list of partitions: `partitions 3, 4 and 20 more`.
 struct Named<'a>(&'a [PartitionId]);
 
 impl fmt::Display for Named<'_> {
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn plans_ask_the_fewest_vnodes_and_move_with_the_offset() {
+    fn plans_use_the_fewest_vnodes_and_shift_with_the_offset() {
         let ring = ring(8, "abcd");
         let table = [
             (0, "2c:0,1,2 5b:3,4,5 0a:6,7"),
@@ -221,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn other_primaries_answer_for_a_node_that_is_down() {
+    fn other_owners_cover_the_ranges_of_a_down_node() {
         let ring = ring(8, "abcd");
         assert_eq!(
             planned(&ring, "bd", 3, 0).unwrap(),
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_holds_is_named() {
+    fn error_lists_the_ranges_without_a_live_replica() {
         let ring = ring(8, "abcd");
         let error = planned(&ring, "d", 3, 5).unwrap_err();
         assert_eq!(
@@ -246,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_stay_short() {
+    fn long_partition_lists_are_truncated_in_messages() {
         let partitions: Vec<PartitionId> = (0..64).map(PartitionId::from_id).collect();
         assert!(Named(&partitions).to_string().ends_with(", 15 and 48 more"));
         assert_eq!(Named(&partitions[..1]).to_string(), "partition 0");
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn one_vnode_is_enough_when_everyone_holds_everything() {
+    fn one_vnode_is_enough_when_each_holds_every_range() {
         assert_eq!(
             planned(&ring(8, "ab"), "ab", 300, 3).unwrap(),
             "2a:3,4,5,6,7,0,1,2"

@@ -1,9 +1,9 @@
-//! The two pieces of Erlang's external term format that place keys on an Erlang ring.
+//! The parts of Erlang's external term format that are needed to place keys as riak_core does.
 //!
-//! Owns the byte layout of binaries and of atoms as Erlang/OTP wrote them up to release 25 (tag 100, 16-bit length); from 26 on
-//! atoms are written otherwise, which moved the keys hashed over them. Atoms exist here to reproduce numbers printed by Erlang
-//! programs; [`crate::HashId::EtfSha1`] uses binaries only. It never reads terms. Layout: the ERTS user's guide, "External Term
-//! Format".
+//! Encodes binaries, and atoms as Erlang/OTP wrote them up to release 25 (tag 100, 16-bit length).
+//! Release 26 changed the atom encoding, which moved keys hashed over atoms. Atoms are only here to
+//! reproduce numbers printed by Erlang programs; [`crate::HashId::EtfSha1`] uses only binaries.
+//! There is no decoder. Layout: the ERTS user's guide, "External Term Format".
 
 use sha1::{Digest, Sha1};
 
@@ -14,7 +14,7 @@ const SMALL_TUPLE: u8 = 104;
 const BINARY: u8 = 109;
 const ATOM: u8 = 100;
 
-/// An Erlang term, as far as keys and buckets go.
+/// The kinds of Erlang term that are used as keys and buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Term<'a> {
     /// An atom; Erlang allows 255 characters.
@@ -24,7 +24,7 @@ pub enum Term<'a> {
 }
 
 impl Term<'_> {
-    /// Hands the term's bytes to `sink`, piece by piece.
+    /// Passes the term's encoding to `sink` in chunks.
     fn encode(self, mut sink: impl FnMut(&[u8])) {
         match self {
             Term::Atom(text) => {
@@ -61,7 +61,7 @@ pub fn hash_pair(bucket: Term<'_>, key: Term<'_>) -> KeyHash {
     KeyHash(sha1.finalize().into())
 }
 
-/// A length as formats with 32 bits write it; no key or bucket comes near the bound.
+/// A length for a 32-bit field, saturating; keys and buckets are far shorter.
 pub(crate) fn length_u32(bytes: &[u8]) -> u32 {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX)
 }
@@ -73,7 +73,7 @@ mod tests {
     use crate::index::{PartitionId, RingSize};
 
     #[test]
-    fn terms_have_the_bytes_erlang_gives_them() {
+    fn term_encoding_matches_erlang() {
         assert_eq!(term_to_binary(Term::Atom("k1")), b"\x83\x64\x00\x02k1");
         assert_eq!(
             term_to_binary(Term::Binary(b"rkv")),
@@ -83,7 +83,7 @@ mod tests {
 
     /// The partitions that riak_core tutorials print for keys given as atoms.
     #[test]
-    fn keys_land_where_the_tutorials_print_them() {
+    fn key_placement_matches_riak_core_tutorials() {
         let rkv = |key| hash_pair(Term::Binary(b"rkv"), Term::Atom(key));
         let example = |key| {
             let key = term_to_binary(Term::Atom(key));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn printed_indices_belong_to_the_keys() {
+    fn partition_indices_of_keys_match_riak_core_output() {
         let size = RingSize::new(64).unwrap();
         let index = |bucket: &[u8], key| {
             let hash = hash_pair(Term::Binary(bucket), key);

@@ -21,7 +21,8 @@ pub(crate) const HASH_BYTES: usize = 20;
 pub struct KeyHash(pub [u8; HASH_BYTES]);
 
 impl KeyHash {
-    /// The first 8 bytes as a big-endian number: what rows are ordered by and ranges are cut in.
+    /// The first 8 bytes as a big-endian number. Rows are ordered by it, and ranges are intervals
+    /// of it.
     #[must_use]
     pub fn prefix(&self) -> u64 {
         let [a, b, c, d, e, f, g, h, ..] = self.0;
@@ -35,15 +36,16 @@ impl fmt::Display for KeyHash {
     }
 }
 
-/// Which function turns a bucket and a key into a [`KeyHash`]; part of the ring, fixed when the cluster is made.
+/// The function that maps a bucket and a key to a [`KeyHash`]. It is part of the ring and is fixed
+/// when the cluster is created.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub enum HashId {
-    /// SHA-1 over bucket and tag, each led by its length as 32 bits big-endian.
+    /// SHA-1 over bucket and tag, each prefixed with its 32-bit big-endian length.
     ///
-    /// The tag is what stands in the key's first pair of braces, if that is not empty; else the whole key. So keys can be
-    /// placed together on purpose, by the rule of Redis Cluster.
+    /// The tag is the content of the key's first pair of braces, if not empty, and otherwise the
+    /// whole key. As in Redis Cluster, this lets clients colocate keys.
     #[default]
     #[serde(rename = "v1")]
     V1,
@@ -97,7 +99,7 @@ impl HashId {
         }
     }
 
-    /// Whether all keys that start with `prefix` have its hash.
+    /// Whether all keys that start with `prefix` have the same hash as `prefix`.
     #[must_use]
     pub fn keeps_together(self, prefix: &[u8]) -> bool {
         self != HashId::EtfSha1 && hash_tag(prefix).len() < prefix.len()
@@ -132,7 +134,7 @@ impl FromStr for HashId {
     }
 }
 
-/// SHA-1 of the parts one after the other.
+/// SHA-1 of the concatenated parts.
 fn sha1(parts: &[&[u8]]) -> [u8; HASH_BYTES] {
     sha1_of_block(parts).unwrap_or_else(|| {
         let mut sha1 = Sha1::new();
@@ -141,8 +143,8 @@ fn sha1(parts: &[&[u8]]) -> [u8; HASH_BYTES] {
     })
 }
 
-/// The same if they fit into one block with their padding (FIPS 180-4, §5.1.1), as most keys do. Each command is hashed, and the
-/// general way takes half as long again.
+/// Fast path of `sha1` for input that fits one block with its padding (FIPS 180-4, §5.1.1), as most
+/// keys do. Every command is hashed, and the general path takes 50 % longer.
 fn sha1_of_block(parts: &[&[u8]]) -> Option<[u8; HASH_BYTES]> {
     let mut block = [0; 64];
     let (message, length) = block.split_last_chunk_mut::<8>()?;
@@ -165,9 +167,9 @@ fn sha1_of_block(parts: &[&[u8]]) -> Option<[u8; HASH_BYTES]> {
     state.map(u32::to_be_bytes).as_flattened().try_into().ok()
 }
 
-/// The part of a key that decides its place: Redis Cluster's hash tag rule.
+/// The part of a key that determines its placement: Redis Cluster's hash tag rule.
 fn hash_tag(key: &[u8]) -> &[u8] {
-    // Looked for in one go, where a search for its position goes byte by byte.
+    // `contains` checks many bytes at once, whereas `position` goes byte by byte.
     if !key.contains(&b'{') {
         return key;
     }
@@ -203,7 +205,7 @@ mod tests {
 
     #[test]
     fn v1_is_frozen() {
-        // Computed apart from this code: sha1(be32(2) "kv" be32(2) "k1") and so on.
+        // Computed independently of this code: sha1(be32(2) "kv" be32(2) "k1") and so on.
         let table = [
             ("kv", "k1", "e6756b99a1a504fb57d4649d6008c850e03bf6ce"),
             ("", "", "05fe405753166f125559e7c9ac558654f107c7e9"),
@@ -217,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn short_and_long_keys_are_hashed_alike() {
+    fn single_block_fast_path_matches_plain_sha1() {
         for length in 0..200 {
             let bytes: Vec<u8> = (0..length).collect();
             let (one, two) = bytes.split_at(bytes.len() / 3);
@@ -227,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn single_placement_has_one_range_of_the_largest_ring_and_keeps_tags_apart() {
+    fn single_placement_uses_one_range_with_distinct_hashes_per_tag() {
         let size = crate::RingSize::new(4096).unwrap();
         let hash = |key: &str| HashId::Single.hash(b"redis", key.as_bytes()).prefix();
         for key in ["", "b", "{c}d"] {
@@ -238,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_those_of_redis_cluster_and_keep_tags_apart() {
+    fn slots_match_redis_cluster_with_distinct_hashes_per_tag() {
         let hash = |key: &str| HashId::Slots.hash(b"kv", key.as_bytes());
         for (key, expected) in [
             ("123456789", 12739),
@@ -258,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn hash_ids_have_one_name_each() {
+    fn hash_id_names_round_trip_and_are_case_sensitive() {
         for id in [HashId::V1, HashId::EtfSha1, HashId::Slots] {
             assert_eq!(id.to_string().parse(), Ok(id));
         }

@@ -1,6 +1,6 @@
-//! Positions on the ring: ring sizes, partition ids, and the range of hashes that each partition has.
+//! Positions on the ring: ring sizes, partition ids and each partition's hash range.
 //!
-//! How a key gets its hash is the business of `hash.rs`, who owns a partition that of `ring.rs`.
+//! See `hash.rs` for key hashing and `ring.rs` for partition ownership.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::hash::{HASH_BYTES, KeyHash};
 
-/// Generations that partition ids tell apart. No more than two are ever in use.
+/// The number of ring generations that partition ids distinguish. At most two are in use at once.
 pub const GENERATIONS: u8 = 16;
 /// Bits of a partition id below its generation.
 const NUMBER_BITS: u32 = 12;
@@ -24,29 +24,30 @@ pub enum IndexError {
         RingSize::MAX
     )]
     RingSize {
-        /// The number found.
+        /// The rejected ring size.
         found: u32,
     },
     /// The partition does not exist.
     #[error("partition {found} is not on a ring of {ring_size}; the last one is {}", ring_size.get() - 1)]
     Partition {
-        /// The number found.
+        /// The rejected partition number.
         found: u32,
-        /// The ring it was looked for on.
+        /// The size of the ring.
         ring_size: RingSize,
     },
     /// The hash id is not known to this build.
     #[error("hash id {found:?} is unknown; this build knows v1, etf-sha1 and slots")]
     HashId {
-        /// The text found.
+        /// The unknown hash id.
         found: String,
     },
 }
 
 /// The number of partitions of a ring: a power of two.
 ///
-/// With it goes the *generation* of the ring, which each resize counts up. The partitions of two generations have different
-/// ids, even where the rings have the same size, so nothing that was meant for one is ever taken for the other.
+/// It also carries the ring's *generation*, which each resize increments. Partitions of different
+/// generations have different ids even if the rings have the same size, so a request for one ring
+/// never runs against the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RingSize {
     partitions: u16,
@@ -75,7 +76,8 @@ impl RingSize {
         })
     }
 
-    /// The size of the ring of the next generation. After the sixteenth the first comes again, whose rows are long gone.
+    /// The ring size of the next generation. Generations wrap after 16, when the rows of the first
+    /// are long gone.
     ///
     /// # Errors
     /// See [`RingSize::new`].
@@ -83,7 +85,7 @@ impl RingSize {
         RingSize::of_generation(partitions, self.generation + 1)
     }
 
-    /// The size of a ring that was resized so often, modulo 16.
+    /// The size of a ring that has been resized `generation` times, modulo 16.
     ///
     /// # Errors
     /// See [`RingSize::new`].
@@ -112,7 +114,7 @@ impl RingSize {
         (0..self.partitions).map(move |number| self.at(number))
     }
 
-    /// The partition at a position, counted on from the ring's beginning as often as need be.
+    /// The partition at position `number`, modulo the ring size.
     #[must_use]
     pub fn at(self, number: u16) -> PartitionId {
         // The size is a power of two: the mask is the remainder.
@@ -126,10 +128,10 @@ impl RingSize {
         self.at(partition.number()) == partition
     }
 
-    /// Checks a partition number that came from outside.
+    /// Validates a partition number from user input.
     ///
     /// # Errors
-    /// Refuses numbers from the ring size up.
+    /// Fails if the number is not below the ring size.
     pub fn partition(self, number: u32) -> Result<PartitionId, IndexError> {
         u16::try_from(number)
             .ok()
@@ -148,7 +150,8 @@ impl RingSize {
         self.at(partition.number().wrapping_add(steps))
     }
 
-    /// The partition `steps` earlier: the range of which `partition` is the replica at that position.
+    /// The partition `steps` earlier on the ring: the range whose replica number `steps` is on
+    /// `partition`.
     #[must_use]
     pub fn before(self, partition: PartitionId, steps: u16) -> PartitionId {
         self.at(partition.number().wrapping_sub(steps))
@@ -166,7 +169,7 @@ impl RingSize {
     #[must_use]
     pub fn range_of(self, prefix: u64) -> PartitionId {
         let segment = prefix >> self.segment_bits();
-        // At most 12 bits are left; the mask only says so to the conversion.
+        // At most 12 bits remain; the mask only makes the conversion infallible.
         let segment = u16::try_from(segment & 0xffff).unwrap_or_default();
         self.at(segment.wrapping_add(1))
     }
@@ -247,7 +250,8 @@ impl fmt::Display for RingSize {
     }
 }
 
-/// For people the number of partitions; for programs the generation as well, in the upper half.
+/// Human-readable formats get the partition count; binary formats add the generation in the upper
+/// 16 bits.
 impl Serialize for RingSize {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let generation = match serializer.is_human_readable() {
@@ -264,15 +268,15 @@ impl<'de> Deserialize<'de> for RingSize {
         let size = RingSize::new(both & u32::from(u16::MAX)).map_err(D::Error::custom)?;
         match u8::try_from(both >> u16::BITS) {
             Ok(generation) if generation < GENERATIONS => Ok(RingSize { generation, ..size }),
-            _ => Err(D::Error::custom(format!("{both} is no size of a ring"))),
+            _ => Err(D::Error::custom(format!("{both} is not a valid encoded ring size"))),
         }
     }
 }
 
-/// A partition of a ring: its position, from 0 to the ring size less one, and above that the ring's generation.
+/// A partition id: the position on the ring in the low bits, and the ring's generation above it.
 ///
-/// People call it by its position alone, which says nothing without a ring: what they say goes through [`RingSize::partition`]. What
-/// programs have written down goes through [`RingSize::contains`] before it is used.
+/// Users give only the position, which is ambiguous without a ring: convert it with
+/// [`RingSize::partition`]. Check stored or received ids with [`RingSize::contains`] before use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionId(u16);
 
@@ -283,7 +287,8 @@ impl PartitionId {
         PartitionId(id)
     }
 
-    /// What programs call it by: no other partition has that id, on this ring or those before and after it.
+    /// The id including the generation, which is unique across this ring and the rings before and
+    /// after it.
     #[must_use]
     pub const fn id(self) -> u16 {
         self.0
@@ -296,7 +301,7 @@ impl PartitionId {
         upper >> (NUMBER_BITS - u8::BITS)
     }
 
-    /// The position on the ring, which is what people call it by.
+    /// The position on the ring: the partition number that users see.
     #[must_use]
     pub fn number(self) -> u16 {
         self.0 & ((1 << NUMBER_BITS) - 1)
@@ -309,7 +314,7 @@ impl fmt::Display for PartitionId {
     }
 }
 
-/// For people the position; for programs all of it.
+/// Human-readable formats get the position; binary formats get the whole id.
 impl Serialize for PartitionId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let id = match serializer.is_human_readable() {
@@ -320,12 +325,12 @@ impl Serialize for PartitionId {
     }
 }
 
-/// For programs only.
+/// Only binary formats can be read, because human-readable ones omit the generation.
 impl<'de> Deserialize<'de> for PartitionId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<PartitionId, D::Error> {
         match deserializer.is_human_readable() {
             true => Err(D::Error::custom(
-                "the position of a partition says nothing without its ring",
+                "cannot decode a partition id from a position without its ring",
             )),
             false => u16::deserialize(deserializer).map(PartitionId),
         }
@@ -358,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_of_two_generations_are_never_taken_for_each_other() {
+    fn partition_ids_differ_between_ring_generations() {
         let first = size(16);
         let second = first.next_generation(32).unwrap();
         let third = second.next_generation(16).unwrap();
@@ -383,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generation_is_written_for_programs_and_not_for_people() {
+    fn binary_encoding_keeps_the_ring_generation() {
         let config = bincode::config::standard();
         let second = size(16).next_generation(32).unwrap();
         let both = (second, second.at(31));
@@ -393,7 +398,7 @@ mod tests {
         assert_eq!(read, both);
         let first = bincode::serde::encode_to_vec(size(16), config).unwrap();
         let number = bincode::serde::encode_to_vec(16_u32, config).unwrap();
-        assert_eq!(first, number, "as it was before there were generations");
+        assert_eq!(first, number, "generation 0 must encode as the plain size");
         let bad = bincode::serde::encode_to_vec(16 << 16 | 32_u32, config).unwrap();
         let read: Result<(RingSize, usize), _> = bincode::serde::decode_from_slice(&bad, config);
         assert!(read.is_err());
@@ -411,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_from_outside_are_checked() {
+    fn out_of_range_partition_numbers_are_rejected() {
         assert_eq!(size(64).partition(63), Ok(PartitionId(63)));
         for refused in [64, 65_536, u32::MAX] {
             assert!(size(64).partition(refused).is_err(), "{refused}");

@@ -1,25 +1,28 @@
-//! The pure core of a vnode host: where keys live, who answers for them, and how copies of a value come together again.
+//! The pure core of a vnode host: key placement, partition ownership and the merging of replicas.
 //!
-//! Everything here is a function of its arguments. The crate reads no clock, draws no random number, does no I/O, starts no
-//! thread, and iterates in one order everywhere, so that every node computes the same from the same ring and a simulated
-//! cluster repeats itself. Whoever is up, and whatever time it is, is handed in.
+//! Everything here is deterministic. The crate reads no clock, draws no random number, does no I/O,
+//! starts no thread and iterates in a fixed order, so every node computes the same result from the
+//! same ring and simulations are reproducible. Callers pass in the time and the set of nodes that
+//! are up.
 //!
-//! - [`index`]: hashing a key, ring sizes, partition ids and the hash range of each; [`etf`] reproduces Erlang's placement.
-//! - [`ring`]: node names and the ring value, the owner of every partition at one epoch.
-//! - [`preflist`](mod@preflist): the vnodes that hold a key's replicas, with fallbacks for owners that are not up.
-//! - [`claim`](mod@claim): which node should own which partition, and how safe that is.
-//! - [`member`] and [`map`]: the members of a cluster, changes, plans and commits, as one state machine.
-//! - [`rollout`]: how a service goes from one version of its guest to another, stage by stage, and back.
+//! - [`index`]: key hashing, ring sizes, partition ids and their hash ranges; [`etf`] reproduces
+//!   Erlang's placement.
+//! - [`ring`]: node names, and the owner of every partition at one epoch.
+//! - [`preflist`](mod@preflist): the vnodes that hold a key's replicas, with fallbacks for owners
+//!   that are down.
+//! - [`claim`](mod@claim): assigns partitions to nodes, and reports how safe the result is.
+//! - [`member`] and [`map`]: membership, staged changes, plans and commits, as one state machine.
+//! - [`rollout`]: the stages in which a service moves to another guest version, or rolls back.
 //! - [`access`]: the users of a cluster and the permission check.
-//! - [`view`]: what one node knows of its cluster at one moment, and where that sends a command.
-//! - [`quorum`]: when enough replicas have answered a request, and when they no longer can.
-//! - [`strong`]: the primary-backup protocol of strong services.
-//! - [`split`]: how a ring doubles and halves while every key keeps its nodes.
-//! - [`tree`]: where two replicas of a range differ, without sending the range.
+//! - [`view`]: one node's snapshot of the cluster, and command routing.
+//! - [`quorum`]: decides when a quorum is met or has become unreachable.
+//! - [`strong`]: the primary-follower protocol of strong services.
+//! - [`split`]: doubles and halves a ring while every key stays on its nodes.
+//! - [`tree`]: hash trees that find the differences between two replicas of a range.
 //! - [`coverage`]: the vnodes that together hold every key once.
-//! - [`object`]: what a key holds, merged without losing concurrent writes, and its bytes.
+//! - [`object`]: causal objects, whose merge keeps concurrent writes, and their encoding.
 //!
-//! Start with [`Ring`], then [`preflist()`]; [`Object`] stands on its own.
+//! Start with [`Ring`], then [`preflist()`]; [`Object`] is independent of both.
 #![forbid(unsafe_code)]
 
 pub mod access;

@@ -1,8 +1,8 @@
-//! The cluster map: what all nodes agree on, and how it changes.
+//! The cluster map: the state that all nodes agree on, and the events that change it.
 //!
-//! Owns the members, the owners of the partitions, the transfers under way and the staged changes, at one epoch. It is a
-//! state machine without I/O: every node applies the same events in the same order and holds the same map. Somebody else agrees
-//! on the order. Next: `change.rs` for what operators stage, `plan.rs` for what a commit would do.
+//! A map holds the members, partition owners, transfers in progress and staged changes at one
+//! epoch. It is a state machine without I/O: Raft orders the events, and every node applies them to
+//! get the same map. See `change.rs` for staged changes and `plan.rs` for the effect of a commit.
 
 pub mod change;
 mod dead;
@@ -44,109 +44,114 @@ use crate::rollout::{Release, RolloutEvent, Versions};
 use crate::service::{ServiceEvent, Services};
 use crate::strong::{Groups, Proposal};
 
-/// Members of a cluster at most, those that join among them. All nodes keep all of them in memory and in their logs.
+/// The most members of a cluster, including joining ones. Every node keeps all members in memory
+/// and in its Raft log.
 pub const MEMBERS_MAX: usize = 1024;
 
-/// A partition on its way to another owner. Its present owner serves it until the map says otherwise.
+/// An ownership handoff of one partition. The current owner serves it until the map records the
+/// handoff.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
-    /// Who will own it.
+    /// The next owner.
     pub to: NodeName,
-    /// Which try this is. Whoever gives one up has it renewed, after which nothing that belongs to the old one counts.
+    /// The attempt number. Abandoning an attempt assigns a new number, which invalidates everything
+    /// from the old attempt.
     pub attempt: u64,
 }
 
-/// What all nodes of a cluster agree on.
+/// The replicated cluster state: members, partition owners, services and users.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Parts", into = "Parts")]
 pub struct ClusterMap {
     cluster: ClusterId,
     /// Replicas of a key that the claim spreads over nodes.
     n: u16,
-    /// Its epoch is that of the map.
+    /// The ring's epoch is also the map's epoch.
     ring: Ring,
     members: BTreeMap<NodeName, Member>,
     transfers: BTreeMap<PartitionId, Transfer>,
     staged: Vec<Staged>,
-    /// The number of the next try of a transfer.
+    /// The attempt number that the next transfer gets.
     next_attempt: u64,
     limits: TransferLimits,
-    /// By the names of the services; those that are deployed or have had a rollout.
+    /// Guest versions by service name, for services that are deployed or have had a rollout.
     versions: BTreeMap<String, Versions>,
-    /// From its commit until nobody has rows of the other ring any more.
+    /// Set from the commit of a resize until no node has rows of the other ring.
     resize: Option<Resize>,
     services: Services,
-    /// By the names of the strong services. Shared, since every event clones the map.
+    /// In-sync sets by the name of their strong service. Shared, since every event clones the map.
     groups: BTreeMap<String, Arc<Groups>>,
     users: Users,
     extended: Extended,
 }
 
-/// Something that happens to a map.
+/// A change to the cluster map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MapEvent {
-    /// The first node of a cluster starts. Always the first event, and only that.
+    /// Creates the cluster. It must be the first event, and is valid only then.
     Founded(Box<ClusterMap>),
-    /// A node asks to be let in. The same node may ask again.
+    /// A node requests to join. The request may be repeated.
     JoinStaged {
-        /// Its name.
+        /// The node's name.
         node: NodeName,
-        /// What it says of itself.
+        /// The node's self-description.
         card: Card,
-        /// Partitions of the ring it has kept its rows by.
+        /// The ring size under which the node stored its rows.
         size: RingSize,
-        /// How it has placed its keys.
+        /// The hash function with which the node placed its keys.
         hash: HashId,
-        /// What it shares with other nodes that may fail together with it.
+        /// The node's failure domain, such as a rack.
         location: Option<String>,
     },
-    /// An operator stages a change, instead of the one of the same kind that was staged for the node before.
+    /// An operator stages a change, replacing any staged change of the same kind for that node.
     ChangeStaged(Staged),
-    /// An operator gives up everything that is staged; nodes that only asked to join are forgotten.
+    /// An operator discards all staged changes, including pending joins.
     StagedCleared,
-    /// An operator commits the plan that he has seen; see [`Plan::commit`].
+    /// An operator commits a plan that was shown to them; see [`Plan::commit`].
     PlanCommitted {
-        /// The plan's name.
+        /// The plan's id.
         plan: PlanId,
-        /// Who is to own what in the end, in ring order.
+        /// The final owner of each partition, in ring order.
         owners: Vec<NodeName>,
     },
-    /// An operator says that a node will not come back soon.
+    /// An operator marks a node as down: it is not expected back soon.
     MarkedDown(NodeName),
-    /// A node has started, or is back.
+    /// A member has started or is reachable again.
     Returned {
-        /// Its name.
+        /// The node's name.
         node: NodeName,
-        /// What it says of itself now.
+        /// The node's current self-description.
         card: Card,
     },
-    /// The owner of partitions has handed them over, each at the try that succeeded. All of them, or none if one is at another
-    /// try by now.
+    /// Partitions have been handed off, each with its successful attempt number. Nothing is applied
+    /// if any attempt is outdated.
     HandedOver(BTreeMap<PartitionId, u64>),
-    /// The owner of partitions gives up these tries to hand them over; others begin. Tries that are over already do not matter.
+    /// The owner abandons these handoff attempts, which get new numbers. Outdated attempts are
+    /// ignored.
     TransfersRenewed(BTreeMap<PartitionId, u64>),
-    /// A node that may go has gone.
+    /// An exiting node has left the cluster.
     Left(NodeName),
-    /// An operator limits transfers, or pauses them, instead of what was said before.
+    /// An operator replaces the transfer limits, which can also pause transfers.
     TransfersLimited(TransferLimits),
-    /// Something happens to the rollout of a service.
+    /// A change to a service's rollout.
     Rollout {
         /// The service.
         service: String,
-        /// What.
+        /// The change.
         event: RolloutEvent,
     },
-    /// Something happens to the resize that is under way.
+    /// A change to the resize in progress.
     Resize(ResizeEvent),
-    /// One node goes on without the majority of the voters. The epoch leaps to this one, beyond any that they may have agreed on, as with
-    /// etcd's `--bump-revision`; so do the numbers of tries.
+    /// One node continues without a majority of the voters. The epoch and the attempt numbers jump
+    /// to this value, beyond any that the majority may have committed, as with etcd's
+    /// `--bump-revision`.
     Recovered(u64),
     /// A node that has lost its data directory takes the place of the member with its name. The
     /// first release cannot decode this event: propose it only once every member is upgraded.
     Replaced {
-        /// The name.
+        /// The member's name.
         node: NodeName,
-        /// The number of the membership that ends.
+        /// The member number of the node being replaced.
         old_number: u64,
         /// The new node's card, with a new number.
         card: Card,
@@ -195,10 +200,10 @@ impl ClusterMap {
         }
     }
 
-    /// The map after the first event of all.
+    /// Creates the map from the cluster's first event.
     ///
     /// # Errors
-    /// Refuses every event but the one that founds a cluster.
+    /// Fails for every event except [`MapEvent::Founded`].
     pub fn found(event: &MapEvent) -> Result<ClusterMap, MapError> {
         match event {
             MapEvent::Founded(map) => Ok(ClusterMap::clone(map)),
@@ -206,7 +211,7 @@ impl ClusterMap {
         }
     }
 
-    /// The cluster's name.
+    /// The cluster's id.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
@@ -224,7 +229,7 @@ impl ClusterMap {
         self.n
     }
 
-    /// Who owns what now.
+    /// The current partition owners.
     #[must_use]
     pub fn ring(&self) -> &Ring {
         &self.ring
@@ -236,55 +241,54 @@ impl ClusterMap {
         &self.members
     }
 
-    /// A member.
+    /// Looks up a member by name.
     ///
     /// # Errors
-    /// When it is none.
+    /// Fails if the node is not a member.
     pub fn member(&self, node: &NodeName) -> Result<&Member, MapError> {
         self.members
             .get(node)
             .ok_or_else(|| MapError::NotMember { node: node.clone() })
     }
 
-    /// Partitions on their way to another owner.
+    /// The ownership handoffs in progress.
     #[must_use]
     pub fn transfers(&self) -> &BTreeMap<PartitionId, Transfer> {
         &self.transfers
     }
 
-    /// What operators say of transfers.
+    /// The transfer limits that operators have set.
     #[must_use]
     pub fn transfer_limits(&self) -> TransferLimits {
         self.limits
     }
 
-    /// Which versions the cluster runs of each service that is deployed or has had a rollout, by
-    /// the names of the services.
+    /// The guest versions of each service that is deployed or has had a rollout, by service name.
     #[must_use]
     pub fn versions(&self) -> &BTreeMap<String, Versions> {
         &self.versions
     }
 
-    /// Who may use the cluster.
+    /// The cluster's users.
     #[must_use]
     pub fn users(&self) -> &Users {
         &self.users
     }
 
-    /// The resize under way, until nobody has rows of the other ring any more.
+    /// The resize in progress. It lasts until no node has rows of the other ring.
     #[must_use]
     pub fn resize(&self) -> Option<&Resize> {
         self.resize.as_ref()
     }
 
-    /// Which version a partition of a service is to run; none as long as there was no rollout, when each node runs what it was
-    /// started with.
+    /// The guest version assigned to a partition of a service. `None` before the first rollout,
+    /// when each node runs the guest that it was started with.
     #[must_use]
     pub fn assigned(&self, service: &str, partition: PartitionId) -> Option<&Release> {
         Some(self.versions.get(service)?.assigned(partition))
     }
 
-    /// Everything that is staged, joins too: in the order in which a plan shows it.
+    /// All staged changes, including joins, in the order in which a plan shows them.
     #[must_use]
     pub fn staged(&self) -> Vec<Staged> {
         let joining = self
@@ -298,7 +302,7 @@ impl ClusterMap {
         joins.chain(self.staged.iter().cloned()).collect()
     }
 
-    /// Who owns each partition once all transfers are done, in ring order.
+    /// The owner of each partition once all transfers are done, in ring order.
     #[must_use]
     pub fn future_owners(&self) -> Vec<NodeName> {
         let owner = |partition| match self.transfers.get(&partition) {
@@ -308,7 +312,7 @@ impl ClusterMap {
         self.ring.size().partitions().map(owner).collect()
     }
 
-    /// Those among whom the ring is divided.
+    /// The members that may own partitions.
     #[must_use]
     pub fn claimers(&self) -> Vec<Claimer> {
         let claims = self.members.iter().filter(|(_, m)| m.status.claims());
@@ -320,22 +324,23 @@ impl ClusterMap {
         claims.map(claimer).collect()
     }
 
-    /// What a commit would do now.
+    /// Computes the effect of committing the staged changes now.
     ///
     /// # Errors
-    /// When nothing is staged, or nobody would be left to own the ring.
+    /// Fails if nothing is staged, or no node would be left to own partitions.
     pub fn plan(&self) -> Result<Plan, MapError> {
         plan::plan(self)
     }
 
-    /// Lets an event happen. Returns the epoch after it, which is the old one when it changes nothing.
+    /// Applies an event and returns the resulting epoch, which is unchanged if the event has no
+    /// effect.
     ///
     /// # Errors
-    /// Says why it cannot happen; then nothing has changed.
+    /// Returns why the event was rejected; the map is then unchanged.
     pub fn apply(&mut self, event: &MapEvent) -> Result<u64, MapError> {
         let mut next = self.clone();
-        next.happen(event)?;
-        next.let_go();
+        next.apply_event(event)?;
+        next.mark_drained_as_exiting();
         resize::finish(&mut next);
         next.fit_groups(next.epoch().max(self.epoch() + 1));
         if next != *self {
@@ -346,7 +351,7 @@ impl ClusterMap {
         Ok(self.epoch())
     }
 
-    fn happen(&mut self, event: &MapEvent) -> Result<(), MapError> {
+    fn apply_event(&mut self, event: &MapEvent) -> Result<(), MapError> {
         match event {
             MapEvent::Founded(_) => Err(MapError::NotTheBeginning),
             MapEvent::JoinStaged {
@@ -358,7 +363,7 @@ impl ClusterMap {
             } => {
                 resize::check_none(self)?;
                 self.check_join(node, card, *size, *hash)?;
-                self.let_join(node, card, location.as_ref());
+                self.add_joining(node, card, location.as_ref());
                 Ok(())
             }
             MapEvent::ChangeStaged(staged) => change::stage(self, staged),
@@ -380,32 +385,32 @@ impl ClusterMap {
                 Ok(())
             }
             MapEvent::MarkedDown(node) => {
-                self.someone_else_serves(node)?;
+                self.check_other_owner_exists(node)?;
                 match self.member(node)?.status {
                     status @ (MemberStatus::Leaving | MemberStatus::Exiting) => {
                         let wanted =
                             "down; if it is gone for good, `host cluster force-remove` removes it";
                         Err(self.illegal(node, status, wanted))
                     }
-                    _ => self.become_(node, MemberStatus::Down),
+                    _ => self.set_status(node, MemberStatus::Down),
                 }
             }
-            MapEvent::Returned { node, card } => self.welcome_back(node, card),
+            MapEvent::Returned { node, card } => self.mark_returned(node, card),
             MapEvent::Replaced {
                 node,
                 old_number,
                 card,
             } => self.replace(node, *old_number, card),
-            MapEvent::HandedOver(tries) => {
-                for (partition, attempt) in tries {
+            MapEvent::HandedOver(attempts) => {
+                for (partition, attempt) in attempts {
                     let transfer = self.transfer(*partition, *attempt)?.clone();
                     self.transfers.remove(partition);
                     self.ring = self.ring.with_owner(*partition, transfer.to);
                 }
                 Ok(())
             }
-            MapEvent::TransfersRenewed(tries) => {
-                for (partition, attempt) in tries {
+            MapEvent::TransfersRenewed(attempts) => {
+                for (partition, attempt) in attempts {
                     let next = self.next_attempt;
                     if let Some(transfer) = self.transfers.get_mut(partition)
                         && transfer.attempt == *attempt
@@ -441,7 +446,7 @@ impl ClusterMap {
                 self.users = self.users.after(name, event)?;
                 Ok(())
             }
-            MapEvent::Resize(event) => resize::happen(self, event),
+            MapEvent::Resize(event) => resize::apply_event(self, event),
             MapEvent::Recovered(epoch) => {
                 self.ring = self.ring.at_epoch(*epoch);
                 self.next_attempt = self.next_attempt.max(*epoch);
@@ -480,7 +485,7 @@ impl ClusterMap {
         size: RingSize,
         hash: HashId,
     ) -> Result<(), MapError> {
-        // How often its ring was resized does not matter: its rows get the numbers of this one.
+        // The generation does not matter: the node's rows are renumbered for the cluster's ring.
         if (size.get(), hash) != (self.ring.size().get(), self.ring.hash()) {
             return Err(MapError::OtherRing {
                 node: node.clone(),
@@ -493,8 +498,8 @@ impl ClusterMap {
         Ok(())
     }
 
-    /// A node that asks again has begun anew, unless it is in already.
-    fn let_join(&mut self, node: &NodeName, card: &Card, location: Option<&String>) {
+    /// Adds a joining member. A repeated request only updates the member's card.
+    fn add_joining(&mut self, node: &NodeName, card: &Card, location: Option<&String>) {
         let member = self.members.entry(node.clone()).or_insert_with(|| Member {
             status: MemberStatus::Joining,
             card: card.clone(),
@@ -504,7 +509,7 @@ impl ClusterMap {
         member.card = card.clone();
     }
 
-    fn welcome_back(&mut self, node: &NodeName, card: &Card) -> Result<(), MapError> {
+    fn mark_returned(&mut self, node: &NodeName, card: &Card) -> Result<(), MapError> {
         let member = self
             .members
             .get_mut(node)
@@ -525,8 +530,9 @@ impl ClusterMap {
         {
             member.card.number = card.number;
         }
-        self.welcome_back(node, card)?;
-        // What the old node had received is gone, and what it had offered must not be accepted.
+        self.mark_returned(node, card)?;
+        // Restart the node's transfers: the rows it received are lost, and its old offers must not
+        // be accepted.
         for (partition, transfer) in &mut self.transfers {
             if transfer.to == *node || self.ring.is_owner(node, *partition) {
                 transfer.attempt = self.next_attempt;
@@ -536,8 +542,8 @@ impl ClusterMap {
         Ok(())
     }
 
-    /// Refuses what would leave nobody but `node` to own the ring.
-    fn someone_else_serves(&self, node: &NodeName) -> Result<(), MapError> {
+    /// Fails unless a member other than `node` may own partitions.
+    fn check_other_owner_exists(&self, node: &NodeName) -> Result<(), MapError> {
         self.member(node)?;
         let other = self.members.iter().any(|(name, member)| {
             name != node && member.status == MemberStatus::Valid && member.weight > 0
@@ -549,7 +555,7 @@ impl ClusterMap {
         }
     }
 
-    fn become_(&mut self, node: &NodeName, next: MemberStatus) -> Result<(), MapError> {
+    fn set_status(&mut self, node: &NodeName, next: MemberStatus) -> Result<(), MapError> {
         let status = self.member(node)?.status;
         if !status.may_become(next) {
             return Err(self.illegal(node, status, &next.to_string()));
@@ -581,15 +587,16 @@ impl ClusterMap {
         attempt
     }
 
-    /// Removes a member and what is staged for it.
+    /// Removes a member and its staged changes.
     fn forget(&mut self, node: &NodeName) {
         self.members.remove(node);
         self.staged
             .retain(|staged| staged.node != *node && staged.change.by() != Some(node));
     }
 
-    /// Leaving nodes that own nothing any more, and are to own nothing, may exit.
-    fn let_go(&mut self) {
+    /// Marks leaving members as exiting once they have no partitions, incoming transfers or strong
+    /// rows.
+    fn mark_drained_as_exiting(&mut self) {
         let owns = |node: &NodeName| {
             self.ring.owners().contains(node)
                 || self.transfers.values().any(|t| t.to == *node)
@@ -608,7 +615,8 @@ impl ClusterMap {
         }
     }
 
-    /// What holds of every map: each owner and each heir is a member that may own partitions.
+    /// Checks the map's invariants: every owner and transfer target is a member that may own
+    /// partitions.
     fn check(&self) -> Result<(), String> {
         let partitions = self.ring.size().partitions();
         let owners = partitions.zip(self.ring.owners());
@@ -630,7 +638,7 @@ impl ClusterMap {
                 || transfer.attempt >= self.next_attempt
             {
                 return Err(format!(
-                    "partition {partition} has the transfer {transfer:?}"
+                    "partition {partition} has the invalid transfer {transfer:?}"
                 ));
             }
         }

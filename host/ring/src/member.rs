@@ -1,34 +1,35 @@
-//! Members of a cluster, and what may become of them.
+//! Cluster members and their statuses.
 //!
-//! Owns the states of a member and the legal ways between them (`riak_core_claimant`, `riak_core_ring:member_status`). Who is up
-//! is not known here: `Down` is an operator's word, never an inference.
+//! Defines the statuses and their legal transitions (`riak_core_claimant`,
+//! `riak_core_ring:member_status`). Liveness is not tracked here: only an operator sets `Down`.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The weight of a member that says nothing of it.
+/// The default weight of a member.
 pub const WEIGHT: u16 = 100;
 
-/// What a member is to its cluster.
+/// A member's status in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberStatus {
-    /// It knows the cluster and owns nothing yet; a commit lets it in.
+    /// The node has asked to join and owns nothing until a commit admits it.
     Joining,
-    /// It may own partitions.
+    /// The node may own partitions.
     Valid,
-    /// It hands over what it owns, and serves until then.
+    /// The node is handing off its partitions, and serves them until then.
     Leaving,
-    /// It owns nothing any more and may stop.
+    /// The node owns nothing any more and may stop.
     Exiting,
-    /// An operator said that it will not come back soon: only transfers from and to it wait for it.
+    /// An operator has marked the node as not returning soon. Only its own transfers still wait for
+    /// it.
     Down,
 }
 
 impl MemberStatus {
-    /// Every status, in the order in which a member passes them.
+    /// Every status, in lifecycle order.
     pub const ALL: [MemberStatus; 5] = [
         MemberStatus::Joining,
         MemberStatus::Valid,
@@ -37,8 +38,8 @@ impl MemberStatus {
         MemberStatus::Down,
     ];
 
-    /// Whether a member of this status may become one of that. Whoever is removed has no status any more, which is always legal. One that
-    /// leaves is never called down: coming back it would stay.
+    /// Whether the transition to `next` is legal. Removal is not a status and is always legal. A
+    /// leaving member cannot be marked down, because it would become valid again on its return.
     #[must_use]
     pub fn may_become(self, next: MemberStatus) -> bool {
         use MemberStatus::{Down, Exiting, Joining, Leaving, Valid};
@@ -48,7 +49,8 @@ impl MemberStatus {
         )
     }
 
-    /// Whether a claim gives it partitions: as in riak also while it is down, since it is to come back.
+    /// Whether the ring claim assigns partitions to such a member. As in riak, this includes down
+    /// members, which are expected to return.
     #[must_use]
     pub fn claims(self) -> bool {
         matches!(self, MemberStatus::Valid | MemberStatus::Down)
@@ -70,44 +72,44 @@ impl fmt::Display for MemberStatus {
 /// Where a node can be reached, each as `host:port`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
-    /// By Redis clients.
+    /// The RESP listener, for Redis clients.
     pub resp: String,
-    /// By people and programs that manage it.
+    /// The HTTP listener, for operators and tools.
     pub http: String,
-    /// By other nodes.
+    /// The peer listener, for other nodes.
     pub peer: String,
 }
 
 /// A guest that a node serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuestCard {
-    /// The version that it says it is.
+    /// The version that the guest declares.
     pub version: String,
     /// SHA-256 of the component, hexadecimal.
     pub digest: String,
 }
 
-/// What a node says of itself when it joins and whenever it starts.
+/// A node's self-description, sent when it joins and at every start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Card {
-    /// Its number among the voters: another one in each membership, so that nobody takes one node for another.
+    /// The node's Raft voter id. Each membership gets a new one, so that nodes are never confused.
     pub number: u64,
-    /// Where it is.
+    /// The node's listener addresses.
     pub addresses: Addresses,
-    /// The guests it serves, by the names of their services.
+    /// The node's guests, by service name.
     pub guests: BTreeMap<String, GuestCard>,
 }
 
 /// One node of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// What it is to the cluster.
+    /// The member's status.
     pub status: MemberStatus,
-    /// What it says of itself.
+    /// The member's self-description.
     pub card: Card,
-    /// What it shares with other nodes that may fail together with it, such as a rack.
+    /// The member's failure domain, such as a rack.
     pub location: Option<String>,
-    /// Its share of the ring in relation to the weights of the others; with 0 it owns nothing.
+    /// The member's share of the ring, relative to the other weights; with 0 it owns nothing.
     pub weight: u16,
 }
 
@@ -116,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_goes_one_way_and_only_one_that_is_down_comes_back() {
+    fn status_transitions_are_one_way_except_down_to_valid() {
         let legal: Vec<String> = MemberStatus::ALL
             .into_iter()
             .flat_map(|from| MemberStatus::ALL.map(|to| (from, to)))

@@ -1,9 +1,10 @@
-//! Causal objects: what one key holds, with the history needed to merge any two copies of it.
+//! Causal objects: a key's values, with the history needed to merge any two copies.
 //!
-//! Owns the laws of putting and merging (dotted version vectors with one context for all siblings) and the bytes an object
-//! has on disk and on the wire. It never picks dots, reads clocks, or reaps tombstones: a vnode does. Next: `object/encoded.rs`
-//! for working on the bytes without building an [`Object`], `object/merging.rs` for merging them, `object/context.rs` for dots and
-//! client tokens.
+//! Defines writes and merges (dotted version vectors with one context for all siblings) and the
+//! encoding on disk and on the wire. The vnode, not this module, assigns dots, reads clocks and
+//! runs tombstone GC. See `object/encoded.rs` for working on encoded objects without building an
+//! [`Object`], `object/merging.rs` for merging them, and `object/context.rs` for dots and client
+//! tokens.
 
 mod clock;
 mod codec;
@@ -24,39 +25,39 @@ pub use self::merging::{Merged, merge_encoded};
 /// The most siblings an object may have after a client's write.
 pub const VERSIONS_MAX: usize = 100;
 
-/// The schema of values that say nothing of theirs.
+/// The default schema, for values that do not record one.
 pub const FIRST_SCHEMA: u32 = 1;
 
-/// Why an object's or a token's bytes, or an object's growth, were refused.
+/// Why an object or token could not be decoded, or a write would exceed an object's limits.
 #[derive(Debug, thiserror::Error)]
 pub enum ObjectError {
-    /// Bytes ended early or hold an impossible integer, length or option.
+    /// The input is truncated or holds an invalid integer, length or option.
     #[error(
-        "cannot read the {what}: its bytes are damaged or cut short; fetch it from another replica"
+        "cannot read the {what}: its bytes are damaged or truncated; fetch it from another replica"
     )]
     Malformed {
-        /// What was being read.
+        /// The kind of item being decoded.
         what: &'static str,
-        /// What bincode found.
+        /// The decoder's error.
         #[source]
         source: bincode::error::DecodeError,
     },
-    /// The leading format number is not one this build reads.
+    /// This build does not support the leading format number.
     #[error(
         "cannot read the {what}: its format is {found}, this build reads {expected}; use a build that knows format {found}"
     )]
     UnknownFormat {
-        /// What was being read.
+        /// The kind of item being decoded.
         what: &'static str,
-        /// The number found.
+        /// The format number in the input.
         found: u8,
-        /// The number this build writes.
+        /// The format number that this build writes.
         expected: u8,
     },
-    /// Bytes are left after the end.
+    /// The input has bytes after the end of the item.
     #[error("cannot read the {what}: {count} bytes follow its end; fetch it from another replica")]
     TrailingBytes {
-        /// What was being read.
+        /// The kind of item being decoded.
         what: &'static str,
         /// How many bytes are left.
         count: usize,
@@ -84,9 +85,9 @@ pub enum ObjectError {
         /// The dot of that version.
         dot: Dot,
     },
-    /// A client's context token does not match its checksum: it is damaged, or of another key.
+    /// A client's context token fails its checksum: it is damaged, or belongs to another key.
     #[error(
-        "the context is not one of this key; read the key again and use the context of that reply"
+        "the context is damaged or belongs to another key; read the key again and use the context of that reply"
     )]
     TokenChecksum,
     /// A context names too many actors.
@@ -94,7 +95,7 @@ pub enum ObjectError {
         "context names {count} actors, at most {CONTEXT_ACTORS_MAX} are allowed; read the key again and use the context of that reply"
     )]
     TooManyActors {
-        /// How many it names.
+        /// The number of actors.
         count: usize,
     },
     /// An object has too many siblings.
@@ -102,17 +103,17 @@ pub enum ObjectError {
         "object has {count} siblings, at most {VERSIONS_MAX} are allowed; read it and write one value back with its context"
     )]
     TooManyVersions {
-        /// How many it has.
+        /// The number of siblings.
         count: usize,
     },
 }
 
-/// One value, or one deletion, with the name of the write that made it.
+/// One value or deletion, with the dot of the write that created it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// The write's name. Two writes never share one.
+    /// The write's unique id.
     pub dot: Dot,
-    /// When it was written; orders siblings, decides nothing else.
+    /// The write's timestamp, used only to order siblings.
     pub hlc: Hlc,
     /// The schema of the value's bytes, as the guest numbers them; [`FIRST_SCHEMA`] for a tombstone.
     pub schema: u32,
@@ -121,7 +122,7 @@ pub struct Version {
 }
 
 impl Version {
-    /// A view of it.
+    /// Borrows the version.
     #[must_use]
     pub fn as_ref(&self) -> VersionRef<'_> {
         VersionRef {
@@ -136,16 +137,16 @@ impl Version {
         self.as_ref().content().value.is_some()
     }
 
-    /// What siblings are ordered by: later stamps win, equal stamps are told apart by the dot.
+    /// The sort key of siblings: the timestamp, with ties broken by the dot.
     fn age(&self) -> (Hlc, Dot) {
         (self.hlc, self.dot)
     }
 
-    /// Picks one of two versions that claim the same dot.
+    /// Picks one of two versions with the same dot.
     ///
-    /// That happens when replicas keep one write in different schemas, of which the later stays, and when an actor reused a
-    /// sequence number. Any rule that every replica applies alike lets them converge.
-    fn settle(self, other: Version) -> Version {
+    /// This happens when replicas store one write in different schemas (the later schema wins), or
+    /// when an actor reused a sequence number. Any deterministic rule lets the replicas converge.
+    fn resolve_same_dot(self, other: Version) -> Version {
         debug_assert_eq!(self.dot, other.dot);
         if other.as_ref().strength() > self.as_ref().strength() {
             other
@@ -155,10 +156,10 @@ impl Version {
     }
 }
 
-/// Everything a key holds: what has been seen, and the versions no later write has superseded.
+/// A key's state: its causal context, and the versions that no later write has superseded.
 ///
-/// Every version's dot is covered by the context. A dot that the context covers and that has no version here was superseded,
-/// which is how a merge tells "overwritten" from "not arrived yet". The default object has seen nothing and holds nothing.
+/// The context covers every version's dot. A covered dot without a version was superseded, which is
+/// how a merge distinguishes "overwritten" from "not yet received". The default object is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Object {
     context: Context,
@@ -167,7 +168,7 @@ pub struct Object {
 }
 
 impl Object {
-    /// Everything this object has seen, for a reader to hand back with its next write.
+    /// The causal context, which a reader passes back with its next write.
     #[must_use]
     pub fn context(&self) -> &Context {
         &self.context
@@ -220,12 +221,13 @@ impl Object {
         Ok(())
     }
 
-    /// Removes the version of one write that another replaces, if it is here. As the context covers it, no merge brings it back.
+    /// Removes the version with this dot, if present. The context still covers it, so no merge
+    /// restores it.
     pub fn supersede(&mut self, dot: Dot) {
         self.versions.retain(|version| version.dot != dot);
     }
 
-    /// Takes in another copy of the same key's object.
+    /// Merges another copy of the same key's object into this one.
     ///
     /// Keeps the versions both have, and those of either side that the other has not seen. Commutative, associative and
     /// idempotent, so copies may be merged in any order and any number of times (handoff, hints, read repair, retries).
@@ -247,7 +249,7 @@ impl Object {
                 }
                 Ordering::Equal => {
                     let both = ours.next().zip(theirs.next());
-                    kept.extend(both.map(|(our, their)| our.settle(their)));
+                    kept.extend(both.map(|(our, their)| our.resolve_same_dot(their)));
                 }
             }
         }
@@ -274,7 +276,7 @@ impl Object {
         !self.versions.iter().any(Version::has_value)
     }
 
-    /// Drops all siblings but the latest, be it a value or a tombstone.
+    /// Drops all siblings except the latest, whether that is a value or a tombstone.
     ///
     /// This is the last-write policy. It loses concurrent writes on purpose; the context still covers them, so they do not
     /// come back from other replicas.
@@ -284,10 +286,11 @@ impl Object {
         }
     }
 
-    /// Takes in another copy under the last-write policy: the latest version of what a merge leaves stays.
+    /// Merges another copy under the last-write policy, keeping only the latest version of the
+    /// result.
     ///
-    /// Where each copy had dropped what the other one kept, a merge leaves nothing though nobody has deleted the key; then it is the
-    /// latest version of both.
+    /// If each copy had dropped the version that the other kept, a plain merge leaves nothing
+    /// although the key was never deleted. The latest version of either copy is then kept.
     pub fn merge_latest(&mut self, other: Object) {
         let versions = self.versions.iter().chain(&other.versions);
         let latest = versions.max_by_key(|version| version.age()).cloned();
@@ -298,7 +301,8 @@ impl Object {
         self.keep_latest();
     }
 
-    /// The same object with its values in other schemas: each is replaced by what `map` makes of its schema and bytes.
+    /// Migrates the object's values: `map` converts each schema and value to a new schema and
+    /// value.
     #[must_use]
     pub fn map_values(mut self, mut map: impl FnMut(u32, Vec<u8>) -> (u32, Vec<u8>)) -> Object {
         for version in &mut self.versions {

@@ -1,7 +1,7 @@
 //! Preference lists: which vnodes hold the replicas of a key.
 //!
-//! Owns the choice of primaries and of the fallbacks that stand in for them. It never judges who is up, and it sends nothing:
-//! the caller passes its view of the nodes and acts on the list.
+//! Chooses the owners and their fallbacks. The caller says which nodes are up and sends the
+//! requests. Public names here use riak's term *primary* for an owner.
 
 use std::collections::BTreeSet;
 
@@ -15,20 +15,20 @@ use crate::ring::{NodeName, Ring};
 /// One entry of a preference list: the vnode of `partition` on `node`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
-    /// The partition served. A fallback serves the partition of the primary it stands in for.
+    /// The partition served. A fallback serves the partition of the owner that it stands in for.
     pub partition: PartitionId,
-    /// The node that serves it.
+    /// The node that serves the partition.
     pub node: NodeName,
-    /// Owner or stand-in.
+    /// Whether the node is the owner or a fallback.
     pub kind: ReplicaKind,
 }
 
 /// Why a node is in a preference list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplicaKind {
-    /// It owns the partition.
+    /// The node is the partition's owner.
     Primary,
-    /// The owner is not up; what is written here is a hint for it.
+    /// The owner is down; writes to this node are hints for the owner.
     Fallback {
         /// The owner.
         instead_of: NodeName,
@@ -36,7 +36,7 @@ pub enum ReplicaKind {
 }
 
 impl ReplicaKind {
-    /// Whether this is a primary.
+    /// Whether the node is the owner rather than a fallback.
     #[must_use]
     pub fn is_primary(&self) -> bool {
         matches!(self, ReplicaKind::Primary)
@@ -45,7 +45,7 @@ impl ReplicaKind {
 
 /// The owners of the `n` partitions from the key's first replica on, up or not, in ring order.
 ///
-/// `n` is brought between 1 and the ring size.
+/// `n` is clamped between 1 and the ring size.
 #[must_use]
 pub fn primaries(ring: &Ring, hash: &KeyHash, n: u16) -> Vec<Replica> {
     primaries_from(ring, ring.size().first_replica(hash), n)
@@ -62,13 +62,14 @@ fn primaries_from(ring: &Ring, first: PartitionId, n: u16) -> Vec<Replica> {
         .collect()
 }
 
-/// The active preference list: the primaries that are up, in ring order, then fallbacks for the others.
+/// The active preference list: the owners that are up, in ring order, then fallbacks for the
+/// others.
 ///
-/// Fallbacks are found as in riak (`riak_core_apl:get_apl`), by walking the ring from the partition after the last primary; each
-/// owner met that is up takes the next empty place. Unlike riak's, the walk first passes over nodes that are in the list
-/// already, and takes one of them again only when no other is left. The list is shorter than `n` when the walk ends before
-/// all places are filled, and empty only when no owner is up. Equal arguments give equal lists. `n` is brought between 1 and
-/// the ring size.
+/// As in riak (`riak_core_apl:get_apl`), fallbacks are found by walking the ring from the end of
+/// the list; each node that is up fills the next vacancy. Unlike in riak, nodes already in the list
+/// are skipped, and are reused only if no other is left. The list is shorter than `n` if the walk
+/// ends before all vacancies are filled, and empty only if no owner is up. Equal arguments give
+/// equal lists. `n` is clamped between 1 and the ring size.
 #[must_use]
 pub fn preflist(
     ring: &Ring,
@@ -115,10 +116,11 @@ pub fn preflist_from(
     list
 }
 
-/// The nodes that take `places` empty places of a list, in that order; fewer when there are no more.
+/// Picks up to `places` fallback nodes, in the order in which they fill a list's vacancies.
 ///
-/// `others` are the owners that are up on the rest of the ring, `listed` the nodes of the list so far. `owners_up`, how many
-/// nodes own a partition and are up, only ends the walk early: once all of them have been met there is nobody new to find.
+/// `others` are the live owners on the rest of the ring, and `listed` the nodes already in the
+/// list. `owners_up`, the number of live nodes that own a partition, only lets the walk stop once
+/// it has seen them all.
 pub(crate) fn stand_ins<N: Copy + Ord>(
     others: impl Iterator<Item = N>,
     mut listed: BTreeSet<N>,
@@ -229,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listed_node_is_passed_over_while_another_is_left() {
+    fn fallbacks_prefer_nodes_that_are_not_yet_in_the_list() {
         // Riak would give both places to c, the next owner on the ring.
         assert_eq!(
             listed(&ring(8, "abccabdd"), "cd", &LAST_IN_RING, 3),

@@ -1,11 +1,11 @@
-//! The keys of private rows, which a guest keeps beside a key of any bytes.
+//! Keys of private rows: extra rows that a guest stores alongside an arbitrary user key.
 //!
-//! Such a key names its own hash. It starts with a marker that no stored key has by accident.
+//! A private key embeds its placement hash, after a marker that no other key has by accident.
 
 /// Never change it: it is part of stored keys.
 const MARKER: &[u8] = b"\xff\x1c\xa7\x5e\x93\x0b\xd4\x68\xe2\x71\x8f\xc6";
 
-/// What the keys of the private rows with this hash start with.
+/// The key prefix of the private rows with this hash.
 #[must_use]
 pub fn private_prefix(hash: u64) -> Vec<u8> {
     [MARKER, &hash.to_be_bytes()].concat()

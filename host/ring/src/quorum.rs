@@ -1,28 +1,29 @@
-//! Quorums: when enough replicas have answered a request, and when they no longer can.
+//! Quorums: decides when enough replicas have answered a request, or no longer can.
 //!
-//! Owns the counting, after riak_kv (`riak_kv_get_core`, `riak_kv_put_core`): a request succeeds as soon as that is certain and
-//! fails as soon as success is impossible. It sends nothing, knows no time and merges no answers; who gives up waiting says
-//! so with [`Answer::Failed`].
+//! The counting follows riak_kv (`riak_kv_get_core`, `riak_kv_put_core`): a request succeeds or
+//! fails as soon as its outcome is certain. This module sends nothing, has no timeouts and merges
+//! no values; the caller reports a timeout as [`Answer::Failed`]. Public names here use riak's term
+//! *primary* for an owner.
 
 use std::fmt;
 
 use crate::view::{Holder, REPLICAS_MAX};
 
-/// What a request asks of the replicas of its key. All requirements must be met.
+/// The quorum requirements of a request, all of which must be met.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quorum {
     /// How many replicas a key has.
     pub n: u8,
     /// How many must answer: r of a read, w of a write.
     pub need: u8,
-    /// How many primaries must be among them: pr or pw.
+    /// How many of the answers must come from owners rather than fallbacks: pr or pw.
     pub primaries: u8,
-    /// How many must have the write where a crash does not lose it: dw; 0 for reads.
+    /// How many replicas must have the write on disk: dw; 0 for reads.
     pub durable: u8,
-    /// On how many different nodes the answers must be: node_confirms.
+    /// How many distinct nodes must answer: node_confirms.
     pub nodes: u8,
-    /// The answers must besides be on as many different nodes as there have to be answers, or on all that have not failed where
-    /// those are fewer: the loss of one node then takes no more than one of the answers with it.
+    /// Also requires answers from `need` distinct nodes, or from all nodes that have not failed if
+    /// those are fewer. Losing one node then loses at most one of the answers.
     pub spread: bool,
 }
 
@@ -50,7 +51,7 @@ impl Quorum {
         }
     }
 
-    /// How much of one requirement is asked for.
+    /// The count that the quorum demands for one requirement.
     #[must_use]
     pub fn wanted(&self, requirement: Requirement) -> u8 {
         match requirement {
@@ -62,21 +63,21 @@ impl Quorum {
     }
 }
 
-/// One of the things a quorum asks for.
+/// One requirement of a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requirement {
-    /// r or w.
+    /// The number of answers: r or w.
     Answers,
-    /// pr or pw.
+    /// The number of answers from owners: pr or pw.
     Primaries,
-    /// dw.
+    /// The number of durable writes: dw.
     Durable,
-    /// node_confirms.
+    /// The number of distinct nodes: node_confirms.
     Nodes,
 }
 
 impl Requirement {
-    /// All of them, in the order in which shortages are told.
+    /// All requirements, in the order in which shortages are reported.
     pub const ALL: [Requirement; 4] = [
         Requirement::Answers,
         Requirement::Primaries,
@@ -102,87 +103,91 @@ pub enum QuorumError {
     /// A key cannot have that many replicas.
     #[error("n={n} is not a number of replicas from 1 to {REPLICAS_MAX}")]
     Replicas {
-        /// The number found.
+        /// The rejected replica count.
         n: u8,
     },
-    /// No answer is waited for.
-    #[error("a quorum of 0 replicas waits for nobody; ask for at least 1")]
+    /// The quorum requires no answers.
+    #[error("a quorum of 0 replicas is not allowed; ask for at least 1")]
     NothingNeeded,
     /// Some requirement cannot be met even when all nodes are up.
     #[error("a quorum of {wanted} {requirement} cannot be met with n={n}; ask for at most {n}")]
     AboveReplicas {
-        /// What is asked for.
+        /// The requirement that is too high.
         requirement: Requirement,
-        /// How much of it.
+        /// The requested count.
         wanted: u8,
         /// How many replicas a key has.
         n: u8,
     },
 }
 
-/// What a vnode says to a request.
+/// A replica's response to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// It has done what was asked; a write is in memory. Whether a missing object counts as this is the reader's choice
-    /// (riak's notfound_ok).
+    /// The replica executed the request; a write is in memory. The reader decides whether a missing
+    /// object counts as this (riak's notfound_ok).
     Applied,
-    /// As [`Answer::Applied`], and a crash does not lose it.
+    /// Like [`Answer::Applied`], and the write survives a crash.
     Durable,
-    /// It was asked to read and holds nothing. Of a primary this is [`Answer::Applied`]. A fallback has missed all that was
-    /// written before it stood in, so what it lacks says nothing until every primary has answered or failed.
+    /// A read found no object. From an owner this counts as [`Answer::Applied`]. A fallback has
+    /// missed all earlier writes, so its answer counts only once every owner has answered or
+    /// failed.
     Absent,
-    /// It refused, failed, or will not be waited for. After [`Answer::Applied`]: it will not become durable.
+    /// The replica refused, failed or timed out. After [`Answer::Applied`], it means that the write
+    /// will not become durable.
     Failed,
 }
 
-/// How a request stands. [`Outcome::Enough`] and [`Outcome::Impossible`] are final.
+/// The state of a quorum request. [`Outcome::Enough`] and [`Outcome::Impossible`] are final.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It depends on answers that are still to come.
+    /// The outcome depends on pending answers.
     Waiting,
     /// The quorum is met.
     Enough,
-    /// Whatever the others answer, the quorum will not be met.
+    /// The quorum cannot be met, whatever the pending answers are.
     Impossible,
 }
 
 /// A requirement that is not met.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shortage {
-    /// Which.
+    /// The unmet requirement.
     pub requirement: Requirement,
-    /// How much of it is asked for.
+    /// The required count.
     pub wanted: u8,
-    /// How much of it there is so far.
+    /// The count reached so far.
     pub got: u8,
 }
 
-/// Counts the answers to one request. Holders are named by their position in the list it was made with.
+/// Counts the answers to one quorum request. Replicas are identified by their index in the holder
+/// list.
 ///
-/// A vnode may answer twice, first that it has applied a write and later that the write is durable (or never will be); it
-/// counts once for each requirement. Other repetitions change nothing. Answers that arrive after the outcome is settled are
-/// still recorded, for whoever heals stragglers. Allocates nothing.
+/// A replica may answer twice: first that it applied a write, then that the write is durable (or
+/// never will be). It counts once for each requirement, and other repeats are ignored. Answers
+/// after the outcome is final are still recorded, so that the caller can repair lagging replicas.
+/// Does not allocate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Collector {
     quorum: Quorum,
-    /// Everybody who was asked.
+    /// The holders that were sent the request.
     asked: Set,
-    /// The primaries among them.
+    /// The holders that are owners rather than fallbacks.
     primaries: Set,
     /// For each holder, the first holder on the same node.
     first_on_node: [u8; REPLICAS_MAX as usize],
     applied: Set,
     durable: Set,
-    /// Fallbacks that said [`Answer::Absent`].
+    /// Fallbacks that answered [`Answer::Absent`].
     absent: Set,
-    /// Those that said [`Answer::Failed`].
+    /// Holders that answered [`Answer::Failed`].
     failed: Set,
 }
 
 impl Collector {
-    /// Starts to count. `holders` is the list that was asked, of at most [`REPLICAS_MAX`]; any further are left out.
+    /// Starts counting answers from `holders`. Entries beyond [`REPLICAS_MAX`] are ignored.
     ///
-    /// If the list cannot meet the quorum whatever it answers, being too short or having too few primaries, the outcome is
+    /// If the list is too short or has too few owners to meet the quorum, the outcome is
     /// [`Outcome::Impossible`] at once.
     #[must_use]
     pub fn new(quorum: Quorum, holders: &[Holder]) -> Collector {
@@ -210,13 +215,13 @@ impl Collector {
         collector
     }
 
-    /// Records what the holder at a position of the list answers, and says how the request stands now.
+    /// Records the answer of the holder at this index, and returns the resulting outcome.
     pub fn answer(&mut self, holder: usize, answer: Answer) -> Outcome {
         let holder = u8::try_from(holder).ok();
         if let Some(holder) = holder.filter(|&holder| self.asked.contains(holder)) {
-            let last_words = self.failed.or(self.durable).or(self.absent);
+            let has_final_answer = self.failed.or(self.durable).or(self.absent);
             match answer {
-                _ if last_words.contains(holder) => {}
+                _ if has_final_answer.contains(holder) => {}
                 Answer::Absent if self.applied.or(self.primaries).contains(holder) => {
                     self.applied.insert(holder);
                 }
@@ -232,7 +237,7 @@ impl Collector {
         self.outcome()
     }
 
-    /// How the request stands.
+    /// The outcome so far.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         let met = |requirement| self.got(requirement) >= self.wanted(requirement);
@@ -246,13 +251,13 @@ impl Collector {
         }
     }
 
-    /// What is asked for.
+    /// The quorum that the request must meet.
     #[must_use]
     pub fn quorum(&self) -> Quorum {
         self.quorum
     }
 
-    /// How much of a requirement is asked for, now that some may have failed.
+    /// The count needed for a requirement, taking failed holders into account.
     fn wanted(&self, requirement: Requirement) -> u8 {
         let wanted = self.quorum.wanted(requirement);
         match requirement {
@@ -263,7 +268,7 @@ impl Collector {
         }
     }
 
-    /// How much of a requirement there is so far.
+    /// The count reached so far for a requirement.
     #[must_use]
     pub fn got(&self, requirement: Requirement) -> u8 {
         let open = self.primaries.without(self.applied.or(self.failed));
@@ -277,10 +282,10 @@ impl Collector {
     /// The first requirement that cannot be met any more, else the first that is not met yet; `None` if all are met.
     #[must_use]
     pub fn missing(&self) -> Option<Shortage> {
-        let hopeless = |one: &Requirement| self.at_best(*one) < self.wanted(*one);
+        let unreachable = |one: &Requirement| self.at_best(*one) < self.wanted(*one);
         let unmet = |one: &Requirement| self.got(*one) < self.wanted(*one);
         let mut all = Requirement::ALL.into_iter();
-        let requirement = all.clone().find(hopeless).or_else(|| all.find(unmet))?;
+        let requirement = all.clone().find(unreachable).or_else(|| all.find(unmet))?;
         Some(Shortage {
             requirement,
             wanted: self.wanted(requirement),
@@ -288,9 +293,9 @@ impl Collector {
         })
     }
 
-    /// What the holder at a position of the list has answered; `None` if nothing yet.
+    /// The answer of the holder at this index; `None` if it is pending.
     ///
-    /// One that applied a write and failed to make it durable has [`Answer::Applied`].
+    /// A holder that applied a write but failed to make it durable has [`Answer::Applied`].
     #[must_use]
     pub fn answer_of(&self, holder: usize) -> Option<Answer> {
         let holder = u8::try_from(holder).ok()?;
@@ -304,7 +309,7 @@ impl Collector {
         given.map(|(_, answer)| answer)
     }
 
-    /// How the request would stand if these holders had done what was asked, too.
+    /// The outcome if the holders in `done` had also answered [`Answer::Durable`].
     #[must_use]
     pub fn with(&self, done: impl IntoIterator<Item = usize>) -> Outcome {
         let mut then = self.clone();
@@ -314,13 +319,13 @@ impl Collector {
         then.outcome()
     }
 
-    /// How many holders have been asked.
+    /// The number of holders that were sent the request.
     #[must_use]
     pub fn asked(&self) -> u8 {
         self.asked.len()
     }
 
-    /// How many have answered, whatever they said.
+    /// The number of holders that have answered, including failures.
     #[must_use]
     pub fn answered(&self) -> u8 {
         self.applied.or(self.absent).or(self.failed).len()
@@ -332,7 +337,7 @@ impl Collector {
         self.answered() == self.asked()
     }
 
-    /// How much of a requirement there would be if all that may still come were good news.
+    /// The count that a requirement would reach if all pending answers succeeded.
     fn at_best(&self, requirement: Requirement) -> u8 {
         let open = self.asked.without(self.failed.or(self.absent));
         let applied = self.applied.or(self.absent).or(open);
@@ -356,7 +361,7 @@ impl Collector {
     }
 }
 
-/// A set of holders, a bit for each; iterates over them.
+/// A bit set of holder indices, which is also an iterator over them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Set(u64);
 
@@ -387,7 +392,7 @@ impl Set {
         u8::try_from(self.0.count_ones()).unwrap_or(u8::MAX)
     }
 
-    /// No bit for positions that do not exist.
+    /// The holder's bit, or 0 if the index is out of range.
     fn bit(holder: u8) -> u64 {
         1_u64.checked_shl(holder.into()).unwrap_or_default()
     }
@@ -409,7 +414,7 @@ mod tests {
     use crate::index::PartitionId;
     use crate::view::Role;
 
-    /// Holders as text: a letter for the node, upper case for a primary.
+    /// Parses holders from text: one letter per node, upper case for an owner.
     fn holders(text: &str) -> Vec<Holder> {
         let holder = |(at, letter): (u16, char)| Holder {
             partition: PartitionId::from_id(at),
@@ -433,8 +438,8 @@ mod tests {
         }
     }
 
-    /// The outcomes at the start and after each answer (`1a`: the holder at 1 has applied; d durable, n holds nothing, f
-    /// failed), as letters.
+    /// The outcomes at the start and after each answer, as letters. `1a` means that holder 1
+    /// applied the request; `d` is durable, `n` absent and `f` failed.
     fn followed(quorum: Quorum, list: &str, answers: &str) -> String {
         let mut collector = Collector::new(quorum, &holders(list));
         let mut outcomes = vec![collector.outcome()];
@@ -457,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_end_as_soon_as_they_can() {
+    fn outcome_is_final_as_soon_as_it_is_certain() {
         let table = [
             // n, r or w, pr or pw, dw, node_confirms; holders; answers; outcomes
             ([3, 2, 0, 0, 0], "ABC", "0a 1a 2f", "wwEE"),
@@ -487,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shortage_names_what_cannot_be_met_before_what_only_takes_longer() {
+    fn missing_reports_impossible_requirements_before_pending_ones() {
         let mut collector = Collector::new(quorum([3, 3, 2, 0, 0]), &holders("ABc"));
         let shortage = |requirement, wanted, got| {
             Some(Shortage {
@@ -513,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_spread_over_as_many_nodes_as_there_are() {
+    fn spread_requires_answers_from_distinct_nodes_where_possible() {
         let table = [
             ("ABC", "0a 1a", "wwE"),
             ("ABb", "1a 2a 0a", "wwwE"),
@@ -550,7 +555,7 @@ mod tests {
         );
         assert_eq!(
             refusal([3, 0, 0, 0, 0]),
-            "a quorum of 0 replicas waits for nobody; ask for at least 1"
+            "a quorum of 0 replicas is not allowed; ask for at least 1"
         );
         let table = [
             ([3, 4, 0, 0, 0], "4 replicas"),

@@ -1,7 +1,8 @@
 //! The ring: which node owns which partition, at one epoch.
 //!
-//! Owns node names and the one invariant of every ring value: as many owners as partitions, exactly one each. It never decides
-//! who should own what, nor who is up. Next: `preflist.rs` and `coverage.rs` for what is read off a ring.
+//! Defines node names and the ring's invariant: exactly one owner per partition. Choosing owners
+//! and tracking liveness happen elsewhere. See `preflist.rs` and `coverage.rs` for queries on a
+//! ring.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,7 +24,7 @@ pub enum RingError {
         NodeName::CHARS_MAX
     )]
     NameLength {
-        /// How many it has.
+        /// The name's length.
         found: usize,
     },
     /// A node name has a character that would be confusing in a path, a table or a log.
@@ -31,12 +32,12 @@ pub enum RingError {
         "node name has {found:?} at position {at}; use visible ASCII without slashes, backslashes and quotes"
     )]
     NameCharacter {
-        /// The first such character.
+        /// The first forbidden character.
         found: char,
-        /// Its byte offset.
+        /// The character's byte offset.
         at: usize,
     },
-    /// A ring has not one owner for each partition.
+    /// The number of owners differs from the number of partitions.
     #[error(
         "ring of {size} partitions names {owners} owners; it is damaged, fetch it from another node"
     )]
@@ -59,10 +60,10 @@ impl NodeName {
     /// The longest name, in characters.
     pub const CHARS_MAX: usize = 128;
 
-    /// Checks a name.
+    /// Validates a node name.
     ///
     /// # Errors
-    /// Says which character, or the length, is not allowed.
+    /// Fails on a forbidden character or an invalid length.
     pub fn new(name: &str) -> Result<NodeName, RingError> {
         let allowed = |c: char| c.is_ascii_graphic() && !matches!(c, '/' | '\\' | '"' | '\'' | '`');
         if let Some((at, found)) = name.char_indices().find(|&(_, c)| !allowed(c)) {
@@ -115,13 +116,13 @@ impl From<NodeName> for String {
     }
 }
 
-/// Who owns each partition, and how keys are placed on them.
+/// The owner of each partition, and the hash function that maps keys to partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Parts", into = "Parts")]
 pub struct Ring {
     size: RingSize,
     hash: HashId,
-    /// One for each partition, in ring order.
+    /// One owner per partition, in ring order.
     owners: Vec<NodeName>,
     epoch: u64,
 }
@@ -198,7 +199,7 @@ impl Ring {
         }
     }
 
-    /// Whether a node owns a partition; nobody owns those of another ring.
+    /// Whether a node owns a partition; always false for a partition of another ring.
     #[must_use]
     pub fn is_owner(&self, node: &NodeName, partition: PartitionId) -> bool {
         self.size.contains(partition) && self.owner(partition) == node
@@ -254,7 +255,7 @@ fn letters_of(mut number: u32) -> String {
     }
 }
 
-/// A ring as it is written down, before its invariant has been checked.
+/// The serialized form of a ring, whose invariant is not yet checked.
 #[derive(Serialize, Deserialize)]
 struct Parts {
     size: RingSize,
@@ -343,7 +344,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "partition 8 on a ring of 8")]
-    fn a_partition_of_another_ring_is_a_programming_error() {
+    fn owner_panics_for_a_partition_of_another_ring() {
         let ring = Ring::single(name("a"), size(8), HashId::V1);
         let _ = ring.owner(PartitionId::from_id(8));
     }

@@ -1,11 +1,13 @@
-//! Rollouts: how a service goes from one version of its guest to another while it serves, and back.
+//! Rollouts: moving a running service to another guest version, and rolling back.
 //!
-//! Owns the stages, which partition runs which version in each of them, and when a rollout may go on. A part of the cluster map
-//! (`map.rs`), so every node computes the same. Whether a version is any good is judged in [`gate`]; nothing is run here.
+//! Defines the stages, the version that each partition runs in each stage, and when a rollout may
+//! advance. This state is part of the cluster map (`map.rs`), so all nodes agree on it. [`gate`]
+//! judges the new version's health; nothing is executed here.
 //!
-//! Partitions move in one order, fixed when the rollout begins: first the canaries, of which no preference list has two and no
-//! node has two; then as many as leave a quorum of every preference list behind; then all others. A stage is how far along
-//! that order it is, so a partition that has moved stays moved unless all go back.
+//! Partitions move in an order that is fixed when the rollout begins: first the canaries, at most
+//! one per preference list and per node; then as many as leave a quorum of every preference list on
+//! the old version; then all others. A stage is a position in that order, so a partition stays on
+//! the new version unless the whole rollout is rolled back.
 
 pub mod gate;
 pub mod guard;
@@ -24,68 +26,70 @@ pub use self::order::Order;
 pub use self::refusal::RolloutError;
 use self::shadow::Expected;
 pub use self::versions::Versions;
-pub(crate) use self::versions::{Surroundings, happen};
+pub(crate) use self::versions::{ClusterState, apply_event};
 use crate::index::PartitionId;
 use crate::ring::{NodeName, Ring};
 
-/// Parts of the ring that a rollout moves after its canaries, percent.
+/// The share of the ring, in percent, that runs the new version after each wave.
 const WAVES: [u8; 3] = [25, 50, 100];
 
 /// One version of a service's guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Release {
-    /// SHA-256 of the component, hexadecimal. What names the version among nodes.
+    /// SHA-256 of the component, hexadecimal. Nodes identify the version by it.
     pub digest: String,
-    /// The version that it says it is, for people.
+    /// The version string that the guest declares, for display.
     pub version: String,
-    /// Oldest schema of stored values that it reads.
+    /// The oldest schema of stored values that the guest reads.
     pub schema_reads_from: u32,
-    /// Schema that it writes, the newest that it reads.
+    /// The schema that the guest writes, which is also the newest that it reads.
     pub schema_writes: u32,
-    /// Oldest schema in which it can have stored what it writes, by a migration of its own; `schema_writes` if it has none.
+    /// The oldest schema to which the guest can migrate its own writes for storage; `schema_writes`
+    /// if it has no such migration.
     pub schema_stores_from: u32,
-    /// Size of the component.
+    /// The size of the component, in bytes.
     pub bytes: u64,
 }
 
-/// How a rollout is to be done.
+/// The options of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     /// Replicas of each key of the service.
     pub n: u16,
     /// Replicas that a write waits for.
     pub w: u16,
-    /// Part of the ring that moves first, percent. At least one partition does, and at most one of each node.
+    /// The canaries' share of the ring, in percent. There is at least one canary, and at most one
+    /// per node.
     pub canary_percent: u8,
     /// Every partition moves at once.
     pub all_at_once: bool,
-    /// Time that each stage is watched before the next, milliseconds.
+    /// How long each stage is observed before the next, in milliseconds.
     pub soak_ms: u64,
-    /// The operator knows that what the new version writes cannot be read by the old one, or the other way round.
+    /// The operator accepts that one of the two versions cannot read what the other writes.
     pub forced: bool,
-    /// Commands that are meant to answer something else than in the old version.
+    /// Commands whose replies are expected to differ from the old version's.
     pub expected: Expected,
 }
 
-/// How far a rollout is.
+/// The stage of a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Stage {
-    /// The nodes fetch, check and compile the new version. Nothing runs it.
+    /// The nodes fetch, check and compile the new version. No partition runs it yet.
     Distributing,
-    /// The canaries run it.
+    /// The canary partitions run the new version.
     Canary,
-    /// About so much of the ring runs it, percent.
+    /// About this percentage of the ring runs the new version.
     Wave(u8),
-    /// Everything runs it, and it may still go back.
+    /// All partitions run the new version, and a rollback is still possible.
     Done,
-    /// It is the service's version now.
+    /// The new version is final.
     Finalized,
-    /// Everything runs the old version again.
+    /// All partitions run the old version again.
     RolledBack,
 }
 
 impl Stage {
-    /// Whether the rollout is over, whatever became of it.
+    /// Whether the rollout was finalized or rolled back.
     #[must_use]
     pub fn is_over(self) -> bool {
         matches!(self, Stage::Finalized | Stage::RolledBack)
@@ -93,7 +97,8 @@ impl Stage {
 }
 
 impl Release {
-    /// Whether what this version stores before it is final can be read by the one before, so that it may take over again.
+    /// Whether `before` can read what this version stores until it is finalized, so that a rollback
+    /// is possible.
     #[must_use]
     pub fn leads_back_to(&self, before: &Release) -> bool {
         self.schema_stores_from.min(self.schema_writes) <= before.schema_writes
@@ -113,21 +118,22 @@ impl fmt::Display for Stage {
     }
 }
 
-/// What happens to the rollout of a service.
+/// A change to a service's rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RolloutEvent {
-    /// An operator wants another version. If the one before is done and not final, it becomes so.
+    /// An operator starts a rollout. This finalizes a previous rollout that is done but not yet
+    /// final.
     Begun {
-        /// What is served now, as the node at hand knows it.
+        /// The current version, as known to the proposing node.
         from: Release,
-        /// What is to be served.
+        /// The new version.
         to: Release,
-        /// How.
+        /// The rollout's options.
         terms: Terms,
         /// The node that has the component.
         by: NodeName,
     },
-    /// A node has done all that a step asks of it, or could not.
+    /// A node reports that it has completed a step, or failed to.
     Reported {
         /// The rollout.
         id: u64,
@@ -135,67 +141,68 @@ pub enum RolloutEvent {
         step: u32,
         /// The node.
         node: NodeName,
-        /// Why it could not.
+        /// The result, with the reason for a failure.
         outcome: Result<(), String>,
     },
-    /// The next stage begins. Nobody waits for those that cannot be reached: they have to catch up before they serve.
+    /// The next stage begins. Unreachable nodes are not waited for: they must catch up before they
+    /// serve.
     Advanced {
         /// The rollout.
         id: u64,
-        /// The step that is over.
+        /// The step that was completed.
         step: u32,
-        /// Those that cannot be reached.
+        /// The nodes that are unreachable.
         unreachable: BTreeSet<NodeName>,
     },
-    /// It stays where it is, until it is resumed.
+    /// The rollout stays in its stage until it is resumed.
     Paused {
         /// The rollout.
         id: u64,
-        /// Why.
+        /// The reason for the pause.
         why: String,
     },
-    /// It goes on.
+    /// The paused rollout continues.
     Resumed {
         /// The rollout.
         id: u64,
     },
-    /// Everything goes back to the old version.
+    /// All partitions return to the old version.
     RolledBack {
         /// The rollout.
         id: u64,
-        /// Why.
+        /// The reason for the rollback.
         why: String,
     },
-    /// The old version is given up.
+    /// The new version becomes final, which rules out a rollback.
     Finalized {
         /// The rollout.
         id: u64,
     },
 }
 
-/// The way of one service from a version to another.
+/// One service's upgrade from one guest version to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
-    /// Its name in the cluster: the epoch at which it began.
+    /// The rollout's id: the epoch at which it began.
     pub id: u64,
     /// The old version.
     pub from: Release,
-    /// The new one.
+    /// The new version.
     pub to: Release,
-    /// How it is done.
+    /// The rollout's options.
     pub terms: Terms,
-    /// How far it is.
+    /// The current stage.
     pub stage: Stage,
-    /// Grows whenever something else is asked of the nodes; they report by it.
+    /// Incremented whenever the nodes have new work to do. Their reports refer to it.
     pub step: u32,
-    /// Why it does not go on, if it is paused.
+    /// The reason for the pause, if the rollout is paused.
     pub paused: Option<String>,
-    /// Why it went back, if it did.
+    /// The reason for the rollback, if there was one.
     pub why: Option<String>,
     order: Order,
-    /// How many of the order run the new version.
+    /// How many partitions, from the start of `order`, run the new version.
     moved: u16,
-    /// The last step that each node has done.
+    /// The last step that each node has completed.
     reported: BTreeMap<NodeName, u32>,
 }
 
@@ -208,7 +215,7 @@ impl Rollout {
         reported: BTreeMap<NodeName, u32>,
     ) -> Rollout {
         let size = ring.size().get();
-        // Rounded down: a canary is to be small.
+        // Round down, to keep the canary set small.
         let part = u32::from(size) * u32::from(terms.canary_percent) / 100;
         let canaries = u16::try_from(part).unwrap_or(size).max(1);
         let order = Order::new(ring, terms.n, terms.w, canaries);
@@ -227,11 +234,11 @@ impl Rollout {
         }
     }
 
-    /// One that has not begun, for those who want to know what it would do.
+    /// Builds a rollout without starting it, to show what it would do.
     #[must_use]
     pub fn preview((from, to): (Release, Release), terms: Terms, ring: &Ring) -> Rollout {
-        let nobody = BTreeMap::new();
-        Rollout::new(0, (from, to), terms, ring, nobody)
+        let no_reports = BTreeMap::new();
+        Rollout::new(0, (from, to), terms, ring, no_reports)
     }
 
     /// The partitions that are to run the new version now, in the order in which they moved.
@@ -241,8 +248,8 @@ impl Rollout {
         self.order.partitions.get(..moved).unwrap_or_default()
     }
 
-    /// The partitions where the old version runs as the shadow of the new one: the canaries, as long as stages are
-    /// watched. None if it could not read what the new one stores.
+    /// The partitions where the old version runs as the shadow of the new one: the canaries, during
+    /// the canary and wave stages. Empty if the old version cannot read what the new one stores.
     #[must_use]
     pub fn shadowed(&self) -> &[PartitionId] {
         let canaries = usize::from(self.order.canaries);
@@ -255,7 +262,7 @@ impl Rollout {
         }
     }
 
-    /// In which order they move.
+    /// The order in which partitions move to the new version.
     #[must_use]
     pub fn order(&self) -> &Order {
         &self.order
@@ -267,7 +274,7 @@ impl Rollout {
         self.order.moved(stage)
     }
 
-    /// Whether the node has done all that the present step asks.
+    /// Whether the node has completed the current step.
     #[must_use]
     pub fn has_reported(&self, node: &NodeName) -> bool {
         self.reported
@@ -281,13 +288,13 @@ impl Rollout {
         self.reported.contains_key(node)
     }
 
-    /// Whether new versions have begun to be written, so that there is something to go back from.
+    /// Whether any partition is assigned the new version, so that a rollback has something to undo.
     #[must_use]
     pub fn has_begun(&self) -> bool {
         self.moved > 0
     }
 
-    /// The stages that are still to come, up to the one where everything has moved and is watched no more.
+    /// The remaining stages, up to and including [`Stage::Done`].
     #[must_use]
     pub fn stages_left(&self) -> Vec<Stage> {
         let mut stages = Vec::new();
@@ -299,7 +306,7 @@ impl Rollout {
         stages
     }
 
-    /// The stage after another one. A wave that moves nothing is left out.
+    /// The stage after `stage`, skipping waves that would move no partition.
     fn next(&self, stage: Stage) -> Option<Stage> {
         let waves = |after: u8| {
             let moved = self.order.moved(stage);
@@ -348,7 +355,7 @@ impl Rollout {
         }
     }
 
-    fn go_back(&mut self, why: &str) {
+    fn roll_back(&mut self, why: &str) {
         self.enter(Stage::RolledBack);
         self.paused = None;
         self.why = Some(why.to_owned());
@@ -365,9 +372,10 @@ impl Rollout {
             Ok(()) => {
                 self.reported.insert(node.clone(), step);
             }
-            // The old version keeps serving where it could not be replaced.
-            Err(why) if !self.stage.is_over() => self.go_back(&format!("{node}: {why}")),
-            // It is over already; whoever looks at the node finds out.
+            // Roll back, so that the old version keeps serving on the node that failed to replace
+            // it.
+            Err(why) if !self.stage.is_over() => self.roll_back(&format!("{node}: {why}")),
+            // The rollout is already over; the failure is visible only on that node.
             Err(_) => {}
         }
         Ok(())

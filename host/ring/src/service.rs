@@ -33,25 +33,26 @@ pub struct Services(BTreeMap<String, Entry>);
 /// One service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Identifies it until it is purged. Services deployed later have higher ids.
+    /// Identifies the service until it is purged. Services deployed later have higher ids.
     pub id: u64,
     /// Rises with every purge or restore of a service of this name; see [`storage_name`].
     pub generation: u32,
-    /// Whether it serves, and whether it has rows.
+    /// Whether the service is serving, removed or purged.
     pub state: State,
-    /// Its settings.
+    /// The service's settings.
     pub settings: Settings,
-    /// An operator has set them. Otherwise they follow the flags of the nodes that name the
-    /// service.
+    /// Whether an operator has set the settings. Otherwise they follow the flags of the nodes that
+    /// name the service.
     pub pinned: bool,
-    /// The replicas of each key that have existed since before its first write. 0 if it ran on some
-    /// node before the cluster had it.
+    /// The number of replicas of each key that have existed since before the service's first write.
+    /// 0 if the service ran on a node before the cluster adopted it.
     pub founding_replicas: u16,
-    /// Some version of its guest could leave timers or messages, so its rows may hold some.
+    /// Whether any version of the guest could create timers or messages, so that the rows may hold
+    /// some.
     pub has_tasks: bool,
-    /// The epoch at which an operator last changed its settings.
+    /// The epoch at which an operator last changed the service's settings.
     pub(crate) changed_at: u64,
-    /// The commands that it answers without its name in front.
+    /// The commands that clients can call without the service name as a prefix.
     short_names: BTreeSet<String>,
     upgrade: Option<Upgrade>,
     /// The numbers of the members that were told to delete earlier generations.
@@ -64,15 +65,16 @@ pub struct Entry {
 /// The state of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {
-    /// Clients can call it.
+    /// Clients can call the service.
     Serving,
-    /// Clients cannot call it, but its rows are still replicated and follow the ring.
+    /// Clients cannot call the service, but its rows are still replicated and follow the ring.
     Removed,
-    /// Its rows are deleted, and only its name is remembered.
+    /// The service's rows are deleted, and only its name is remembered.
     Purged,
 }
 
-/// What the last rollout of a service has beyond the released [`Rollout`](crate::Rollout).
+/// State of a service's last rollout that the released [`Rollout`](crate::Rollout) type has no
+/// fields for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Upgrade {
     rollout: u64,
@@ -81,38 +83,38 @@ struct Upgrade {
     short_names: Option<BTreeSet<String>>,
 }
 
-/// Whether the old version of a rollout checks every command of the new one.
+/// Whether a rollout is guarded, with the old version checking every command of the new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Guarding {
-    /// It never did.
+    /// The rollout was never guarded.
     Off,
-    /// It does.
+    /// The guard is active.
     On,
-    /// It did until enough commands had been compared.
+    /// The guard was lifted after enough commands had been compared.
     Lifted,
 }
 
 /// A service to add to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deployment {
-    /// Its name.
+    /// The service's name.
     pub name: String,
-    /// Its guest.
+    /// The service's guest version.
     pub release: Release,
     /// The names of the guest's commands, in upper case.
     pub commands: BTreeSet<String>,
-    /// Its settings.
+    /// The service's settings.
     pub settings: Settings,
 }
 
-/// A service that ran on some node before the cluster had it.
+/// A service that ran on a node before the cluster map recorded it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Adoption {
-    /// The service as it runs there.
+    /// The service as it runs on that node.
     pub deployment: Deployment,
-    /// The generation of its rows.
+    /// The generation of the service's rows.
     pub generation: u32,
-    /// Whether its settings are an operator's, and not those of flags.
+    /// Whether its settings were set by an operator rather than by flags.
     pub pinned: bool,
 }
 
@@ -175,7 +177,7 @@ fn split_storage_name(stored: &str) -> (&str, u32) {
 }
 
 impl Entry {
-    /// Whether nodes run vnodes for it.
+    /// Whether nodes run vnodes for this service.
     #[must_use]
     pub fn is_hosted(&self) -> bool {
         self.state != State::Purged
@@ -229,7 +231,7 @@ impl Services {
         self.get(self.name_stored_as(stored)?)
     }
 
-    /// The name of that service.
+    /// The name of the hosted service whose rows have this storage name.
     #[must_use]
     pub fn name_stored_as<'a>(&self, stored: &'a str) -> Option<&'a str> {
         let (name, generation) = split_storage_name(stored);
@@ -238,8 +240,8 @@ impl Services {
         names.find(|name| self.get(name).is_some_and(has_rows))
     }
 
-    /// For the storage name of a purged service: the numbers of the members that must delete its
-    /// rows. Rows on a node that joined later are its own, and stay.
+    /// For the storage name of a purged service, the numbers of the members that must delete its
+    /// rows. A node that joined later keeps its rows, which are unrelated.
     #[must_use]
     pub fn purged_on(&self, stored: &str) -> Option<&BTreeSet<u64>> {
         let (name, generation) = split_storage_name(stored);
@@ -332,7 +334,7 @@ impl Services {
         Ok(())
     }
 
-    /// Refuses a name that clients could not tell from another service or command.
+    /// Rejects a name that clients could confuse with another service or command.
     pub(crate) fn check_name(&self, name: &str) -> Result<(), ServiceError> {
         let prefix = format!("{}.", name.to_ascii_uppercase());
         let hidden = self
@@ -383,7 +385,7 @@ impl Services {
         })
     }
 
-    /// Those of these commands whose short name no other service has.
+    /// The subset of `commands` whose short names no other service owns.
     fn unclaimed(&self, service: &str, commands: &BTreeSet<String>) -> BTreeSet<String> {
         let owners = self.short_names();
         let is_free = |name: &&String| owners.get(name.as_str()).is_none_or(|one| *one == service);
@@ -414,7 +416,7 @@ impl Services {
         Ok(())
     }
 
-    /// The same, but leaves the generation as it is.
+    /// Like `purge`, but keeps the generation.
     fn delete(&mut self, name: &str, members: BTreeSet<u64>) -> Result<&mut Entry, ServiceError> {
         let entry = self.remove(name)?;
         entry.state = State::Purged;
@@ -453,7 +455,7 @@ impl Services {
         Ok(())
     }
 
-    /// Once a rollout is over, keeps the short names of the version that has stayed.
+    /// When a rollout ends, keeps the short names of whichever version remains.
     pub(crate) fn follow_rollout(&mut self, name: &str, before: &Versions, after: &Versions) {
         if let Some(entry) = self.0.get_mut(name)
             && let Some(upgrade) = &mut entry.upgrade

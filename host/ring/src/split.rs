@@ -1,21 +1,23 @@
-//! Doubling and halving a ring without moving a key from one node to another.
+//! Doubling and halving a ring without moving any key to another node.
 //!
-//! The vnode of a partition holds `n` ranges in a row. On a ring twice as large the same rows are `2n` ranges, the windows of two
-//! partitions: 2p has the upper half of them, 2p - n the lower. If both go to the owner of p, every key keeps its nodes, and the
-//! ring has doubled by each node dividing its own rows. For an odd `n` the two are an even and an odd number, so every partition of
-//! the larger ring is a part of exactly one of the smaller; for an even `n` they are both even, and nobody would have the odd ones.
-//! Halving is the same the other way round, and needs that 2p and 2p - n have one owner.
+//! The vnode of a partition holds `n` consecutive ranges. On a ring twice as large the same rows
+//! are `2n` ranges, held by two partitions: 2p has the upper half and 2p - n the lower. If both go
+//! to the owner of p, every key keeps its nodes, and each node only splits its own rows. For an odd
+//! `n` one of the two is even and the other odd, so every partition of the larger ring is part of
+//! exactly one of the smaller. For an even `n` both are even, which would leave the odd partitions
+//! without a source. Halving is the reverse, and requires that 2p and 2p - n have the same owner.
 //!
-//! Between two rings of one size, of different generations, every partition is its own heir.
+//! An *heir* is a resize target: a partition of the new ring that takes over a source's rows.
+//! Between rings of equal size and different generations, each partition maps to the same position.
 //!
-//! Owns these numbers and nothing else: when a ring is divided is decided in `map/resize.rs`.
+//! Only the arithmetic is here; `map/resize.rs` drives a resize.
 
 use std::cmp::Ordering;
 
 use crate::index::{PartitionId, RingSize};
 use crate::ring::NodeName;
 
-/// From one ring to another, which is twice or half as large, or as large.
+/// The partition mapping from one ring to another of twice, half or the same size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Split {
     from: RingSize,
@@ -24,8 +26,8 @@ pub struct Split {
 }
 
 impl Split {
-    /// The way between two rings for services with `n` replicas. None if one ring is neither as large as the other nor twice as large;
-    /// and between two sizes none if `n` is even, or if the smaller ring has not at least `n` partitions.
+    /// The mapping between two rings for services with `n` replicas. `None` unless the sizes are
+    /// equal, or differ by a factor of two with `n` odd and no larger than the smaller ring.
     #[must_use]
     pub fn new(from: RingSize, to: RingSize, n: u16) -> Option<Split> {
         let (small, large) = (from.get().min(to.get()), from.get().max(to.get()));
@@ -34,13 +36,13 @@ impl Split {
         fits.then_some(Split { from, to, n })
     }
 
-    /// The way for vnodes that hold one range each, as those of strong services do.
+    /// The mapping for vnodes that hold one range each, as those of strong services do.
     #[must_use]
     pub fn of_ranges(from: RingSize, to: RingSize) -> Option<Split> {
         Split::new(from, to, 1)
     }
 
-    /// The same way for those.
+    /// The same resize, for vnodes that hold one range each.
     #[must_use]
     pub fn of_single_ranges(&self) -> Split {
         Split { n: 1, ..*self }
@@ -52,7 +54,8 @@ impl Split {
         self.to.get() > self.from.get()
     }
 
-    /// Whose rows a partition of the new ring takes over: those of two partitions when the ring halves, else of one.
+    /// The old partitions whose rows a new partition takes over: two when the ring halves,
+    /// otherwise one.
     #[must_use]
     pub fn sources(&self, heir: PartitionId) -> Vec<PartitionId> {
         let number = heir.number();
@@ -74,14 +77,15 @@ impl Split {
         }
     }
 
-    /// The partition of the new ring to which a row belongs that lay with a partition of the old one. A row that is not of the
-    /// ranges of its partition, as of a write that wished for more replicas, belongs to the first replica of its new range.
+    /// The resize target of a row with this hash on partition `source`. A row outside its
+    /// partition's ranges, such as one written with a larger `n`, goes to the first replica of its
+    /// new range.
     #[must_use]
     pub fn heir(&self, source: PartitionId, hash: u64) -> PartitionId {
         self.heir_of_range(source, self.to.range_of(hash))
     }
 
-    /// The same for all rows of a range of the new ring.
+    /// Like [`heir`](Self::heir), for all rows of a range of the new ring.
     #[must_use]
     pub fn heir_of_range(&self, source: PartitionId, range: PartitionId) -> PartitionId {
         let behind = |heir: PartitionId| {
@@ -92,7 +96,8 @@ impl Split {
         heirs.find(|heir| behind(*heir) < self.n).unwrap_or(range)
     }
 
-    /// Who owns what on the new ring, in ring order, if these own the old one. None if parts of one partition have several owners.
+    /// The owners of the new ring, given those of the old one, in ring order. `None` if two
+    /// partitions that merge have different owners.
     #[must_use]
     pub fn owners_after(&self, owners: &[NodeName]) -> Option<Vec<NodeName>> {
         let owner = |source: PartitionId| owners.get(usize::from(source.number()));
@@ -106,7 +111,7 @@ impl Split {
         heirs.collect()
     }
 
-    /// Who has to own what on the old ring, in ring order, so that these own the new one after it has halved.
+    /// The owners that the old ring needs, in ring order, so that halving it results in `after`.
     #[must_use]
     pub fn owners_before(&self, after: &[NodeName]) -> Vec<NodeName> {
         let sources = self.from.partitions();
@@ -117,7 +122,8 @@ impl Split {
 
     /// The two partitions of the larger ring that make up one of the smaller.
     fn parts(&self, whole: u16) -> [u16; 2] {
-        // Larger rings have at most 2^12 partitions, and who takes the number brings it back onto the ring.
+        // A ring has at most 2^12 partitions, and the caller reduces the numbers modulo the ring
+        // size.
         let upper = whole * 2;
         [upper.wrapping_sub(self.n), upper]
     }
@@ -140,7 +146,7 @@ mod tests {
         RingSize::new(partitions).unwrap()
     }
 
-    /// Every way between two rings that are small enough to be gone through.
+    /// Doublings and halvings of rings that are small enough to check exhaustively.
     fn splits() -> impl Iterator<Item = Split> {
         let pairs = [8, 16, 32, 64].into_iter().flat_map(|small| {
             let (a, b) = (size(small), size(small).next_generation(small * 2).unwrap());
@@ -149,8 +155,8 @@ mod tests {
         pairs.flat_map(|(from, to)| [1, 3, 5, 7].map(|n| Split::new(from, to, n).unwrap()))
     }
 
-    /// Each partition of the old ring as an owner of its own.
-    fn apart(size: RingSize) -> Vec<NodeName> {
+    /// A distinct owner for each partition.
+    fn distinct_owners(size: RingSize) -> Vec<NodeName> {
         let name = |number: u16| NodeName::new(&format!("n{number}")).unwrap();
         (0..size.get()).map(name).collect()
     }
@@ -165,7 +171,7 @@ mod tests {
         nodes
     }
 
-    /// Hashes of which every range of either ring has several.
+    /// Enough evenly spaced hashes that every range of either ring has several.
     fn hashes() -> impl Iterator<Item = u64> {
         (0..512).map(|part| part << 55 | 0x1234_5678)
     }
@@ -173,7 +179,7 @@ mod tests {
     #[test]
     fn every_key_keeps_its_nodes_when_a_ring_doubles_and_when_it_halves_again() {
         for split in splits().filter(Split::doubles) {
-            let owners = apart(split.from);
+            let owners = distinct_owners(split.from);
             let after = split.owners_after(&owners).unwrap();
             let back = Split::new(split.to, split.from, split.n).unwrap();
             assert_eq!(back.owners_after(&after).unwrap(), owners);
@@ -190,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn every_row_goes_to_the_partition_of_the_same_owner_that_is_to_hold_it() {
+    fn each_replica_of_a_row_maps_to_one_replica_on_the_new_ring() {
         for split in splits() {
             for hash in hashes() {
                 let (old, new) = (split.from.range_of(hash), split.to.range_of(hash));
@@ -205,7 +211,7 @@ mod tests {
                 heirs.sort();
                 let mut list: Vec<_> = (0..split.n).map(|s| split.to.after(new, s)).collect();
                 list.sort();
-                assert_eq!(heirs, list, "each replica has one heir, {split:?}");
+                assert_eq!(heirs, list, "each replica has one resize target, {split:?}");
             }
         }
     }
@@ -229,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn the_heirs_of_a_key_are_those_of_riaks_future_index_in_another_order() {
+    fn resize_targets_match_riaks_future_index_up_to_order() {
         for split in splits() {
             for hash in hashes() {
                 let mut theirs: Vec<_> = split
@@ -249,14 +255,14 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_is_not_of_its_partitions_ranges_goes_to_the_first_replica() {
+    fn a_row_outside_its_partitions_ranges_goes_to_the_first_replica() {
         let split = Split::new(size(16), size(32), 3).unwrap();
         let (hash, far) = (0, PartitionId::from_id(9));
         assert_eq!(split.heir(far, hash), size(32).range_of(hash));
     }
 
     #[test]
-    fn between_two_rings_of_one_size_every_partition_is_its_own_heir() {
+    fn rings_of_equal_size_map_each_partition_to_the_same_position() {
         let (from, to) = (size(16), size(16).next_generation(16).unwrap());
         for n in [1, 2, 3] {
             let split = Split::new(from, to, n).unwrap();
@@ -272,27 +278,27 @@ mod tests {
                     assert_eq!(split.heir(source, hash), to.at(source.number()));
                 }
                 let far = from.after(range, n);
-                assert_eq!(split.heir(far, hash), to.range_of(hash), "no replica of it");
+                assert_eq!(split.heir(far, hash), to.range_of(hash), "a stray row goes to its first replica");
             }
         }
     }
 
     #[test]
-    fn what_does_not_divide_is_refused() {
+    fn unsupported_sizes_replica_counts_and_owners_are_rejected() {
         let of = |from, to, n| Split::new(size(from), size(to), n);
         for (from, to, n) in [(16, 64, 3), (16, 32, 2), (8, 16, 9), (16, 8, 9)] {
             assert_eq!(of(from, to, n), None, "{from} {to} {n}");
         }
         let split = of(16, 8, 3).unwrap();
         assert_eq!(
-            split.owners_after(&apart(size(16))),
+            split.owners_after(&distinct_owners(size(16))),
             None,
-            "two owners of one"
+            "partitions that merge must have the same owner"
         );
     }
 
     #[test]
-    fn a_ring_has_the_hashes_of_real_keys() {
+    fn a_real_key_maps_to_the_expected_resize_targets() {
         let hash: KeyHash = HashId::V1.hash(b"kv", b"k1");
         let split = Split::new(size(16), size(32), 3).unwrap();
         // 0xe6 of 0x100: segment 14 of 16 and 28 of 32.

@@ -1,4 +1,5 @@
-//! The replication protocol of strong services: primary-backup, configured by the cluster map.
+//! The replication protocol of strong services: a primary and its followers, configured by the
+//! cluster map.
 //!
 //! This is PacificA (Lin et al., 2008) without leases, with Kafka's lower bound on the in-sync set.
 //! `host/docs/design/strong.md` states its rules, which comments here cite by number.
@@ -27,19 +28,19 @@ pub use self::groups::{Groups, Proposal};
 pub use self::machine::{Admission, Context, Effect, Machine};
 pub use self::message::{Answer, Batch, Body, Page, Report, Request, Span, decode, encode};
 
-/// Names a state of a range: copies at equal positions have equal rows.
+/// Identifies a state of a range: copies at equal positions have equal rows.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode,
 )]
 pub struct Position {
-    /// The term in which the last batch was written.
+    /// The term in which the last log entry was written.
     pub term: u64,
-    /// The number of that batch.
+    /// The number of that log entry.
     pub number: u64,
 }
 
 impl Position {
-    /// The position of the next batch, written in `term`.
+    /// The position of the next log entry, written in `term`.
     #[must_use]
     pub fn next(self, term: u64) -> Position {
         let number = self.number + 1;
@@ -49,8 +50,8 @@ impl Position {
 
 /// The stored rows of one copy.
 pub trait Rows {
-    /// Applies the batches and then the page, and stores `position` atomically with them. A copy
-    /// without a position is no evidence of anything.
+    /// Applies the log entries and then the page, and stores `position` atomically with them. The
+    /// rows of a copy without a position must not be relied on.
     fn install(&mut self, batches: &[Batch], page: &Page, position: Option<Position>) -> Installed;
 
     /// A hash tree of the rows, or `None` while it is being built. Each call builds more.
@@ -69,7 +70,8 @@ pub trait Rows {
 pub enum Installed {
     /// Everything was applied.
     Done,
-    /// The page replaces too many rows for one batch. Some are gone, and so is the position.
+    /// The page replaces too many rows for one write batch. Some were deleted, and the position was
+    /// cleared.
     Partly,
     /// Nothing was applied.
     Failed,
@@ -82,23 +84,23 @@ enum Rule {
     CompareAndSet,
     /// Rules 1 and 6: a restarted node takes part only in new terms.
     NewTermAfterRestart,
-    /// Rule 2.
+    /// Rule 2: a range serves only with enough members in sync.
     MinimumSet,
-    /// Rule 3.
+    /// Rule 3: a follower applies requests in order.
     InOrder,
-    /// Rule 4.
+    /// Rule 4: a reply waits for every member.
     WaitForAll,
-    /// Rule 5.
+    /// Rule 5: a read also waits until the members confirm the term.
     ConfirmReads,
-    /// Rule 6: the furthest copy leads.
+    /// Rule 6: the copy with the furthest position becomes primary.
     Furthest,
-    /// Rule 6: one restarted copy cannot stand for members that are silent.
+    /// Rule 6: one restarted copy cannot vouch for members that do not respond.
     Evidence,
-    /// Rule 6: neither can two that are known to be restored.
+    /// Rule 6: two restarted copies do not suffice if the primary's is known to be restored.
     KnownRestore,
-    /// Rule 7.
+    /// Rule 7: replies wait for a copy that may be added to the set.
     AwaitNewcomer,
-    /// Rule 8.
+    /// Rule 8: a copy that cannot follow the log has its differing rows overwritten.
     Overwrite,
 }
 

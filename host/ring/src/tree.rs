@@ -1,10 +1,11 @@
-//! Hash trees: where two replicas of a range differ, without sending the range.
+//! Hash trees: find where two replicas of a range differ, without sending the range.
 //!
-//! Owns the tree of one range of one vnode: its leaves, keeping them up to date with every write, and filling them by a scan
-//! while writes go on. It reads no rows and talks to nobody. Replicas compare roots, then leaves, then list the rows of the
-//! leaves that differ, as in Dynamo (DeCandia and others 2007, §4.7) and riak's `hashtree`. Unlike riak's, a leaf is the XOR
-//! of one hash for each row (the incremental hash of Bellare and Micciancio, 1997), so a write changes it in constant time and
-//! nothing is ever dirty. That finds losses and damage; it is no defence against somebody who picks hashes that cancel out.
+//! A tree covers one range of one vnode. It is updated on every write, and can be built by a scan
+//! while writes continue. This module does no I/O. Replicas compare roots, then leaves, then list
+//! the rows of the differing leaves, as in Dynamo (DeCandia and others 2007, §4.7) and riak's
+//! `hashtree`. Unlike in riak, a leaf is the XOR of one hash per row (the incremental hash of
+//! Bellare and Micciancio, 1997), so a write updates it in constant time and no node is ever dirty.
+//! This detects loss and damage, but not an attacker who picks hashes that cancel out.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -19,28 +20,28 @@ const LEAF_BYTES: usize = size_of::<u64>();
 const FORMAT: u8 = 2;
 const ENCODED_BYTES: usize = 1 + LEAVES as usize * LEAF_BYTES;
 
-/// Why the bytes of leaves were refused.
+/// Why encoded leaves could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TreeError {
-    /// Too few bytes or too many.
+    /// The input has the wrong length.
     #[error(
         "cannot read the leaves of a hash tree: found {found} bytes instead of {ENCODED_BYTES}; ask for them again"
     )]
     Length {
-        /// How many were found.
+        /// The input's length in bytes.
         found: usize,
     },
-    /// The leading format number is not one this build reads.
+    /// This build does not support the leading format number.
     #[error(
         "cannot read the leaves of a hash tree: their format is {found}, this build reads {FORMAT}; use a build that knows format {found}"
     )]
     UnknownFormat {
-        /// The number found.
+        /// The format number in the input.
         found: u8,
     },
 }
 
-/// What a tree knows of one row.
+/// The data that a tree needs about one row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TreeRow {
     /// See [`ObjectRef::digest`]. No two keys may share one.
@@ -63,12 +64,13 @@ impl From<&ObjectRef<'_>> for TreeRow {
 pub struct Leaves(Box<[u64]>);
 
 impl Leaves {
-    /// Those of a range without rows.
+    /// The leaves of a range without rows.
     fn empty() -> Leaves {
         Leaves(vec![0; LEAVES.into()].into())
     }
 
-    /// One number for all of them: their XOR. A row's own hash decides its leaf, so nothing is lost by not hashing them.
+    /// The root hash: the XOR of all leaves. A row's hash determines its leaf, so hashing the
+    /// leaves again would add nothing.
     #[must_use]
     pub fn root(&self) -> u64 {
         self.0.iter().fold(0, |root, leaf| root ^ leaf)
@@ -112,10 +114,11 @@ impl Leaves {
     }
 }
 
-/// The hash tree of one range of one vnode: all rows of which the vnode's range is the first replica's.
+/// The hash tree of one range of one vnode.
 ///
-/// It is complete, or it is being built. While it is built it takes in rows from a scan in ascending order of hash and key, and
-/// updates only where the scan has been; what lies beyond, the scan will see. So a scan may take its time while writes go on.
+/// A tree is either complete or being built. While it is being built, it receives rows from a scan
+/// in ascending order of hash and key, and applies only updates to rows that the scan has passed;
+/// the scan will see the others. So the scan can be slow while writes continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tree {
     /// The first hash of the range.
@@ -123,7 +126,7 @@ pub struct Tree {
     /// How many bits of a hash lie below the number of its leaf.
     leaf_shift: u32,
     leaves: Leaves,
-    /// Live rows. Less than none only if an update was told of a row that never was.
+    /// The number of live rows. Negative only if an update named an old row that never existed.
     live: i64,
     progress: Progress,
 }
@@ -131,7 +134,7 @@ pub struct Tree {
 /// How much of its range a tree covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Progress {
-    /// Up to and with these rows of this hash; nothing at first.
+    /// Scanned up to and including this hash and row; `None` at the start.
     Building {
         upto: Option<(u64, Through)>,
     },
@@ -172,7 +175,7 @@ impl Tree {
         }
     }
 
-    /// Whether all rows of the range are in it.
+    /// Whether the tree covers all rows of its range.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.progress == Progress::Complete
@@ -184,7 +187,8 @@ impl Tree {
         self.is_complete().then_some(&self.leaves)
     }
 
-    /// One number for the whole range, equal on replicas with equal rows; `None` while the tree is being built.
+    /// The root hash, which is equal on replicas with equal rows; `None` while the tree is being
+    /// built.
     #[must_use]
     pub fn root(&self) -> Option<u64> {
         self.leaves().map(Leaves::root)
@@ -208,9 +212,11 @@ impl Tree {
         Some((first, first | width_less_one))
     }
 
-    /// Takes in a write: the row of `key`, whose hash prefix is `hash`, was `old` and is `new`; `None` for no row.
+    /// Records a write that changed the row of `key`, with hash prefix `hash`, from `old` to `new`;
+    /// `None` means no row.
     ///
-    /// Takes constant time. Rows outside the range change nothing, nor do those that a scan has yet to reach.
+    /// Takes constant time. Rows outside the range, and rows that the scan has not reached, are
+    /// ignored.
     pub fn update(&mut self, hash: u64, key: &[u8], old: Option<TreeRow>, new: Option<TreeRow>) {
         if self.counts(hash, key) {
             for row in [old, new].into_iter().flatten() {
@@ -221,12 +227,14 @@ impl Tree {
         }
     }
 
-    /// Moves the scan on, through the row of `key`, or through all rows with that hash prefix for `None`. Never moves back.
+    /// Advances the scan through the row of `key`, or through all rows of `hash` if `key` is
+    /// `None`. It never moves backwards.
     ///
-    /// From now on updates up to there count. The rows that are there now must be handed to [`Tree::scanned`], each once, as
-    /// they are now: sooner or later does not matter, nor what has become of them by then. So either read a page and then
-    /// advance to its last row, with no write in between, or advance to a place chosen beforehand ([`Tree::leaf_range`]), take
-    /// a snapshot, and read that in the background.
+    /// From now on, updates up to that point are applied. Each row in the newly covered part must
+    /// be passed to [`Tree::scanned`] once, in its state at this call; that may happen later, even
+    /// after the row has changed. So either read a page and advance to its last row with no write
+    /// in between, or advance to a chosen point ([`Tree::leaf_range`]), take a snapshot and read it
+    /// in the background.
     pub fn advance(&mut self, hash: u64, key: Option<&[u8]>) {
         if let Progress::Building { upto } = &mut self.progress {
             let through = key.map_or(Through::All, |key| Through::Key(key.to_vec()));
@@ -237,7 +245,7 @@ impl Tree {
         }
     }
 
-    /// Takes in a row found by the scan. See [`Tree::advance`]. Rows outside the range change nothing.
+    /// Adds a row found by the scan; see [`Tree::advance`]. Rows outside the range are ignored.
     pub fn scanned(&mut self, hash: u64, row: TreeRow) {
         if self.leaf_of(hash).is_some() {
             self.toggle(hash, row.digest);
@@ -245,7 +253,8 @@ impl Tree {
         }
     }
 
-    /// Ends the scan: it has reached the end of the range, and all its rows have been handed over.
+    /// Marks the tree complete, once the scan has passed all rows of the range to
+    /// [`Tree::scanned`].
     pub fn finish(&mut self) {
         self.progress = Progress::Complete;
     }
@@ -257,13 +266,13 @@ impl Tree {
         (leaf < LEAVES.into()).then_some(leaf)
     }
 
-    /// The number that an update of a row with that hash prefix is going to change, for who wants it near by then.
+    /// The leaf that an update with this hash prefix will change, so that callers can prefetch it.
     #[must_use]
     pub fn leaf(&self, hash: u64) -> Option<&u64> {
         self.leaves.0.get(self.leaf_of(hash)?)
     }
 
-    /// Whether updates of a row matter by now.
+    /// Whether updates of this row are applied: it is in the range, and the scan has passed it.
     fn counts(&self, hash: u64, key: &[u8]) -> bool {
         let scanned = match &self.progress {
             Progress::Complete => true,
@@ -278,8 +287,8 @@ impl Tree {
         scanned && self.leaf_of(hash).is_some()
     }
 
-    /// Adds a row to its leaf, or removes it if it is there. Its key is not needed: a digest has the names of writes, and no two
-    /// keys share one.
+    /// Adds a row to its leaf, or removes it if present. The key is not hashed, because a digest
+    /// includes dots and is therefore unique to its key.
     fn toggle(&mut self, hash: u64, digest: u64) {
         let leaf = self
             .leaf_of(hash)
@@ -332,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_taken_back_leaves_no_trace() {
+    fn undoing_a_write_restores_the_tree() {
         let mut tree = Tree::new(size(8), PartitionId::from_id(1));
         let empty = tree.clone();
         let dead = TreeRow {
@@ -349,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn hash_and_digest_both_count() {
+    fn root_depends_on_both_hash_and_digest() {
         let root = |hash, digest| {
             let mut tree = Tree::new(size(8), PartitionId::from_id(1));
             tree.update(hash, b"k", None, Some(row(digest)));
@@ -359,7 +368,7 @@ mod tests {
         for (at, one) in roots.iter().enumerate() {
             assert!(roots[at + 1..].iter().all(|other| other != one));
         }
-        // Nodes of different builds compare them. Computed apart from this code.
+        // Nodes of different builds compare roots. The expected value was computed independently.
         assert_eq!(root(1, 1), Some(0x8567_1091_eda7_5eb5));
     }
 
@@ -390,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_that_is_being_built_tells_nothing() {
+    fn an_incomplete_tree_has_no_root_count_or_leaves() {
         let mut tree = Tree::building(size(8), PartitionId::from_id(1));
         tree.advance(u64::MAX, None);
         assert_eq!(

@@ -1,6 +1,7 @@
-//! What a node knows of its cluster at one moment, and where that sends a command.
+//! A node's snapshot of the cluster, and the command routing derived from it.
 //!
-//! A snapshot: whoever has one may be late. That is mended where the command arrives, which knows better or waits until it does.
+//! A view may be stale. The node that a command is sent to corrects that: it has a newer view, or
+//! waits for one.
 
 mod lists;
 
@@ -16,17 +17,17 @@ use crate::ring::{NodeName, Ring};
 /// The most replicas of a key that a view keeps preference lists for.
 pub const REPLICAS_MAX: u16 = 64;
 
-/// As what a vnode serves a command.
+/// The role in which a vnode serves a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Its node owns the partition.
+    /// The vnode's node is the partition's owner.
     Primary,
-    /// The owner is not up; what is written is a hint for it.
+    /// The owner is down; writes to this vnode are hints for the owner.
     Fallback,
 }
 
 impl Role {
-    /// In one word, for people: `primary` or `fallback`.
+    /// The role's name, for display: `primary` or `fallback`.
     pub fn word(self) -> &'static str {
         match self {
             Role::Primary => "primary",
@@ -42,46 +43,47 @@ pub enum Place {
     Here(Role),
     /// To the node at this position of [`View::nodes`].
     There(usize, Role),
-    /// No node that could serve it is up.
+    /// No node that could serve the partition is up.
     Nowhere,
 }
 
 /// One vnode of a preference list, as a view sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// The partition served. A fallback serves the partition of the primary it stands in for.
+    /// The partition served. A fallback serves the partition of the owner that it stands in for.
     pub partition: PartitionId,
-    /// Its node, as a position of [`View::nodes`].
+    /// The vnode's node, as an index into [`View::nodes`].
     pub node: u16,
-    /// Owner or stand-in.
+    /// Whether the node is the owner or a fallback.
     pub role: Role,
 }
 
 impl Holder {
-    /// Whether its node owns the partition.
+    /// Whether the vnode's node is the partition's owner.
     #[must_use]
     pub fn is_primary(&self) -> bool {
         self.role == Role::Primary
     }
 }
 
-/// The cluster map, and who is up as seen here.
+/// The cluster map, plus the members that this node considers up.
 #[derive(Clone, Debug)]
 pub struct View {
     me: NodeName,
-    /// The position of `me` in `nodes`; a node that is no member has none.
+    /// The index of `me` in `nodes`; `None` if this node is not a member.
     my_position: Option<u16>,
     map: Arc<ClusterMap>,
     up: BTreeSet<NodeName>,
     unheard: BTreeSet<NodeName>,
     claimant: Option<NodeName>,
     nodes: Vec<NodeName>,
-    /// By the number of replicas, from one on. Few of the numbers are ever asked for.
+    /// Preference lists, indexed by replica count minus one. Built lazily, since few counts are
+    /// used.
     lists: Vec<OnceLock<Lists>>,
 }
 
 impl View {
-    /// The view of node `me`, which is up in its own eyes.
+    /// Creates the view of node `me`, which always considers itself up.
     #[must_use]
     pub fn new(
         me: NodeName,
@@ -109,7 +111,8 @@ impl View {
         }
     }
 
-    /// The same, in which these members count as up although nothing was heard of them yet.
+    /// Returns this view with the `unheard` members presumed up, although they have not been seen
+    /// yet.
     #[must_use]
     pub fn presuming(self, unheard: BTreeSet<NodeName>) -> View {
         let up = self.up.union(&unheard).cloned().collect();
@@ -117,7 +120,7 @@ impl View {
         View { unheard, ..view }
     }
 
-    /// The members that count as up although nothing was heard of them yet.
+    /// The members that are presumed up although they have not been seen yet.
     #[must_use]
     pub fn unheard(&self) -> &BTreeSet<NodeName> {
         &self.unheard
@@ -129,31 +132,31 @@ impl View {
         &self.me
     }
 
-    /// What all nodes agree on.
+    /// The cluster map.
     #[must_use]
     pub fn map(&self) -> &Arc<ClusterMap> {
         &self.map
     }
 
-    /// Who owns what.
+    /// The current partition owners.
     #[must_use]
     pub fn ring(&self) -> &Ring {
         self.map.ring()
     }
 
-    /// Whether commands go to a member: it is up as seen here, or nothing is known to the contrary yet.
+    /// Whether commands are routed to a member: it is seen as up, or presumed up.
     #[must_use]
     pub fn is_up(&self, node: &NodeName) -> bool {
         self.up.contains(node)
     }
 
-    /// Whether a member is up and was heard of.
+    /// Whether a member has been seen as up, rather than only presumed up.
     #[must_use]
     pub fn is_seen(&self, node: &NodeName) -> bool {
         self.is_up(node) && !self.unheard.contains(node)
     }
 
-    /// The member that decides on changes, if it is known.
+    /// The claimant (the Raft leader, which orders map changes), if known.
     #[must_use]
     pub fn claimant(&self) -> Option<&NodeName> {
         self.claimant.as_ref()
@@ -165,7 +168,7 @@ impl View {
         &self.nodes
     }
 
-    /// The position of this node in [`View::nodes`]; `None` if it is no member.
+    /// The index of this node in [`View::nodes`]; `None` if it is not a member.
     #[must_use]
     pub fn my_position(&self) -> Option<u16> {
         self.my_position
@@ -177,13 +180,14 @@ impl View {
         self.my_position == Some(holder.node)
     }
 
-    /// The vnodes that hold the keys whose first replica is on partition `range`, one for each of the `n` partitions from
-    /// `range` on, in ring order: the owner if it is up, else the fallback that stands in for it.
+    /// The vnodes that hold the keys of `range`: for each of the `n` partitions from `range` on, in
+    /// ring order, its owner if that is up, otherwise its fallback.
     ///
-    /// These are the vnodes of [`preflist_from`](crate::preflist_from), which lists all primaries first, except that the
-    /// partitions of dead members get the first fallbacks. Partitions for which
-    /// nobody is left are missing. `n` is brought between 1 and the ring size, and to at most [`REPLICAS_MAX`]. The first
-    /// call with an `n` computes the lists of all ranges; all others are two look-ups.
+    /// These are the vnodes of [`preflist_from`](crate::preflist_from) (which lists owners first),
+    /// except that the partitions of dead members get the first fallbacks. Partitions without an
+    /// available node are omitted. `n` is clamped between 1 and the smaller of the ring size and
+    /// [`REPLICAS_MAX`]. The first call for an `n` computes the lists of all ranges; later calls
+    /// are two look-ups.
     #[inline]
     #[must_use]
     pub fn holders(&self, range: PartitionId, n: u16) -> &[Holder] {
@@ -199,7 +203,8 @@ impl View {
         lists.map_or(&[], |lists| lists.of(range))
     }
 
-    /// The same vnodes in the order of preference, which is that of [`preflist_from`](crate::preflist_from): all primaries first.
+    /// Like [`View::holders`], in the order of [`preflist_from`](crate::preflist_from): owners
+    /// first.
     #[must_use]
     pub fn preferred(&self, range: PartitionId, n: u16) -> Vec<Holder> {
         let mut holders = self.holders(range, n).to_vec();
@@ -207,7 +212,7 @@ impl View {
         holders
     }
 
-    /// The same with the names of the nodes.
+    /// Like [`View::preferred`], with node names.
     #[doc(hidden)]
     #[must_use]
     pub fn preflist(&self, range: PartitionId, n: u16) -> Vec<Replica> {
@@ -228,8 +233,8 @@ impl View {
         holders.filter_map(replica).collect()
     }
 
-    /// The vnode that runs the commands of `range`: the first primary that is up, else the first fallback. See
-    /// [`View::holders`].
+    /// The coordinating replica of `range`: the first owner that is up, otherwise the first
+    /// fallback. See [`View::holders`].
     #[must_use]
     pub fn coordinator(&self, range: PartitionId, n: u16) -> Option<Holder> {
         let holders = self.holders(range, n);
@@ -237,7 +242,7 @@ impl View {
         primary.or_else(|| holders.first()).copied()
     }
 
-    /// Where the commands go whose first replica is that partition, if each key has one replica only.
+    /// Where to route commands for this partition if each key has only one replica.
     #[must_use]
     pub fn place(&self, partition: PartitionId) -> Place {
         match self.holders(partition, 1).first() {
@@ -247,13 +252,13 @@ impl View {
         }
     }
 
-    /// Whether this node owns a partition; nobody owns those of another ring.
+    /// Whether this node owns a partition; always false for a partition of another ring.
     #[must_use]
     pub fn owns(&self, partition: PartitionId) -> bool {
         self.place(partition) == Place::Here(Role::Primary)
     }
 
-    /// The node behind a place.
+    /// The name of the node that a [`Place`] refers to.
     #[must_use]
     pub fn node_at(&self, place: Place) -> Option<&NodeName> {
         match place {
@@ -264,7 +269,7 @@ impl View {
     }
 }
 
-/// Where a node stands among the members.
+/// A node's index in the sorted member list.
 fn position(nodes: &[NodeName], node: &NodeName) -> Option<u16> {
     let at = nodes.binary_search(node).ok()?;
     u16::try_from(at).ok()

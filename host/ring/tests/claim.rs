@@ -1,8 +1,9 @@
-//! Laws of claims: the rings of the tutorials, riak's hard cases, all small rings against brute force, and random histories.
+//! Properties of the ring claim: tutorial rings, riak's hard cases, all small rings against brute
+//! force, and random histories.
 #![allow(
     clippy::indexing_slicing,
     clippy::unwrap_used,
-    reason = "what goes wrong here fails the test, as it should"
+    reason = "a panic fails the test"
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +41,7 @@ fn fresh(partitions: usize, claimers: &[Claimer], n: u16) -> Vec<NodeName> {
     claim(&vec![node(0); partitions], claimers, n).unwrap()
 }
 
-/// How many partitions each claimer owns; nobody else may own any.
+/// How many partitions each claimer owns. Panics if another node owns any.
 fn counts(owners: &[NodeName], claimers: &[Claimer]) -> Vec<usize> {
     let mut counts: BTreeMap<&NodeName, usize> = claimers.iter().map(|c| (&c.node, 0)).collect();
     for owner in owners {
@@ -82,7 +83,7 @@ fn unavoidable(safety: &Safety) -> (usize, usize) {
 }
 
 #[test]
-fn the_rings_of_the_tutorials_have_two_bad_lists_and_no_ring_has_fewer() {
+fn three_node_tutorial_rings_have_the_minimum_of_two_bad_lists() {
     for partitions in [64, 16] {
         let at_once = fresh(partitions, &nodes(3), 3);
         let one_by_one = (1..=3).fold(vec![node(0); partitions], |ring, count| {
@@ -112,8 +113,9 @@ fn five_nodes_on_sixteen_partitions_keep_lists_of_four_distinct() {
 
 #[test]
 fn riaks_hard_cases_have_no_bad_list() {
-    // The first four are known_hard_tests of riak_core_claim_swapping, where bad lists are left. The others cannot be both safe
-    // and balanced; the last number says by how much a node then owns more than another.
+    // The first four are known_hard_tests of riak_core_claim_swapping, which leaves bad lists in
+    // them. The others cannot be both safe and balanced. The last number is the expected imbalance
+    // in partitions.
     let table: [(usize, &[usize], u16, usize); 8] = [
         (32, &[2, 2, 2, 2, 2], 4, 1),
         (16, &[1, 3, 2, 1, 1, 1], 4, 1),
@@ -140,7 +142,7 @@ fn riaks_hard_cases_have_no_bad_list() {
 }
 
 #[test]
-fn what_no_ring_can_avoid_is_reported_and_reached() {
+fn claim_reaches_the_reported_minimum_of_bad_lists() {
     let table: [(usize, &[usize], u16, usize); 7] = [
         (512, &[3, 3, 3], 3, 2),
         (64, &[2, 2, 2], 3, 2),
@@ -159,7 +161,7 @@ fn what_no_ring_can_avoid_is_reported_and_reached() {
 }
 
 #[test]
-fn cures_cure() {
+fn each_suggested_cure_removes_all_bad_lists() {
     let table: [(&[usize], u16); 5] = [
         (&[3, 3, 3], 3),
         (&[10, 10, 1], 3),
@@ -190,17 +192,17 @@ fn cures_cure() {
 }
 
 #[test]
-fn a_lonely_location_does_not_get_a_replica_of_everything() {
+fn a_location_with_one_node_does_not_get_a_replica_of_everything() {
     let claimers = located(&[10, 10, 1]);
     let ring = fresh(64, &claimers, 3);
-    // Its share is 64 / 21.
+    // The third location's node has a share of 64 / 21, and may own at most twice that.
     assert_eq!(counts(&ring, &claimers)[20], 7);
 }
 
 #[test]
 fn impossible_claims_are_refused() {
     let ring = vec![node(0); 8];
-    let nobody = Claimer {
+    let zero_weight = Claimer {
         weight: 0,
         ..claimer(0, None)
     };
@@ -208,7 +210,7 @@ fn impossible_claims_are_refused() {
     let table = [
         (nodes(2), 0, ClaimError::NoReplicas),
         (Vec::new(), 3, ClaimError::Nobody),
-        (vec![nobody], 3, ClaimError::Nobody),
+        (vec![zero_weight], 3, ClaimError::Nobody),
         (twice, 3, ClaimError::Duplicate { node: node(1) }),
     ];
     for (claimers, n, expected) in table {
@@ -218,7 +220,7 @@ fn impossible_claims_are_refused() {
 }
 
 #[test]
-fn owners_that_may_not_own_are_reported_as_they_are() {
+fn safety_report_includes_owners_that_are_not_claimers() {
     let ring: Vec<NodeName> = (0..8).map(|partition| node(partition % 4)).collect();
     let leaving = Claimer {
         weight: 0,
@@ -226,20 +228,21 @@ fn owners_that_may_not_own_are_reported_as_they_are() {
     };
     let claimers = [leaving, claimer(1, Some(0)), claimer(2, Some(1))];
     let safety = safety(&ring, &claimers, 2).unwrap();
-    // Node 3 is a stranger; nodes 0 and 1 share a location.
+    // Node 3 is not a claimer; nodes 0 and 1 share a location.
     assert_eq!(safety.nodes.bad, []);
     assert_eq!(safety.locations.bad, [0, 4]);
 }
 
 mod small_rings {
-    //! Every ring of 8 partitions, up to names that are of no consequence.
+    //! Every ring of 8 partitions, up to renaming of nodes.
 
     use super::*;
 
     const PARTITIONS: usize = 8;
     const N_MAX: usize = 4;
 
-    /// Bad lists by node, by location, and the imbalance: the least there is, for every n.
+    /// A brute-force search for the minimum of (bad lists by node, by location, imbalance), for
+    /// every n.
     struct Search {
         location_of: Vec<usize>,
         sizes: Vec<usize>,
@@ -253,7 +256,7 @@ mod small_rings {
                 .flat_map(|location| vec![location; sizes[location]])
                 .collect();
             let mut search = Search {
-                // For the sake of locations a node owns at most twice its share.
+                // To balance locations, a node owns at most twice its share.
                 load_max: (2 * PARTITIONS).div_ceil(location_of.len()),
                 location_of,
                 sizes: sizes.to_vec(),
@@ -263,7 +266,8 @@ mod small_rings {
             search
         }
 
-        /// Nodes of a location, and locations of one size, can be named in the order in which they come.
+        /// Enumerates rings up to symmetry: a location's nodes, and locations of equal size, are
+        /// numbered in order of first appearance.
         fn extend(&mut self, ring: &mut Vec<usize>, used: &mut Vec<usize>) {
             if ring.len() == PARTITIONS {
                 return self.rate(ring);
@@ -331,7 +335,7 @@ mod small_rings {
     }
 
     #[test]
-    fn no_ring_of_eight_partitions_is_better() {
+    fn claim_is_optimal_on_all_rings_of_eight_partitions() {
         for sizes in (1..=5).flat_map(|count| partitions_of(count, count)) {
             let search = Search::run(&sizes);
             let claimers = located(&sizes);
@@ -372,7 +376,7 @@ fn claimers(count: std::ops::Range<usize>) -> impl Strategy<Value = Vec<Claimer>
             })
             .collect::<Vec<_>>()
     });
-    some.prop_filter("somebody must own", |some| {
+    some.prop_filter("some claimer needs a weight above 0", |some| {
         some.iter().any(|claimer| claimer.weight > 0)
     })
 }
@@ -385,7 +389,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn every_partition_has_an_owner_that_may_own_it(
+    fn every_partition_is_owned_by_a_claimer_with_nonzero_weight(
         (mut claimers, shuffled) in claimers(1..10).prop_flat_map(|c| (Just(c.clone()), Just(c).prop_shuffle())),
         owners in proptest::sample::select(vec![8, 16, 32])
             .prop_flat_map(|size: usize| proptest::collection::vec((0..12usize).prop_map(node), size)),
@@ -393,8 +397,8 @@ proptest! {
     ) {
         let ring = claim(&owners, &claimers, n).unwrap();
         prop_assert_eq!(ring.len(), owners.len());
-        prop_assert_eq!(&ring, &claim(&owners, &shuffled, n).unwrap(), "in any order");
-        prop_assert_eq!(&ring, &claim(&ring, &claimers, n).unwrap(), "once and for all");
+        prop_assert_eq!(&ring, &claim(&owners, &shuffled, n).unwrap(), "the order of claimers must not matter");
+        prop_assert_eq!(&ring, &claim(&ring, &claimers, n).unwrap(), "a second claim must move nothing");
         claimers.retain(|claimer| claimer.weight > 0);
         prop_assert_eq!(counts(&ring, &claimers).iter().sum::<usize>(), owners.len());
     }
@@ -421,7 +425,7 @@ proptest! {
     }
 
     #[test]
-    fn joins_on_a_safe_ring_move_little(
+    fn joins_on_a_safe_ring_move_few_partitions(
         count in 2..12usize,
         joining in 1..3usize,
         size in ring_sizes(),
@@ -437,7 +441,7 @@ proptest! {
     }
 
     #[test]
-    fn leaves_move_little_if_enough_nodes_stay(
+    fn a_leave_moves_few_partitions_if_enough_nodes_stay(
         count in 4..16usize,
         leaves in any::<proptest::sample::Index>(),
         size in ring_sizes(),
@@ -450,13 +454,13 @@ proptest! {
         let after = claim(&before, &staying, n).unwrap();
         prop_assert_eq!(bad(&safety(&after, &staying, n).unwrap()), (0, 0));
         let least = moves_least(&before, &after);
-        // A swap that mends a bad list moves two.
+        // A swap that fixes a bad list moves two partitions.
         let most = least + least / 5 + 2;
         prop_assert!(moves(&before, &after) <= most, "{} of {least}", moves(&before, &after));
     }
 
     #[test]
-    fn histories_leave_no_list_bad_that_need_not_be(
+    fn membership_histories_leave_only_unavoidable_bad_lists(
         steps in proptest::collection::vec((any::<proptest::sample::Index>(), 0..6u8), 1..10),
         locations in 1..6usize,
         size in ring_sizes(),
@@ -474,7 +478,7 @@ proptest! {
             }
             ring = claim(&ring, &members, n).unwrap();
             prop_assert_eq!(counts(&ring, &members).iter().sum::<usize>(), size);
-            prop_assert_eq!(&ring, &claim(&ring, &members, n).unwrap(), "once and for all");
+            prop_assert_eq!(&ring, &claim(&ring, &members, n).unwrap(), "a second claim must move nothing");
             let safety = safety(&ring, &members, n).unwrap();
             prop_assert_eq!(safety.nodes.bad.len(), safety.nodes.unavoidable);
             prop_assert!(safety.locations.bad.len() >= safety.locations.unavoidable);

@@ -48,7 +48,7 @@ fn context(me: u64, wanted: [u64; 2]) -> Context {
 }
 
 /// Runs the protocol until the primary has nothing left to send.
-fn settle(primary: &mut Machine<()>, backup: &mut Machine<()>) {
+fn settle(primary: &mut Machine<()>, follower: &mut Machine<()>) {
     let mut effects = Vec::new();
     primary.advance(&mut Empty, &mut effects);
     while let Some(effect) = effects.pop() {
@@ -56,7 +56,7 @@ fn settle(primary: &mut Machine<()>, backup: &mut Machine<()>) {
             Effect::Sync { term } => (1, (term, 0), Answer::Installed),
             Effect::Send(to, request) => {
                 let id = (request.term, request.seq);
-                (to, id, backup.on_request(request, &mut Empty))
+                (to, id, follower.on_request(request, &mut Empty))
             }
         };
         primary.on_answer(from, id, answer, &mut Empty);
@@ -67,17 +67,17 @@ fn settle(primary: &mut Machine<()>, backup: &mut Machine<()>) {
 #[test]
 fn a_primary_that_has_proposed_a_successor_runs_no_more_commands_in_its_term() {
     let start = Some(Position { term: 1, number: 0 });
-    let [mut primary, mut backup] = [1, 2].map(|me| Machine::new(context(me, [2, 1]), start));
+    let [mut primary, mut follower] = [1, 2].map(|me| Machine::new(context(me, [2, 1]), start));
     let proposed = |primary: &Machine<()>| primary.proposal().map(|one| one.members.clone());
-    settle(&mut primary, &mut backup);
+    settle(&mut primary, &mut follower);
     assert_eq!(primary.admission(), Admission::Run(TERM));
     primary.tick();
-    settle(&mut primary, &mut backup);
+    settle(&mut primary, &mut follower);
     assert_eq!(proposed(&primary), Some(vec![2, 1]));
 
-    // The placement changes back while that proposal is on its way to the map.
+    // The placement changes back before that proposal is committed.
     assert!(primary.configure(context(1, [1, 2])).is_empty());
-    settle(&mut primary, &mut backup);
+    settle(&mut primary, &mut follower);
     assert_eq!(primary.admission(), Admission::Wait);
     assert_eq!(proposed(&primary), Some(vec![1, 2]));
 }

@@ -1,8 +1,9 @@
-//! Laws of the cluster map: what each event may and may not do, and that every history keeps the invariants.
+//! Properties of the cluster map: the effect of each event, and the invariants over random
+//! histories.
 #![allow(
     clippy::indexing_slicing,
     clippy::unwrap_used,
-    reason = "what goes wrong here fails the test, as it should"
+    reason = "a panic fails the test"
 )]
 
 use std::collections::BTreeMap;
@@ -30,7 +31,7 @@ fn card(number: u64) -> Card {
     }
 }
 
-/// A node's number is that of its name.
+/// Derives a member number from a node name.
 fn number(name: &str) -> u64 {
     name.bytes()
         .fold(0, |sum, byte| sum * 256 + u64::from(byte))
@@ -71,15 +72,15 @@ fn commit(map: &mut ClusterMap) -> Result<u64, MapError> {
     map.apply(&plan.commit())
 }
 
-/// Lets every transfer succeed.
+/// Completes every transfer.
 fn hand_over_all(map: &mut ClusterMap) {
     while let Some((&partition, transfer)) = map.transfers().iter().next() {
-        let tries = BTreeMap::from([(partition, transfer.attempt)]);
-        map.apply(&MapEvent::HandedOver(tries)).unwrap();
+        let attempts = BTreeMap::from([(partition, transfer.attempt)]);
+        map.apply(&MapEvent::HandedOver(attempts)).unwrap();
     }
 }
 
-/// A settled cluster of these nodes.
+/// A cluster of these nodes with no transfers in progress.
 fn cluster(partitions: u32, names: &[&str]) -> ClusterMap {
     let mut map = single(partitions);
     for name in &names[1..] {
@@ -120,7 +121,7 @@ fn two_nodes_join_the_first_as_in_the_tutorials() {
 }
 
 #[test]
-fn no_more_nodes_join_than_a_map_may_have() {
+fn joins_beyond_the_member_limit_are_rejected() {
     let mut map = single(8);
     for number in 1..MEMBERS_MAX {
         map.apply(&join(&map, &format!("n{number}"))).unwrap();
@@ -132,15 +133,15 @@ fn no_more_nodes_join_than_a_map_may_have() {
 }
 
 #[test]
-fn a_join_asked_for_twice_is_one_join_and_a_taken_name_is_refused() {
+fn a_repeated_join_is_idempotent_and_a_taken_name_is_refused() {
     let mut map = single(8);
     let epoch = map.apply(&join(&map, "b")).unwrap();
     assert_eq!(
         map.apply(&join(&map, "b")).unwrap(),
         epoch,
-        "nothing changes"
+        "a repeated join is a no-op"
     );
-    // It was wiped and asks anew.
+    // The node was wiped and asks to join again.
     let again = MapEvent::JoinStaged {
         node: node("b"),
         card: card(99),
@@ -170,7 +171,7 @@ fn a_join_asked_for_twice_is_one_join_and_a_taken_name_is_refused() {
 }
 
 #[test]
-fn a_leaving_node_serves_until_it_owns_nothing_and_then_may_go() {
+fn a_leaving_node_exits_only_after_handing_off_all_partitions() {
     let mut map = cluster(16, &["a", "b", "c", "d"]);
     map.apply(&stage("b", Change::Leave)).unwrap();
     let plan = map.plan().unwrap();
@@ -182,7 +183,7 @@ fn a_leaving_node_serves_until_it_owns_nothing_and_then_may_go() {
     );
     assert!(
         map.apply(&MapEvent::Left(node("b"))).is_err(),
-        "it still owns"
+        "a node that still owns partitions cannot leave"
     );
     hand_over_all(&mut map);
     assert_eq!(
@@ -194,7 +195,7 @@ fn a_leaving_node_serves_until_it_owns_nothing_and_then_may_go() {
 }
 
 #[test]
-fn a_replacement_takes_over_exactly_what_the_other_owned() {
+fn a_replacement_takes_exactly_the_replaced_nodes_partitions() {
     for forced in [false, true] {
         let mut map = cluster(16, &["a", "b", "c"]);
         let before: Vec<PartitionId> = map.ring().partitions_of(&node("b")).collect();
@@ -219,7 +220,7 @@ fn a_replacement_takes_over_exactly_what_the_other_owned() {
 }
 
 #[test]
-fn whoever_replaces_one_that_was_leaving_gets_a_share_of_its_own() {
+fn replacement_of_a_leaving_node_gets_a_fair_share_of_the_ring() {
     let mut map = cluster(16, &["a", "b", "c"]);
     map.apply(&stage("c", Change::Leave)).unwrap();
     commit(&mut map).unwrap();
@@ -233,7 +234,7 @@ fn whoever_replaces_one_that_was_leaving_gets_a_share_of_its_own() {
 }
 
 #[test]
-fn what_may_not_be_staged_is_refused_and_changes_nothing() {
+fn invalid_changes_are_rejected_and_leave_the_map_unchanged() {
     let mut map = cluster(16, &["a", "b", "c"]);
     map.apply(&join(&map, "d")).unwrap();
     map.apply(&join(&map, "e")).unwrap();
@@ -246,7 +247,7 @@ fn what_may_not_be_staged_is_refused_and_changes_nothing() {
         (stage("b", replace("x")), "x is not a member"),
         (
             stage("b", replace("c")),
-            "c is valid; only a node that joins",
+            "c is valid; only a joining node",
         ),
         (stage("b", replace("d")), "d already replaces a"),
         (stage("d", replace("e")), "d is joining"),
@@ -254,9 +255,9 @@ fn what_may_not_be_staged_is_refused_and_changes_nothing() {
         (stage("b", Change::Join), "b is valid"),
         (
             stage("b", Change::Location(Some(String::new()))),
-            "a location has",
+            "a location must have",
         ),
-        (stage("b", Change::Location(Some(long))), "a location has"),
+        (stage("b", Change::Location(Some(long))), "a location must have"),
         (MapEvent::Left(node("b")), "b is valid"),
         (MapEvent::MarkedDown(node("d")), "d is joining"),
     ];
@@ -268,12 +269,12 @@ fn what_may_not_be_staged_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn a_plan_is_stale_once_it_would_lead_elsewhere() {
+fn a_plan_is_stale_once_a_commit_would_have_a_different_effect() {
     let mut map = cluster(16, &["a", "b"]);
     assert_eq!(map.plan().unwrap_err(), MapError::NothingStaged);
     map.apply(&join(&map, "c")).unwrap();
     let seen = map.plan().unwrap();
-    // An address says nothing about the plan.
+    // A changed address does not affect the plan.
     let moved = MapEvent::Returned {
         node: node("b"),
         card: Card {
@@ -301,7 +302,7 @@ fn a_plan_is_stale_once_it_would_lead_elsewhere() {
 }
 
 #[test]
-fn one_that_only_asked_to_join_leaves_at_once() {
+fn leave_cancels_a_pending_join_immediately() {
     let mut map = cluster(16, &["a", "b"]);
     for joiner in ["c", "d"] {
         map.apply(&join(&map, joiner)).unwrap();
@@ -311,7 +312,7 @@ fn one_that_only_asked_to_join_leaves_at_once() {
     map.apply(&stage("c", Change::Leave)).unwrap();
     assert_eq!(statuses(&map), "a valid, b valid, d joining");
     let staged: Vec<Change> = map.staged().into_iter().map(|one| one.change).collect();
-    assert_eq!(staged, [Change::Join], "nobody is replaced by it");
+    assert_eq!(staged, [Change::Join], "the replacement is cancelled too");
     assert_eq!(
         map.apply(&stage("c", Change::Leave)),
         Err(MapError::NotMember { node: node("c") })
@@ -319,13 +320,13 @@ fn one_that_only_asked_to_join_leaves_at_once() {
 }
 
 #[test]
-fn somebody_always_owns_the_ring() {
+fn the_last_owner_cannot_leave_or_be_marked_down() {
     let mut map = single(8);
     map.apply(&stage("a", Change::Leave)).unwrap();
     let alone = MapError::OnlyMember { node: node("a") };
     assert_eq!(map.plan().unwrap_err(), MapError::NobodyLeft);
     assert_eq!(map.apply(&MapEvent::MarkedDown(node("a"))), Err(alone));
-    // With a node that joins there is somebody.
+    // A joining node can take over the ring.
     map.apply(&join(&map, "b")).unwrap();
     commit(&mut map).unwrap();
     hand_over_all(&mut map);
@@ -333,7 +334,7 @@ fn somebody_always_owns_the_ring() {
 }
 
 #[test]
-fn down_is_said_by_operators_and_taken_back_by_the_node() {
+fn a_node_marked_down_becomes_valid_when_it_returns() {
     let mut map = cluster(16, &["a", "b", "c"]);
     let owned = map.ring().partitions_of(&node("b")).count();
     map.apply(&MapEvent::MarkedDown(node("b"))).unwrap();
@@ -343,7 +344,7 @@ fn down_is_said_by_operators_and_taken_back_by_the_node() {
         node: node("b"),
         card: card(1),
     };
-    assert!(map.apply(&stranger).is_err(), "another node of that name");
+    assert!(map.apply(&stranger).is_err(), "same name but another member number");
     let back = MapEvent::Returned {
         node: node("b"),
         card: card(number("b")),
@@ -353,7 +354,7 @@ fn down_is_said_by_operators_and_taken_back_by_the_node() {
 }
 
 #[test]
-fn one_that_leaves_does_not_stay_because_it_is_gone() {
+fn a_lost_leaving_node_must_be_force_removed_not_marked_down() {
     let mut map = cluster(16, &["a", "b", "c"]);
     map.apply(&stage("b", Change::Leave)).unwrap();
     commit(&mut map).unwrap();
@@ -365,23 +366,23 @@ fn one_that_leaves_does_not_stay_because_it_is_gone() {
 }
 
 #[test]
-fn a_try_that_was_given_up_hands_nothing_over() {
+fn an_abandoned_transfer_attempt_cannot_complete() {
     let mut map = cluster(8, &["a"]);
     map.apply(&join(&map, "b")).unwrap();
     commit(&mut map).unwrap();
     let (&partition, transfer) = map.transfers().iter().next().unwrap();
     let attempt = transfer.attempt;
-    let tries = BTreeMap::from([(partition, attempt)]);
+    let attempts = BTreeMap::from([(partition, attempt)]);
     let epoch = map
-        .apply(&MapEvent::TransfersRenewed(tries.clone()))
+        .apply(&MapEvent::TransfersRenewed(attempts.clone()))
         .unwrap();
     let gone = Err(MapError::NoTransfer { partition, attempt });
-    assert_eq!(map.apply(&MapEvent::HandedOver(tries.clone())), gone);
-    assert_eq!(map.apply(&MapEvent::TransfersRenewed(tries)), Ok(epoch));
+    assert_eq!(map.apply(&MapEvent::HandedOver(attempts.clone())), gone);
+    assert_eq!(map.apply(&MapEvent::TransfersRenewed(attempts)), Ok(epoch));
 }
 
 #[test]
-fn limits_are_said_for_all_and_whoever_is_nearer_says_more() {
+fn node_transfer_limits_override_cluster_limits() {
     let mut map = cluster(16, &["a", "b"]);
     let epoch = map.epoch();
     let limits = TransferLimits {
@@ -391,7 +392,7 @@ fn limits_are_said_for_all_and_whoever_is_nearer_says_more() {
     };
     let event = MapEvent::TransfersLimited(limits);
     assert_eq!(map.apply(&event), Ok(epoch + 1));
-    assert_eq!(map.apply(&event), Ok(epoch + 1), "nothing has changed");
+    assert_eq!(map.apply(&event), Ok(epoch + 1), "repeating the event is a no-op");
     assert_eq!(map.transfer_limits(), limits);
     let own = TransferLimits {
         out_max: Some(1),
@@ -408,7 +409,7 @@ fn limits_are_said_for_all_and_whoever_is_nearer_says_more() {
     assert!(own.or(paused).paused && paused.or(own).paused && !both.paused);
 }
 
-/// Something that may happen next. The numbers choose among what there is.
+/// Builds an arbitrary event: `kind` selects its type, and the other numbers its arguments.
 fn event(map: &ClusterMap, kind: u8, which: usize, other: usize) -> MapEvent {
     let names = ["a", "b", "c", "d", "e", "f", "g"];
     let name = names[which % names.len()];
@@ -450,7 +451,7 @@ fn event(map: &ClusterMap, kind: u8, which: usize, other: usize) -> MapEvent {
     }
 }
 
-/// Asserts what holds from one map to the next.
+/// Asserts the invariants between a map and its successor.
 fn check_step(
     before: &ClusterMap,
     event: &MapEvent,
@@ -462,17 +463,17 @@ fn check_step(
     let (read, _): (ClusterMap, usize) = bincode::serde::decode_from_slice(&bytes, config).unwrap();
     assert_eq!(
         &read, after,
-        "a map is checked when it is read, and this one passes"
+        "the map must pass validation and round-trip through its encoding"
     );
     match outcome {
-        Err(_) => assert_eq!(before, after, "what is refused changes nothing"),
+        Err(_) => assert_eq!(before, after, "a rejected event changes nothing"),
         Ok(epoch) => assert_eq!(*epoch, after.epoch()),
     }
     assert_eq!(after.epoch() > before.epoch(), after != before);
     for (node, member) in before.members() {
         match after.members().get(node) {
             Some(now) if now.status != member.status => {
-                // One commit may let a node leave that owns nothing.
+                // A leaving node that owns nothing becomes exiting in the same commit.
                 let through =
                     (member.status, now.status) == (MemberStatus::Valid, MemberStatus::Exiting);
                 assert!(through || member.status.may_become(now.status), "{event:?}");
@@ -491,12 +492,12 @@ fn check_step(
         .filter(|p| before.ring().owner(*p) != after.ring().owner(*p))
         .collect();
     match event {
-        MapEvent::HandedOver(tries) => assert!(changed.iter().all(|p| tries.contains_key(p))),
+        MapEvent::HandedOver(attempts) => assert!(changed.iter().all(|p| attempts.contains_key(p))),
         MapEvent::PlanCommitted { .. } => {
             let alive = |p: &PartitionId| after.members().contains_key(before.ring().owner(*p));
             assert!(
                 !changed.iter().any(alive),
-                "nobody who is there loses a partition at once"
+                "a commit must not take a partition from a remaining member without a transfer"
             );
         }
         _ => assert!(changed.is_empty()),
@@ -506,7 +507,7 @@ fn check_step(
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// Whatever is asked of a map in whatever order: its invariants hold, and in the end it settles.
+    /// Any sequence of events keeps the map's invariants, and every leave eventually completes.
     #[test]
     fn every_history_keeps_the_invariants(
         steps in prop::collection::vec((0_u8..26, 0_usize..16, 0_usize..16), 1..80),
@@ -518,16 +519,16 @@ proptest! {
             let outcome = map.apply(&event);
             check_step(&before, &event, &outcome, &map);
             let mut replayed = before;
-            prop_assert_eq!(replayed.apply(&event), outcome, "every node computes the same");
+            prop_assert_eq!(replayed.apply(&event), outcome, "applying an event is deterministic");
             prop_assert_eq!(&replayed, &map);
         }
         hand_over_all(&mut map);
         prop_assert!(map.members().values().all(|member| member.status != MemberStatus::Leaving));
     }
 
-    /// What a plan shows is what the cluster has when all is done.
+    /// After a commit and all its transfers, the owners are those that the plan showed.
     #[test]
-    fn a_committed_plan_comes_true(
+    fn a_committed_plan_results_in_the_planned_owners(
         steps in prop::collection::vec((0_u8..26, 0_usize..16, 0_usize..16), 1..40),
     ) {
         let mut map = single(16);
@@ -550,7 +551,7 @@ proptest! {
 }
 
 #[test]
-fn a_replaced_member_keeps_its_partitions_and_its_old_self_is_fenced() {
+fn a_replaced_member_keeps_its_partitions_and_the_old_node_is_fenced() {
     let mut map = cluster(8, &["a", "b"]);
     map.apply(&join(&map, "c")).unwrap();
     commit(&mut map).unwrap();

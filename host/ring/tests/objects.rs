@@ -1,8 +1,8 @@
-//! Laws of causal objects, on random histories and on random bytes.
+//! Properties of causal objects, on random histories and on random bytes.
 #![allow(
     clippy::indexing_slicing,
     clippy::unwrap_used,
-    reason = "what goes wrong here fails the test, as it should"
+    reason = "a panic fails the test"
 )]
 
 use proptest::prelude::*;
@@ -17,16 +17,16 @@ const CLIENTS: usize = 3;
 /// One step of a history on a single key.
 #[derive(Clone, Debug)]
 enum Step {
-    /// A client remembers what a replica shows it.
+    /// A client reads from a replica and remembers the context.
     Read { client: usize, replica: usize },
-    /// A client writes with what it remembers; `blind` forgets that.
+    /// A client writes with its remembered context, or with none if `blind`.
     Write {
         client: usize,
         replica: usize,
         blind: bool,
         delete: bool,
     },
-    /// One replica's object arrives at another, maybe again, maybe late.
+    /// One replica's object is merged into another's, possibly repeated or late.
     Deliver { from: usize, to: usize },
 }
 
@@ -73,7 +73,7 @@ fn play(steps: &[Step]) -> (Vec<Object>, Vec<Dot>) {
                 superseded.extend(writes.iter().filter(|&&dot| seen.covers(dot)));
                 let actor = Actor(replica as u64);
                 let dot = Dot { actor, seq };
-                // Stamps are far from the order of writing, as clocks may be.
+                // Timestamps are out of write order, as with skewed clocks.
                 let hlc = Hlc(seq * 7 % 13);
                 let value = (!delete).then(|| seq.to_be_bytes().to_vec());
                 let value = (FIRST_SCHEMA, value);
@@ -102,7 +102,7 @@ fn encoded(object: &Object) -> Vec<u8> {
     bytes
 }
 
-/// Any object at all: small numbers, so that dots collide, and contents that may disagree about a dot.
+/// An arbitrary object, with small numbers so that dots collide, possibly with different contents.
 fn object() -> impl Strategy<Value = Object> {
     let version = (
         0..3u32,
@@ -197,7 +197,7 @@ proptest! {
     }
 
     #[test]
-    fn replicas_converge_and_keep_exactly_the_writes_nobody_superseded(steps in proptest::collection::vec(step(), 0..40)) {
+    fn replicas_converge_and_keep_exactly_the_unsuperseded_writes(steps in proptest::collection::vec(step(), 0..40)) {
         let (replicas, current) = play(&steps);
         let together = replicas.iter().fold(Object::default(), |all, one| merged(&all, one));
         let backwards = replicas.iter().rev().fold(Object::default(), |all, one| merged(&all, one));
@@ -210,7 +210,7 @@ proptest! {
     }
 
     #[test]
-    fn a_borrowed_view_answers_as_the_object_does(object in object()) {
+    fn a_borrowed_view_agrees_with_the_owned_object(object in object()) {
         let bytes = encoded(&object);
         let view = ObjectRef::parse(&bytes).unwrap();
         prop_assert_eq!(view.versions_len(), object.versions().len());
@@ -251,7 +251,7 @@ proptest! {
     }
 
     #[test]
-    fn keeping_the_latest_leaves_one_version_that_merging_respects(object in object()) {
+    fn keep_latest_leaves_one_version_and_a_merge_restores_no_others(object in object()) {
         let mut latest = object.clone();
         latest.keep_latest();
         prop_assert!(latest.versions().len() <= 1);
@@ -291,7 +291,7 @@ proptest! {
     }
 
     #[test]
-    fn stamps_never_go_back(start in any::<u64>(), clocks in proptest::collection::vec(0..1u64 << 49, 1..50)) {
+    fn timestamps_never_go_back(start in any::<u64>(), clocks in proptest::collection::vec(0..1u64 << 49, 1..50)) {
         let mut last = Hlc(start / 2);
         for now_ms in clocks {
             let next = Hlc::next(last, now_ms);
@@ -303,7 +303,7 @@ proptest! {
 
 #[test]
 fn clients_that_pass_contexts_back_stay_far_below_the_sibling_limit() {
-    // Each client reads, waits for the others to read too, then writes: the worst interleaving there is.
+    // The worst interleaving: all clients read, and then all of them write.
     let mut object = Object::default();
     let mut seq = 0;
     for _round in 0..200 {

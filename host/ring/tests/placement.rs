@@ -1,7 +1,7 @@
-//! Laws of preference lists and coverage plans, on random rings with random nodes down.
+//! Properties of preference lists and coverage plans, on random rings with random nodes down.
 #![allow(
     clippy::unwrap_used,
-    reason = "a failed set-up fails the test, as it should"
+    reason = "a panic fails the test"
 )]
 
 use std::collections::BTreeSet;
@@ -75,7 +75,7 @@ fn smallest_cover(ring: &Ring, up: &UpSet, n: u16) -> Option<u32> {
 
 proptest! {
     #[test]
-    fn preference_lists_keep_their_promises(
+    fn preference_lists_have_live_owners_first_then_distinct_fallbacks(
         (ring, up) in ring_and_up(&[8, 16, 64]),
         hash in hash(),
         n in 1..6u16,
@@ -84,10 +84,10 @@ proptest! {
         let all = primaries(&ring, &hash, n);
         let list = preflist(&ring, &is_up, &hash, n);
         prop_assert_eq!(all.len(), usize::from(n));
-        prop_assert_eq!(&list, &preflist(&ring, &is_up, &hash, n), "deterministic");
-        prop_assert!(list.iter().all(|replica| up.contains(&replica.node)), "only nodes that are up");
+        prop_assert_eq!(&list, &preflist(&ring, &is_up, &hash, n), "preference lists must be deterministic");
+        prop_assert!(list.iter().all(|replica| up.contains(&replica.node)), "every listed node must be up");
 
-        // Primaries that are up come first, in ring order; the others' partitions follow, each once.
+        // Owners that are up come first, in ring order; the other partitions follow, each once.
         let present: Vec<&Replica> = all.iter().filter(|r| up.contains(&r.node)).collect();
         let head: Vec<&Replica> = list.iter().take_while(|r| r.kind.is_primary()).collect();
         prop_assert_eq!(&head, &present);
@@ -117,7 +117,7 @@ proptest! {
     }
 
     #[test]
-    fn coverage_asks_for_each_range_exactly_once(
+    fn coverage_plans_cover_each_range_exactly_once(
         (ring, up) in ring_and_up(&[8, 16, 64]),
         n in 1..6u16,
         offset in any::<u64>(),
@@ -128,7 +128,7 @@ proptest! {
         for vnode in &plan.vnodes {
             prop_assert!(!vnode.ranges.is_empty());
             prop_assert_eq!(ring.owner(vnode.partition), &vnode.node);
-            prop_assert!(up.contains(&vnode.node), "only nodes that are up");
+            prop_assert!(up.contains(&vnode.node), "every listed node must be up");
             for &range in &vnode.ranges {
                 prop_assert!(holders(&ring, range, n).contains(&vnode.partition));
                 asked.push(range);
@@ -137,7 +137,7 @@ proptest! {
         asked.sort();
         prop_assert_eq!(asked, ring.size().partitions().collect::<Vec<_>>());
         let vnodes: BTreeSet<PartitionId> = plan.vnodes.iter().map(|v| v.partition).collect();
-        prop_assert_eq!(vnodes.len(), plan.vnodes.len(), "no vnode twice");
+        prop_assert_eq!(vnodes.len(), plan.vnodes.len(), "no vnode may be listed twice");
 
         // A full plan fails exactly when some range has no replica that is up, for every offset alike.
         let uncovered: Vec<PartitionId> = ring.size().partitions()
@@ -170,7 +170,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn no_smaller_plan_exists(
+    fn coverage_plans_are_minimal(
         (ring, up) in ring_and_up(&[8]),
         n in 1..10u16,
         offset in any::<u64>(),

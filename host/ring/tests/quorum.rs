@@ -1,9 +1,9 @@
-//! The quorum collector against a model that tries every future: all requests of up to three replicas in all orders of
-//! answers, and random ones of up to five.
+//! Checks the quorum collector against a model that tries every future: exhaustively for up to
+//! three replicas, and on random requests for up to five.
 #![allow(
     clippy::indexing_slicing,
     clippy::unwrap_used,
-    reason = "what goes wrong here fails the test, as it should"
+    reason = "a panic fails the test"
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,9 +18,9 @@ const ANSWERS: [Answer; 4] = [
     Answer::Failed,
 ];
 
-/// What one holder has said so far.
+/// One holder's answers so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Said {
+enum Answered {
     Nothing,
     Applied,
     AppliedNeverDurable,
@@ -29,59 +29,60 @@ enum Said {
     Failed,
 }
 
-impl Said {
-    fn then(self, answer: Answer, role: Role) -> Said {
+impl Answered {
+    fn then(self, answer: Answer, role: Role) -> Answered {
         let answer = match (answer, role) {
             (Answer::Absent, Role::Primary) => Answer::Applied,
             _ => answer,
         };
         match (self, answer) {
-            (Said::Nothing, Answer::Applied) => Said::Applied,
-            (Said::Nothing, Answer::Failed) => Said::Failed,
-            (Said::Nothing | Said::Applied, Answer::Durable) => Said::Durable,
-            (Said::Nothing, Answer::Absent) => Said::Absent,
-            (Said::Applied, Answer::Failed) => Said::AppliedNeverDurable,
+            (Answered::Nothing, Answer::Applied) => Answered::Applied,
+            (Answered::Nothing, Answer::Failed) => Answered::Failed,
+            (Answered::Nothing | Answered::Applied, Answer::Durable) => Answered::Durable,
+            (Answered::Nothing, Answer::Absent) => Answered::Absent,
+            (Answered::Applied, Answer::Failed) => Answered::AppliedNeverDurable,
             _ => self,
         }
     }
 
-    /// Everything this may become, itself included.
-    fn futures(self, role: Role) -> BTreeSet<Said> {
+    /// Every state reachable from this one, including itself.
+    fn futures(self, role: Role) -> BTreeSet<Answered> {
         let next = ANSWERS.map(|answer| self.then(answer, role));
         let after = next
             .into_iter()
-            .flat_map(|said| ANSWERS.map(|answer| said.then(answer, role)));
+            .flat_map(|answered| ANSWERS.map(|answer| answered.then(answer, role)));
         after.chain(next).chain([self]).collect()
     }
 
     fn applied(self) -> bool {
         matches!(
             self,
-            Said::Applied | Said::AppliedNeverDurable | Said::Durable
+            Answered::Applied | Answered::AppliedNeverDurable | Answered::Durable
         )
     }
 }
 
-/// How much there is of each requirement: answers, primaries, durable, nodes; and how many nodes have not failed.
+/// The counts of answers, owners, durable writes and distinct nodes, then of nodes that have not
+/// failed.
 type Counts = [u8; 5];
 
-fn counts(holders: &[Holder], said: &[Said]) -> Counts {
-    let pairs = holders.iter().zip(said);
+fn counts(holders: &[Holder], answered: &[Answered]) -> Counts {
+    let pairs = holders.iter().zip(answered);
     let primary_open =
-        |(holder, said): (&Holder, &Said)| holder.is_primary() && *said == Said::Nothing;
+        |(holder, answered): (&Holder, &Answered)| holder.is_primary() && *answered == Answered::Nothing;
     let heard = !pairs.clone().any(primary_open);
     let applied: Vec<&Holder> = pairs
-        .filter(|(_, said)| said.applied() || (heard && **said == Said::Absent))
+        .filter(|(_, answered)| answered.applied() || (heard && **answered == Answered::Absent))
         .map(|(h, _)| h)
         .collect();
     let nodes: BTreeSet<u16> = applied.iter().map(|holder| holder.node).collect();
     let able = holders
         .iter()
-        .zip(said)
-        .filter(|(_, said)| **said != Said::Failed);
+        .zip(answered)
+        .filter(|(_, answered)| **answered != Answered::Failed);
     let left: BTreeSet<u16> = able.map(|(holder, _)| holder.node).collect();
     let primaries = applied.iter().filter(|holder| holder.role == Role::Primary);
-    let durable = said.iter().filter(|said| **said == Said::Durable);
+    let durable = answered.iter().filter(|answered| **answered == Answered::Durable);
     let counts = [
         applied.len(),
         primaries.count(),
@@ -93,17 +94,17 @@ fn counts(holders: &[Holder], said: &[Said]) -> Counts {
 }
 
 /// The counts now, and in every future, found by trying all.
-fn futures(holders: &[Holder], said: &[Said]) -> (Counts, BTreeSet<Counts>) {
+fn futures(holders: &[Holder], answered: &[Answered]) -> (Counts, BTreeSet<Counts>) {
     let mut futures = vec![Vec::new()];
-    for (said, holder) in said.iter().zip(holders) {
-        let longer = futures.into_iter().flat_map(|future: Vec<Said>| {
+    for (answered, holder) in answered.iter().zip(holders) {
+        let longer = futures.into_iter().flat_map(|future: Vec<Answered>| {
             let add = move |next| [&future[..], &[next]].concat();
-            said.futures(holder.role).into_iter().map(add)
+            answered.futures(holder.role).into_iter().map(add)
         });
         futures = longer.collect();
     }
     let all = futures.iter().map(|future| counts(holders, future));
-    (counts(holders, said), all.collect())
+    (counts(holders, answered), all.collect())
 }
 
 fn expected(quorum: Quorum, (now, futures): &(Counts, BTreeSet<Counts>)) -> Outcome {
@@ -155,26 +156,26 @@ fn quorums(n: u8) -> impl Iterator<Item = Quorum> {
                 spread,
             }
         })
-        // Who names a number of nodes asks for no more.
+        // A quorum with an explicit node count does not also use `spread`.
         .filter(|quorum| quorum.check().is_ok() && !(quorum.spread && quorum.nodes > 0))
 }
 
-/// What some holders may have said, and where each answer of each leads.
+/// One combination of the holders' answers, and the state that each further answer leads to.
 struct State {
     futures: (Counts, BTreeSet<Counts>),
     next: Vec<(usize, Answer, usize)>,
 }
 
-/// All states of these holders; the first is the one in which nobody has said anything.
+/// All states of these holders; in the first, no holder has answered.
 fn states(holders: &[Holder]) -> Vec<State> {
-    let start = vec![Said::Nothing; holders.len()];
+    let start = vec![Answered::Nothing; holders.len()];
     let mut known = BTreeMap::from([(start.clone(), 0)]);
     let mut found = vec![start];
     let mut states = Vec::new();
-    while let Some(said) = found.get(states.len()).cloned() {
+    while let Some(answered) = found.get(states.len()).cloned() {
         let mut next = Vec::new();
         for (holder, answer) in (0..holders.len()).flat_map(|at| ANSWERS.map(|one| (at, one))) {
-            let mut after = said.clone();
+            let mut after = answered.clone();
             after[holder] = after[holder].then(answer, holders[holder].role);
             let number = *known.entry(after.clone()).or_insert(found.len());
             if number == found.len() {
@@ -182,14 +183,14 @@ fn states(holders: &[Holder]) -> Vec<State> {
             }
             next.push((holder, answer, number));
         }
-        let futures = futures(holders, &said);
+        let futures = futures(holders, &answered);
         states.push(State { futures, next });
     }
     states
 }
 
-/// Follows every order of answers to its end, meeting each state once: two orders that lead to one state must agree in
-/// everything, so what holds of the state holds of both.
+/// Explores every order of answers, visiting each state once. Two orders that reach the same state
+/// must yield equal collectors, so checking the state covers both.
 fn explore(quorum: Quorum, holders: &[Holder], states: &[State]) {
     let mut met: Vec<Option<Collector>> = vec![None; states.len()];
     met[0] = Some(Collector::new(quorum, holders));
@@ -207,13 +208,13 @@ fn explore(quorum: Quorum, holders: &[Holder], states: &[State]) {
                 "{outcome:?} is final"
             );
             let known = met[after].get_or_insert_with(|| collector.clone());
-            assert_eq!(*known, collector, "two orders differ");
+            assert_eq!(*known, collector, "the order of answers changed the collector");
         }
     }
 }
 
 #[test]
-fn every_request_of_up_to_three_replicas() {
+fn all_requests_of_up_to_three_replicas_agree_with_the_model() {
     let lists: [&[u16]; 8] = [
         &[],
         &[1],
@@ -228,13 +229,14 @@ fn every_request_of_up_to_three_replicas() {
         for roles in 0..1 << nodes.len() {
             let holders = holders(roles, nodes);
             let states = states(&holders);
-            // Those of fewer replicas ask for no other numbers.
+            // The quorums for n = 3 include all those for fewer replicas.
             quorums(3).for_each(|quorum| explore(quorum, &holders, &states));
         }
     }
 }
 
-/// A request of up to five replicas: the quorum, who is asked, and answers, some repeated and some of nobody.
+/// A request of up to five replicas: quorum, holders, and answers that may be repeated or out of
+/// range.
 fn request() -> impl Strategy<Value = (Quorum, Vec<Holder>, Vec<(usize, Answer)>)> {
     (1..=5_u8).prop_flat_map(|n| {
         let numbers = (1..=n, 0..=n, 0..=n, 0..=n, any::<bool>());
@@ -258,19 +260,19 @@ proptest! {
     #[test]
     fn larger_requests_agree_with_the_model((quorum, holders, answers) in request()) {
         let mut collector = Collector::new(quorum, &holders);
-        let mut said = vec![Said::Nothing; holders.len()];
-        prop_assert_eq!(collector.outcome(), expected(quorum, &futures(&holders, &said)));
+        let mut answered = vec![Answered::Nothing; holders.len()];
+        prop_assert_eq!(collector.outcome(), expected(quorum, &futures(&holders, &answered)));
         for (holder, answer) in answers {
-            if let (Some(said), Some(holder)) = (said.get_mut(holder), holders.get(holder)) {
-                *said = said.then(answer, holder.role);
+            if let (Some(answered), Some(holder)) = (answered.get_mut(holder), holders.get(holder)) {
+                *answered = answered.then(answer, holder.role);
             }
             let before = collector.outcome();
             let then = collector.with([holder]);
             prop_assert_eq!(then, collector.clone().answer(holder, Answer::Durable));
             let outcome = collector.answer(holder, answer);
-            prop_assert_eq!(outcome, expected(quorum, &futures(&holders, &said)));
+            prop_assert_eq!(outcome, expected(quorum, &futures(&holders, &answered)));
             prop_assert!(before == Outcome::Waiting || before == outcome, "{:?} is final", before);
-            let all = said.iter().all(|said| *said != Said::Nothing);
+            let all = answered.iter().all(|answered| *answered != Answered::Nothing);
             prop_assert_eq!(collector.all_answered(), all);
         }
     }

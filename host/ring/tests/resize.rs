@@ -1,9 +1,10 @@
-//! Laws of a resize: until it is complete the old ring holds, giving it up leads back to it, and every key keeps its nodes.
+//! Properties of a resize: the old ring applies until the flip, an abort restores it, and every key
+//! keeps its nodes.
 #![allow(
     clippy::indexing_slicing,
     clippy::panic,
     clippy::unwrap_used,
-    reason = "what goes wrong here fails the test, as it should"
+    reason = "a panic fails the test"
 )]
 
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ fn card(number: usize) -> Card {
     }
 }
 
-/// A cluster at rest.
+/// A cluster with no transfers in progress.
 fn cluster(nodes: usize, partitions: u32) -> ClusterMap {
     let size = RingSize::new(partitions).unwrap();
     let cluster = ClusterId([7; 16]);
@@ -55,7 +56,7 @@ fn commit(map: &mut ClusterMap) {
     map.apply(&plan.commit()).unwrap();
 }
 
-/// Lets so many transfers end.
+/// Completes up to `count` transfers.
 fn move_some(map: &mut ClusterMap, count: usize) {
     let moves = map.transfers().iter().take(count);
     let moves = moves.map(|(partition, one)| (*partition, one.attempt));
@@ -80,19 +81,19 @@ fn begin(map: &mut ClusterMap, partitions: u16) -> u64 {
     map.resize().unwrap().id
 }
 
-fn happen(map: &mut ClusterMap, event: ResizeEvent) -> Result<u64, MapError> {
+fn apply_event(map: &mut ClusterMap, event: ResizeEvent) -> Result<u64, MapError> {
     map.apply(&MapEvent::Resize(event))
 }
 
 fn fill(map: &mut ClusterMap, id: u64) {
     for node in map.members().keys().cloned().collect::<Vec<_>>() {
-        happen(map, ResizeEvent::Filled { id, node }).unwrap();
+        apply_event(map, ResizeEvent::Filled { id, node }).unwrap();
     }
 }
 
 fn clean(map: &mut ClusterMap, id: u64) {
     for node in map.members().keys().cloned().collect::<Vec<_>>() {
-        happen(map, ResizeEvent::Cleaned { id, node }).unwrap();
+        apply_event(map, ResizeEvent::Cleaned { id, node }).unwrap();
     }
     assert_eq!(map.resize(), None);
 }
@@ -121,8 +122,8 @@ fn refusal(error: MapError) -> ResizeError {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever the cluster, the ring is the old one until the flip and the new one after it; the flip moves no key from one
-    /// node to another, and the end is as good a ring as one that was claimed at that size.
+    /// For any cluster, the old ring applies until the flip and the new one after it. The flip
+    /// moves no key between nodes, and the final ring is as safe as a fresh one of that size.
     #[test]
     fn a_resize_keeps_every_key_on_its_nodes(
         nodes in 1_usize..7,
@@ -138,7 +139,7 @@ proptest! {
         prop_assert_eq!(map.flips(), None);
         while !map.transfers().is_empty() {
             prop_assert!(halves, "nothing moves before a ring doubles");
-            let early = happen(&mut map, ResizeEvent::Flipped { id });
+            let early = apply_event(&mut map, ResizeEvent::Flipped { id });
             prop_assert!(early.is_err());
             move_some(&mut map, 1);
             prop_assert_eq!(map.ring().size(), from);
@@ -146,7 +147,7 @@ proptest! {
         fill(&mut map, id);
         let before = map.ring().clone();
         prop_assert_eq!(map.flips().map(|one| one.id), Some(id));
-        happen(&mut map, ResizeEvent::Flipped { id }).unwrap();
+        apply_event(&mut map, ResizeEvent::Flipped { id }).unwrap();
         prop_assert_eq!(map.ring().size().get(), to);
         for hash in hashes() {
             prop_assert_eq!(holders(&before, hash), holders(map.ring(), hash));
@@ -162,9 +163,10 @@ proptest! {
         prop_assert!(bad(&map) <= bad(&fresh));
     }
 
-    /// Given up at any moment before its flip, a resize leads back to the owners of before, by ordinary transfers.
+    /// A resize that is aborted at any point before its flip restores the old owners through
+    /// ordinary transfers.
     #[test]
-    fn a_resize_that_is_given_up_leads_back(
+    fn an_aborted_resize_restores_the_previous_owners(
         nodes in 1_usize..7,
         halves in any::<bool>(),
         moved in 0_usize..12,
@@ -175,7 +177,7 @@ proptest! {
         let id = begin(&mut map, if halves { 16 } else { 64 });
         move_some(&mut map, moved);
         for number in 0..filled.min(nodes) {
-            happen(&mut map, ResizeEvent::Filled { id, node: node(number) }).unwrap();
+            apply_event(&mut map, ResizeEvent::Filled { id, node: node(number) }).unwrap();
         }
         stage(&mut map, 32).unwrap();
         let plan = map.plan().unwrap();
@@ -186,19 +188,19 @@ proptest! {
         move_all(&mut map);
         prop_assert_eq!(map.ring().owners(), before.as_slice());
         prop_assert_eq!(map.ring().size().get(), 32);
-        prop_assert!(stage(&mut map, 64).is_ok(), "it can be begun again");
+        prop_assert!(stage(&mut map, 64).is_ok(), "a resize can start again after an abort");
     }
 }
 
 #[test]
-fn a_ring_that_doubles_and_halves_has_other_partitions_than_at_first() {
+fn doubling_then_halving_yields_new_partition_ids() {
     let mut map = cluster(3, 16);
     let first = map.ring().size();
     for to in [32, 16] {
         let id = begin(&mut map, to);
         move_all(&mut map);
         fill(&mut map, id);
-        happen(&mut map, ResizeEvent::Flipped { id }).unwrap();
+        apply_event(&mut map, ResizeEvent::Flipped { id }).unwrap();
         clean(&mut map, id);
         move_all(&mut map);
     }
@@ -208,7 +210,7 @@ fn a_ring_that_doubles_and_halves_has_other_partitions_than_at_first() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_in_words_for_operators() {
+fn invalid_resizes_are_rejected_with_clear_messages() {
     let mut map = cluster(3, 16);
     let mut staged = |partitions, n| {
         let change = Change::Resize { partitions, n };
@@ -222,7 +224,7 @@ fn what_cannot_be_is_refused_in_words_for_operators() {
         (
             64,
             3,
-            "the ring has 16 partitions and can be resized to twice or half as many, not to 64; go there in steps",
+            "the ring has 16 partitions and can be resized to twice or half as many, not to 64; resize in several steps",
         ),
         (
             32,
@@ -230,13 +232,13 @@ fn what_cannot_be_is_refused_in_words_for_operators() {
             "a ring is resized only for services with an odd number of replicas that fits both sizes, not yet for n=2",
         ),
     ];
-    for (partitions, n, words) in table {
-        assert_eq!(staged(partitions, n), words);
+    for (partitions, n, message) in table {
+        assert_eq!(staged(partitions, n), message);
     }
 }
 
 #[test]
-fn one_thing_after_another() {
+fn a_resize_excludes_other_membership_changes() {
     let mut map = cluster(3, 16);
     let leaves = |number| {
         MapEvent::ChangeStaged(Staged {
@@ -265,7 +267,7 @@ fn one_thing_after_another() {
         ResizeError::Filling { .. }
     ));
     fill(&mut map, id);
-    happen(&mut map, ResizeEvent::Flipped { id }).unwrap();
+    apply_event(&mut map, ResizeEvent::Flipped { id }).unwrap();
     assert!(matches!(
         refusal(stage(&mut map, 16).unwrap_err()),
         ResizeError::Cleaning { .. }
@@ -278,15 +280,15 @@ fn members_that_are_down_are_not_waited_for_and_clean_up_when_they_are_back() {
     let id = begin(&mut map, 32);
     for number in [0, 1] {
         let node = node(number);
-        happen(&mut map, ResizeEvent::Filled { id, node }).unwrap();
+        apply_event(&mut map, ResizeEvent::Filled { id, node }).unwrap();
     }
-    let error = happen(&mut map, ResizeEvent::Flipped { id }).unwrap_err();
+    let error = apply_event(&mut map, ResizeEvent::Flipped { id }).unwrap_err();
     assert_eq!(refusal(error), ResizeError::NotFilled { node: node(2) });
     map.apply(&MapEvent::MarkedDown(node(2))).unwrap();
-    happen(&mut map, ResizeEvent::Flipped { id }).unwrap();
+    apply_event(&mut map, ResizeEvent::Flipped { id }).unwrap();
     for number in [0, 1] {
         let node = node(number);
-        happen(&mut map, ResizeEvent::Cleaned { id, node }).unwrap();
+        apply_event(&mut map, ResizeEvent::Cleaned { id, node }).unwrap();
     }
     let left: Vec<NodeName> = match &map.resize().unwrap().stage {
         ResizeStage::Cleaning { left } => left.iter().cloned().collect(),
@@ -302,7 +304,7 @@ fn members_that_are_down_are_not_waited_for_and_clean_up_when_they_are_back() {
     })
     .unwrap();
     assert_eq!(map.members()[&node].status, MemberStatus::Valid);
-    happen(
+    apply_event(
         &mut map,
         ResizeEvent::Cleaned {
             id,
@@ -311,7 +313,7 @@ fn members_that_are_down_are_not_waited_for_and_clean_up_when_they_are_back() {
     )
     .unwrap();
     assert_eq!(map.resize(), None);
-    // One that never comes back is given up, and with it what it held.
+    // Force-removing a member that never returns also completes the cleanup.
     let change = Change::ForceRemove;
     gone.apply(&MapEvent::ChangeStaged(Staged { node, change }))
         .unwrap();
@@ -320,18 +322,18 @@ fn members_that_are_down_are_not_waited_for_and_clean_up_when_they_are_back() {
 }
 
 #[test]
-fn a_node_joins_a_ring_that_has_the_size_of_its_own_again() {
+fn a_node_can_join_a_ring_of_equal_size_and_another_generation() {
     let mut map = cluster(1, 16);
     let (fresh, hash) = (map.ring().size(), map.ring().hash());
     for partitions in [32, 16] {
         let id = begin(&mut map, partitions);
         move_all(&mut map);
         fill(&mut map, id);
-        happen(&mut map, ResizeEvent::Flipped { id }).unwrap();
+        apply_event(&mut map, ResizeEvent::Flipped { id }).unwrap();
         clean(&mut map, id);
         move_all(&mut map);
     }
-    assert_ne!(map.ring().size(), fresh, "another generation");
+    assert_ne!(map.ring().size(), fresh, "the ring generation must differ");
     let join = |node, size| MapEvent::JoinStaged {
         node,
         card: card(1),
@@ -349,7 +351,7 @@ fn a_node_joins_a_ring_that_has_the_size_of_its_own_again() {
 }
 
 #[test]
-fn what_is_said_of_another_resize_does_not_count() {
+fn events_for_another_resize_or_stage_are_rejected() {
     let mut map = cluster(1, 16);
     let id = begin(&mut map, 32);
     let old = id - 1;
@@ -366,7 +368,7 @@ fn what_is_said_of_another_resize_does_not_count() {
         },
         ResizeEvent::Cleaned { id, node },
     ] {
-        let error = happen(&mut map, event).unwrap_err();
+        let error = apply_event(&mut map, event).unwrap_err();
         assert_eq!(refusal(error), ResizeError::None);
     }
     assert!(map.resize().is_some_and(Resize::is_filling));
@@ -374,13 +376,13 @@ fn what_is_said_of_another_resize_does_not_count() {
 }
 
 #[test]
-fn a_recovery_may_be_further_in_a_resize_than_who_follows_it_but_not_behind() {
+fn a_recovered_map_may_be_ahead_in_a_resize_but_not_behind() {
     let mut map = cluster(3, 16);
     let before = map.clone();
     let id = begin(&mut map, 32);
     let filling = map.clone();
     fill(&mut map, id);
-    happen(&mut map, ResizeEvent::Flipped { id }).unwrap();
+    apply_event(&mut map, ResizeEvent::Flipped { id }).unwrap();
     let history = [before, filling, map];
     for (ours, known) in history.iter().enumerate() {
         for (theirs, recovered) in history.iter().enumerate() {

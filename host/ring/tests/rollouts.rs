@@ -1,9 +1,9 @@
-//! Laws of rollouts: which partition runs what, in which order versions change, and when they may not.
+//! Properties of rollouts: version assignment, the order of stages, rejected events and the gate.
 #![allow(
     clippy::indexing_slicing,
     clippy::panic,
     clippy::unwrap_used,
-    reason = "what goes wrong here fails the test, as it should"
+    reason = "a panic fails the test"
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +47,7 @@ fn card(number: u64, version: &str) -> Card {
     }
 }
 
-/// A settled cluster of nodes that serve version 1.
+/// A cluster without transfers, whose nodes serve version 1.
 fn cluster(partitions: u32, names: &[&str]) -> ClusterMap {
     let size = RingSize::new(partitions).unwrap();
     let first = card(0, "1");
@@ -95,7 +95,7 @@ fn begin(from: &str, to: &str, terms: Terms) -> RolloutEvent {
     }
 }
 
-fn happen(map: &mut ClusterMap, event: RolloutEvent) -> Result<u64, RolloutError> {
+fn apply_event(map: &mut ClusterMap, event: RolloutEvent) -> Result<u64, RolloutError> {
     let service = KV.to_owned();
     map.apply(&MapEvent::Rollout { service, event })
         .map_err(|error| match error {
@@ -108,7 +108,7 @@ fn rollout(map: &ClusterMap) -> &Rollout {
     map.versions()[KV].rollout().unwrap()
 }
 
-/// Every member reports the present step.
+/// Reports the current step as completed for every member.
 fn report_all(map: &mut ClusterMap) {
     let names: Vec<NodeName> = map.members().keys().cloned().collect();
     for name in names {
@@ -129,7 +129,7 @@ fn report(
         node,
         outcome,
     };
-    happen(map, event)
+    apply_event(map, event)
 }
 
 fn advance(map: &mut ClusterMap) -> Result<u64, RolloutError> {
@@ -140,18 +140,18 @@ fn advance(map: &mut ClusterMap) -> Result<u64, RolloutError> {
         step,
         unreachable,
     };
-    happen(map, event)
+    apply_event(map, event)
 }
 
 fn roll_back(map: &mut ClusterMap) -> Result<u64, RolloutError> {
     let id = rollout(map).id;
     let why = "it is slow".into();
-    happen(map, RolloutEvent::RolledBack { id, why })
+    apply_event(map, RolloutEvent::RolledBack { id, why })
 }
 
 fn finalize(map: &mut ClusterMap) -> Result<u64, RolloutError> {
     let id = rollout(map).id;
-    happen(map, RolloutEvent::Finalized { id })
+    apply_event(map, RolloutEvent::Finalized { id })
 }
 
 /// How many partitions run each version.
@@ -165,14 +165,14 @@ fn running(map: &ClusterMap) -> BTreeMap<String, usize> {
 }
 
 #[test]
-fn a_rollout_goes_by_its_stages_and_is_final_when_the_operator_says_so() {
+fn a_rollout_passes_through_its_stages_and_waits_to_be_finalized() {
     let mut map = cluster(64, &["a", "b", "c"]);
     assert_eq!(
         map.assigned(KV, PartitionId::from_id(0)),
         None,
-        "nothing was agreed"
+        "no version is assigned before the first rollout"
     );
-    happen(&mut map, begin("1", "2", terms())).unwrap();
+    apply_event(&mut map, begin("1", "2", terms())).unwrap();
     let mut seen = Vec::new();
     loop {
         let stage = rollout(&map).stage;
@@ -205,7 +205,7 @@ fn a_rollout_goes_by_its_stages_and_is_final_when_the_operator_says_so() {
             ("wave 100%", 64),
             ("done", 64)
         ],
-        "a quorum of two of three leaves a third of the ring to the waves before the last"
+        "with w=2 and n=3, at most a third of the ring moves before the last wave"
     );
     assert_eq!(map.versions()[KV].current().version, "1");
     finalize(&mut map).unwrap();
@@ -214,14 +214,14 @@ fn a_rollout_goes_by_its_stages_and_is_final_when_the_operator_says_so() {
     assert_eq!(running(&map), BTreeMap::from([("2".into(), 64)]));
     assert!(
         roll_back(&mut map).is_err(),
-        "there is nothing to go back from"
+        "a finalized rollout cannot be rolled back"
     );
 }
 
 #[test]
-fn the_old_version_runs_beside_the_new_one_on_the_canaries_until_all_have_moved() {
+fn the_old_version_shadows_the_canaries_during_the_stages() {
     let mut map = cluster(64, &["a", "b", "c"]);
-    happen(&mut map, begin("1", "2", terms())).unwrap();
+    apply_event(&mut map, begin("1", "2", terms())).unwrap();
     assert_eq!(rollout(&map).shadowed(), []);
     let canaries = usize::from(rollout(&map).order().canaries);
     for stage in [Stage::Canary, Stage::Wave(25)] {
@@ -236,7 +236,7 @@ fn the_old_version_runs_beside_the_new_one_on_the_canaries_until_all_have_moved(
 }
 
 #[test]
-fn an_old_version_that_cannot_read_what_the_new_one_stores_does_not_run_beside_it() {
+fn no_shadow_runs_if_the_old_version_cannot_read_the_new_schema() {
     let mut map = cluster(8, &["a"]);
     let forced = Terms {
         forced: true,
@@ -246,7 +246,7 @@ fn an_old_version_that_cannot_read_what_the_new_one_stores_does_not_run_beside_i
     if let RolloutEvent::Begun { to, .. } = &mut event {
         (to.schema_writes, to.schema_stores_from) = (2, 2);
     }
-    happen(&mut map, event).unwrap();
+    apply_event(&mut map, event).unwrap();
     report_all(&mut map);
     advance(&mut map).unwrap();
     assert_eq!(rollout(&map).stage, Stage::Canary);
@@ -260,7 +260,7 @@ fn all_at_once_has_no_canaries() {
         all_at_once: true,
         ..terms()
     };
-    happen(&mut map, begin("1", "2", terms)).unwrap();
+    apply_event(&mut map, begin("1", "2", terms)).unwrap();
     report_all(&mut map);
     advance(&mut map).unwrap();
     assert_eq!(running(&map), BTreeMap::from([("2".into(), 8)]));
@@ -269,14 +269,14 @@ fn all_at_once_has_no_canaries() {
 }
 
 #[test]
-fn only_one_rollout_of_a_service_is_under_way_and_a_new_one_makes_the_one_before_final() {
+fn a_new_rollout_needs_the_previous_one_done_and_finalizes_it() {
     let mut map = cluster(8, &["a"]);
     let at_once = Terms {
         all_at_once: true,
         ..terms()
     };
-    happen(&mut map, begin("1", "2", at_once.clone())).unwrap();
-    let refused = happen(&mut map, begin("1", "3", at_once.clone())).unwrap_err();
+    apply_event(&mut map, begin("1", "2", at_once.clone())).unwrap();
+    let refused = apply_event(&mut map, begin("1", "3", at_once.clone())).unwrap_err();
     assert!(
         matches!(refused, RolloutError::UnderWay { .. }),
         "{refused}"
@@ -289,20 +289,20 @@ fn only_one_rollout_of_a_service_is_under_way_and_a_new_one_makes_the_one_before
     advance(&mut map).unwrap();
     report_all(&mut map);
     advance(&mut map).unwrap();
-    happen(&mut map, begin("2", "3", at_once)).unwrap();
+    apply_event(&mut map, begin("2", "3", at_once)).unwrap();
     assert_eq!(map.versions()[KV].current().version, "2");
     assert_eq!(rollout(&map).to.version, "3");
 }
 
 #[test]
-fn a_rollout_begins_with_what_runs() {
+fn a_rollout_must_go_from_the_running_version_to_a_different_one() {
     let mut map = cluster(8, &["a", "b"]);
-    let refused = happen(&mut map, begin("7", "2", terms())).unwrap_err();
+    let refused = apply_event(&mut map, begin("7", "2", terms())).unwrap_err();
     assert!(
         matches!(refused, RolloutError::OtherVersion { .. }),
         "{refused}"
     );
-    let refused = happen(&mut map, begin("1", "1", terms())).unwrap_err();
+    let refused = apply_event(&mut map, begin("1", "1", terms())).unwrap_err();
     assert!(matches!(refused, RolloutError::Same { .. }), "{refused}");
 }
 
@@ -321,9 +321,9 @@ fn schemas_that_cannot_be_read_need_force() {
             terms: Terms { forced, ..terms() },
             by: node("a"),
         };
-        let refused = happen(&mut map, event(false)).unwrap_err();
+        let refused = apply_event(&mut map, event(false)).unwrap_err();
         assert!(refused.to_string().contains("--force"), "{refused}");
-        happen(&mut map, event(true)).unwrap();
+        apply_event(&mut map, event(true)).unwrap();
     }
 }
 
@@ -332,9 +332,9 @@ fn ceiling(map: &ClusterMap) -> u32 {
 }
 
 #[test]
-fn nothing_newer_than_the_old_version_reads_is_stored_until_a_rollout_is_final() {
+fn stored_schema_stays_readable_by_the_old_version_until_finalized() {
     let mut map = cluster(8, &["a"]);
-    // It migrates back, so it needs no force.
+    // The new version can migrate its writes back to schema 1, so it needs no `--force`.
     let to = Release {
         schema_writes: 2,
         schema_stores_from: 1,
@@ -349,7 +349,7 @@ fn nothing_newer_than_the_old_version_reads_is_stored_until_a_rollout_is_final()
         },
         by: node("a"),
     };
-    happen(&mut map, begun(&release("1"), &to)).unwrap();
+    apply_event(&mut map, begun(&release("1"), &to)).unwrap();
     for _ in 0..2 {
         assert_eq!(ceiling(&map), 1);
         report_all(&mut map);
@@ -357,10 +357,10 @@ fn nothing_newer_than_the_old_version_reads_is_stored_until_a_rollout_is_final()
     }
     assert_eq!((rollout(&map).stage, ceiling(&map)), (Stage::Done, 1));
     let id = rollout(&map).id;
-    happen(&mut map, RolloutEvent::Finalized { id }).unwrap();
+    apply_event(&mut map, RolloutEvent::Finalized { id }).unwrap();
     assert_eq!(ceiling(&map), 2);
     // Now there are values that the first version does not read.
-    let refused = happen(&mut map, begun(&to, &release("1"))).unwrap_err();
+    let refused = apply_event(&mut map, begun(&to, &release("1"))).unwrap_err();
     assert!(
         matches!(
             refused,
@@ -375,9 +375,9 @@ fn nothing_newer_than_the_old_version_reads_is_stored_until_a_rollout_is_final()
 }
 
 #[test]
-fn a_node_that_fails_sends_everything_back() {
+fn a_failure_on_one_node_rolls_back_all_partitions() {
     let mut map = cluster(16, &["a", "b", "c"]);
-    happen(&mut map, begin("1", "2", terms())).unwrap();
+    apply_event(&mut map, begin("1", "2", terms())).unwrap();
     report_all(&mut map);
     advance(&mut map).unwrap();
     assert!(rollout(&map).has_begun());
@@ -385,26 +385,26 @@ fn a_node_that_fails_sends_everything_back() {
     assert_eq!(rollout(&map).stage, Stage::RolledBack);
     assert_eq!(rollout(&map).why.as_deref(), Some("b: init refused"));
     assert_eq!(running(&map), BTreeMap::from([("1".into(), 16)]));
-    // The nodes still have to go back, and say when they have.
+    // The nodes still have to roll back and report that.
     assert!(!rollout(&map).has_reported(&node("b")));
     report_all(&mut map);
     assert!(rollout(&map).has_reported(&node("b")));
-    happen(&mut map, begin("1", "2", terms())).unwrap();
+    apply_event(&mut map, begin("1", "2", terms())).unwrap();
 }
 
 #[test]
-fn nothing_advances_while_it_is_paused_and_a_late_word_changes_nothing() {
+fn a_paused_rollout_does_not_advance_and_stale_events_are_rejected() {
     let mut map = cluster(16, &["a", "b", "c"]);
-    happen(&mut map, begin("1", "2", terms())).unwrap();
+    apply_event(&mut map, begin("1", "2", terms())).unwrap();
     report_all(&mut map);
     let id = rollout(&map).id;
     let why = "lunch".to_owned();
-    happen(&mut map, RolloutEvent::Paused { id, why }).unwrap();
+    apply_event(&mut map, RolloutEvent::Paused { id, why }).unwrap();
     assert!(matches!(
         advance(&mut map),
         Err(RolloutError::Paused { .. })
     ));
-    happen(&mut map, RolloutEvent::Resumed { id }).unwrap();
+    apply_event(&mut map, RolloutEvent::Resumed { id }).unwrap();
     advance(&mut map).unwrap();
     let late = RolloutEvent::Advanced {
         id,
@@ -413,14 +413,14 @@ fn nothing_advances_while_it_is_paused_and_a_late_word_changes_nothing() {
     };
     let before = map.clone();
     assert!(matches!(
-        happen(&mut map, late),
+        apply_event(&mut map, late),
         Err(RolloutError::Stale { .. })
     ));
     let other = RolloutEvent::RolledBack {
         id: id + 1,
         why: String::new(),
     };
-    assert!(happen(&mut map, other).is_err());
+    assert!(apply_event(&mut map, other).is_err());
     assert_eq!(map, before);
 }
 
@@ -431,7 +431,7 @@ fn a_rollout_is_not_made_final_while_partitions_move() {
         all_at_once: true,
         ..terms()
     };
-    happen(&mut map, begin("1", "2", at_once)).unwrap();
+    apply_event(&mut map, begin("1", "2", at_once)).unwrap();
     for _ in 0..2 {
         report_all(&mut map);
         advance(&mut map).unwrap();
@@ -460,10 +460,10 @@ fn owners() -> impl Strategy<Value = Vec<NodeName>> {
 }
 
 proptest! {
-    /// Every partition once; no preference list with two canaries, no node with two; up to `spared`, every preference list keeps
-    /// its quorum of the old version.
+    /// The order has every partition once, and at most one canary per preference list and per node.
+    /// Up to `spared`, every preference list keeps a quorum on the old version.
     #[test]
-    fn canaries_are_apart_and_quorums_are_spared(
+    fn canaries_are_spread_out_and_quorums_stay_on_the_old_version(
         owners in owners(),
         n in 1_u16..6,
         w in 1_u16..6,
@@ -491,8 +491,8 @@ proptest! {
         prop_assert!(in_lists(spared).into_iter().all(|count| count <= most));
     }
 
-    /// Whatever happens in whatever order: a partition that has moved stays moved until all go back, an over rollout assigns one
-    /// version, and a map survives being written down.
+    /// For any sequence of events: a moved partition stays moved until a rollback, a finished
+    /// rollout assigns one version, and the map survives an encoding round trip.
     #[test]
     fn moved_partitions_stay_moved(steps in prop::collection::vec(0_u8..7, 1..60)) {
         let mut map = cluster(16, &["a", "b", "c"]);
@@ -502,7 +502,7 @@ proptest! {
             let before = map.versions().get(KV).and_then(|versions| versions.rollout().cloned());
             let _may_be_refused = match (step, &before) {
                 (0, _) => {
-                    let begun = happen(&mut map, begin(&current, &next.to_string(), terms()));
+                    let begun = apply_event(&mut map, begin(&current, &next.to_string(), terms()));
                     next += usize::from(begun.is_ok());
                     begun
                 }
@@ -551,7 +551,7 @@ const THRESHOLDS: Thresholds = Thresholds {
     memory_percent: 80,
 };
 
-/// So many commands, of which so many failed and trapped, all of which took as long as the bucket of that number says.
+/// A sample with these counts, in which every command's duration falls into `bucket`.
 fn sample(commands: u64, errors: u64, traps: u64, bucket: usize) -> Sample {
     let mut sample = Sample {
         commands,
@@ -564,7 +564,7 @@ fn sample(commands: u64, errors: u64, traps: u64, bucket: usize) -> Sample {
 }
 
 #[test]
-fn the_gate_tells_good_from_bad_and_from_too_little() {
+fn the_gate_distinguishes_good_breach_and_too_few_commands() {
     let old = sample(10_000, 10, 0, 2);
     let verdict = |new: Sample| judge(&new, &old, &THRESHOLDS);
     let breach = |new: Sample, word: &str| match verdict(new) {
@@ -574,7 +574,7 @@ fn the_gate_tells_good_from_bad_and_from_too_little() {
     assert_eq!(
         verdict(sample(1000, 12, 0, 2)),
         Verdict::Good,
-        "one is usual, and ten more may be chance"
+        "twice the usual one error, plus ten of noise, is tolerated"
     );
     assert_eq!(
         verdict(sample(1000, 0, 0, 4)),
@@ -585,7 +585,7 @@ fn the_gate_tells_good_from_bad_and_from_too_little() {
     assert_eq!(
         judge(&sample(1000, 0, 0, 8), &tens, &THRESHOLDS),
         Verdict::Good,
-        "both may be just about ten milliseconds"
+        "adjacent buckets may both be about ten milliseconds"
     );
     assert!(matches!(
         judge(&sample(1000, 0, 0, 9), &tens, &THRESHOLDS),
@@ -598,7 +598,7 @@ fn the_gate_tells_good_from_bad_and_from_too_little() {
             &THRESHOLDS
         ),
         Verdict::Good,
-        "nothing is known of how fast the old version is now"
+        "durations are not compared without current ones of the old version"
     );
     let few = Verdict::TooLittle {
         commands: 999,
@@ -609,7 +609,7 @@ fn the_gate_tells_good_from_bad_and_from_too_little() {
     breach(sample(1000, 13, 0, 2), "failed");
     breach(sample(1000, 0, 0, 8), "99 of 100");
     breach(sample(1000, 0, 0, 14), "more than a second");
-    // What the old version does as well is not held against the new one.
+    // Failures at the old version's rate are not held against the new version.
     let old = sample(10_000, 500, 100, 9);
     let judged = |traps| judge(&sample(1000, 50, traps, 9), &old, &THRESHOLDS);
     assert_eq!(judged(30), Verdict::Good);
@@ -617,7 +617,7 @@ fn the_gate_tells_good_from_bad_and_from_too_little() {
 }
 
 #[test]
-fn one_trap_is_not_too_much_if_the_old_version_has_trapped_before_this_stage() {
+fn one_trap_is_tolerated_if_the_old_version_trapped_before_this_stage() {
     let judged = |before: u64| {
         let mut baseline = Baseline::default();
         baseline.since(&BTreeMap::from([(
@@ -632,9 +632,9 @@ fn one_trap_is_not_too_much_if_the_old_version_has_trapped_before_this_stage() {
     assert_eq!(judged(5), Verdict::Good);
 }
 
-/// Whether a version of which one in so many commands fails goes back while it is watched for fifteen seconds, beside an old one of
-/// which one in a hundred does.
-fn goes_back(random: &mut TestRng, one_in: u32) -> bool {
+/// Simulates a 15-second stage and returns whether the gate rolls back. One in `one_in` commands
+/// fails in the new version, and one in a hundred in the old.
+fn is_rolled_back(random: &mut TestRng, one_in: u32) -> bool {
     let (mut new, mut old) = (Sample::default(), Sample::default());
     (0..60).any(|_| {
         for (sample, commands, one_in) in [(&mut new, 25, one_in), (&mut old, 50, 100)] {
@@ -647,15 +647,15 @@ fn goes_back(random: &mut TestRng, one_in: u32) -> bool {
 }
 
 #[test]
-fn an_equal_version_does_not_go_back_by_chance_and_a_worse_one_does() {
+fn random_errors_roll_back_a_worse_version_but_not_an_equal_one() {
     let mut random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
-    let mut back = |one_in| (0..1000).filter(|_| goes_back(&mut random, one_in)).count();
+    let mut back = |one_in| (0..1000).filter(|_| is_rolled_back(&mut random, one_in)).count();
     let (equal, worse) = (back(100), back(20));
     assert!(equal <= 2 && worse == 1000, "{equal} and {worse} of 1000");
 }
 
 #[test]
-fn a_version_that_needs_much_more_memory_goes_back() {
+fn a_version_that_needs_much_more_memory_is_rolled_back() {
     let uses = |memory_percent| Sample {
         memory_percent,
         ..sample(2000, 0, 0, 3)
@@ -663,10 +663,10 @@ fn a_version_that_needs_much_more_memory_goes_back() {
     let judged = |new, old| judge(&uses(new), &uses(old), &THRESHOLDS);
     assert_eq!(judged(80, 10), Verdict::Good);
     assert!(matches!(judged(81, 10), Verdict::Breach(why) if why.contains("81 %")));
-    // The old version needs as much.
+    // The old version uses as much memory.
     assert_eq!(judged(81, 81), Verdict::Good);
-    assert_eq!(judged(81, 0), Verdict::Good, "it may have needed as much");
-    // Of all instances the largest counts, and what it has now.
+    assert_eq!(judged(81, 0), Verdict::Good, "no old instance to compare with");
+    // Memory is the maximum over all instances, and is a current value rather than a difference.
     assert_eq!(uses(90).and(&uses(20)).memory_percent, 90);
     let mut baseline = Baseline::default();
     baseline.since(&BTreeMap::from([(node("a"), [uses(80); 2])]));
@@ -675,7 +675,7 @@ fn a_version_that_needs_much_more_memory_goes_back() {
 }
 
 #[test]
-fn a_node_that_is_silent_or_begins_anew_makes_no_difference() {
+fn missing_or_restarted_nodes_do_not_distort_the_samples() {
     let mut baseline = Baseline::default();
     let mut since = |counted: &[(&str, Sample)]| {
         let counted = counted.iter().map(|(name, new)| (node(name), [*new; 2]));
@@ -686,10 +686,10 @@ fn a_node_that_is_silent_or_begins_anew_makes_no_difference() {
     assert_eq!(since(&[("a", a), ("b", b)]), (0, 0, 0));
     let a = sample(110, 4, 2, 1);
     assert_eq!(since(&[("a", a), ("b", b)]), (10, 1, 0));
-    assert_eq!(since(&[("a", a)]), (10, 1, 0), "nothing is heard of b");
+    assert_eq!(since(&[("a", a)]), (10, 1, 0), "node b has not reported");
     let (b, c) = (sample(1005, 20, 1, 1), sample(7000, 500, 9, 1));
     assert_eq!(since(&[("a", a), ("b", b), ("c", c)]), (15, 1, 1));
-    // It has failed more often than before, and of fewer commands.
+    // Node a has restarted: it has more errors than before, but fewer commands.
     let a = sample(40, 8, 0, 1);
     assert_eq!(since(&[("a", a), ("b", b)]), (5, 0, 1));
     let a = sample(50, 9, 0, 1);
@@ -697,7 +697,7 @@ fn a_node_that_is_silent_or_begins_anew_makes_no_difference() {
 }
 
 #[test]
-fn what_the_old_version_did_before_counts_when_nothing_runs_it_any_more() {
+fn earlier_counts_are_used_once_no_vnode_runs_the_old_version() {
     let mut baseline = Baseline::default();
     let mut old = |commands: u64| {
         let samples = [Sample::default(), sample(commands, commands / 10, 0, 1)];
@@ -716,10 +716,10 @@ fn durations_of_several_nodes_are_added_up() {
 }
 
 #[test]
-fn a_recovery_has_to_know_of_a_rollout_that_who_follows_it_has_seen() {
+fn a_recovered_map_must_include_a_rollout_that_the_node_has_seen() {
     let before = cluster(16, &["a", "b", "c"]);
     let mut map = before.clone();
-    happen(&mut map, begin("1", "2", terms())).unwrap();
+    apply_event(&mut map, begin("1", "2", terms())).unwrap();
     assert_eq!(map.undone_by(&before).unwrap(), "a rollout of kv");
     assert_eq!(before.undone_by(&map), None);
     assert_eq!(map.undone_by(&map), None);

@@ -109,7 +109,7 @@ prop_assert_eq!(decode_from_slice(&bytes, standard()).unwrap(), (map.clone(), by
 }
 
 #[test]
-fn a_node_does_not_bring_back_what_an_operator_removed() {
+fn adoption_does_not_restore_a_removed_or_purged_service() {
     for remove in [ServiceEvent::Removed, ServiceEvent::Purged] {
         let (mut map, adopt) = (empty(), adopted(deployment("a", &["GET"], 1)));
         apply(&mut map, adopt.clone()).unwrap();
@@ -138,7 +138,7 @@ fn kept_rows_are_only_served_by_a_guest_that_reads_them() {
 }
 
 #[test]
-fn a_majority_stays_one_when_n_changes() {
+fn a_majority_quorum_stays_a_majority_when_n_changes() {
     let quorums = |(r, w), n| {
         let old = Settings {
             n: 3,
@@ -159,13 +159,14 @@ fn a_majority_stays_one_when_n_changes() {
 }
 
 #[test]
-fn only_what_the_old_version_does_itself_excuses_a_difference() {
+fn only_nondeterminism_of_the_old_version_excuses_a_difference() {
     let distance = |a: &&str, b: &&str| match (a == b, a.chars().rev().eq(b.chars())) {
         (true, _) => Distance::Same,
         (false, true) => Distance::Reordered,
         (false, false) => Distance::Different,
     };
-    // What the new version answers, and whether the old one's order depends on the seed.
+    // `new` is the new version's result; `unordered` makes the old version's order depend on the
+    // seed.
     let cause = |new: &'static str, unordered: bool| {
         diagnose((&"ab", &new), distance, |probe: Probe| {
             Some(match (probe.new, unordered && probe.hash_seed % 2 == 1) {

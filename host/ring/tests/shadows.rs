@@ -1,8 +1,8 @@
-//! What is made of commands that two versions were given.
+//! How the results of shadow runs are counted and judged.
 #![allow(
     clippy::indexing_slicing,
     clippy::unwrap_used,
-    reason = "what goes wrong here fails the test, as it should"
+    reason = "a panic fails the test"
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,12 +44,12 @@ fn a_breach_names_the_command_and_an_example() {
     let why = breach(&all, &Expected::Nothing, 1).unwrap();
     assert_eq!(
         why,
-        "4 of 40 GET did not end as with the old version (GET k7: answers 6, the old version 5)"
+        "4 of 40 GET results differed from the old version (GET k7: answers 6, the old version 5)"
     );
 }
 
 #[test]
-fn what_is_expected_or_within_the_threshold_is_no_breach() {
+fn expected_or_rare_differences_are_no_breach() {
     let all = seen("GET", 40, 4);
     assert_eq!(breach(&all, &Expected::Anything, 0), None);
     let of = |name: &str| Expected::Of(BTreeSet::from([name.to_owned()]));
@@ -60,7 +60,7 @@ fn what_is_expected_or_within_the_threshold_is_no_breach() {
     assert_eq!(
         breach(&seen("GET", 2, 2), &Expected::Nothing, 0),
         None,
-        "two are too few"
+        "two differences are too few for a breach"
     );
 }
 
@@ -75,20 +75,20 @@ fn timed(pairs: &[(u64, u64)]) -> BTreeMap<String, Compared> {
 }
 
 #[test]
-fn one_that_takes_longer_for_most_of_a_command_is_too_slow() {
+fn a_version_that_is_slower_in_most_calls_of_a_command_is_too_slow() {
     let three_times = timed(&[(60_000, 20_000); 500]);
     assert_eq!(
         slower(&three_times, 250).unwrap(),
-        "5 of 100 GET within 61.4 us in the guest, and of the same in the old version within 20.5 us"
+        "5 of 100 GET calls ran within 61.4 us in the guest, but in the old version within 20.5 us"
     );
     assert_eq!(slower(&three_times, 310), None);
     assert_eq!(
         slower(&timed(&[(60_000, 20_000); 499]), 250),
         None,
-        "too few"
+        "too few calls to compare"
     );
     let fast = timed(&[(960, 100); 500]);
-    assert_eq!(slower(&fast, 250), None, "fast all the same");
+    assert_eq!(slower(&fast, 250), None, "slower, but within the margin");
     let busy = timed(&[(7_700, 3_100); 5_000]);
     assert_eq!(
         slower(&busy, 200),
@@ -99,16 +99,16 @@ fn one_that_takes_longer_for_most_of_a_command_is_too_slow() {
     let why = slower(&timed(&half), 250).unwrap();
     assert!(why.starts_with("50 of 100 GET"), "{why}");
     let some = [vec![(190_000, 3_000); 240], vec![(3_000, 3_000); 260]].concat();
-    assert_eq!(slower(&timed(&some), 250), None, "no more than half");
+    assert_eq!(slower(&timed(&some), 250), None, "fewer than half of the calls are slow");
     let beyond = timed(&[(1_000_000_000, 1_000); 500]);
     assert!(slower(&beyond, 2_000).is_some());
-    assert_eq!(slower(&beyond, 200_000_000), None, "the setting for never");
+    assert_eq!(slower(&beyond, 200_000_000), None, "a huge threshold disables the check");
 }
 
-/// What was seen of versions of the same logic, of which the one on the canaries finds all caches cold: half of its calls take twice
-/// and a half as long, the fastest do not.
+/// Durations measured for two versions with the same logic. The one on the canaries runs with cold
+/// caches: half of its calls take about 2.5 times as long, but the fastest do not.
 #[test]
-fn an_equal_version_that_finds_caches_cold_is_not_too_slow() {
+fn an_equal_version_with_cold_caches_is_not_too_slow() {
     let seen = [
         (2_400, 1_500),
         (3_700, 1_600),
@@ -122,7 +122,7 @@ fn an_equal_version_that_finds_caches_cold_is_not_too_slow() {
 
 proptest! {
     #[test]
-    fn percentiles_of_sums_are_those_of_all_calls(
+    fn merged_histograms_give_the_percentiles_of_all_calls(
         one in vec(1..u64::MAX / 2048, 1..200),
         other in vec(1..2_000_000_u64, 1..200),
         percent in 0..=100_u64,
@@ -138,13 +138,13 @@ proptest! {
         prop_assert_eq!(both.count(), all.len() as u64);
         let rank = (all.len() as u64 * percent).div_ceil(100).max(1) - 1;
         let is = all[usize::try_from(rank).unwrap()];
-        let said = u64::try_from(both.within(percent).unwrap().as_nanos()).unwrap();
-        prop_assert!(said >= is && said - is <= is / 16, "{said} for {is}");
+        let reported = u64::try_from(both.within(percent).unwrap().as_nanos()).unwrap();
+        prop_assert!(reported >= is && reported - is <= is / 16, "{reported} for {is}");
     }
 }
 
 #[test]
-fn a_shadow_that_fails_now_and_then_is_kept_and_one_that_fails_always_is_not() {
+fn a_shadow_survives_occasional_failures_but_not_repeated_ones() {
     let mut patience = Patience::default();
     for _ in 0..100 {
         patience.fail();
@@ -154,13 +154,13 @@ fn a_shadow_that_fails_now_and_then_is_kept_and_one_that_fails_always_is_not() {
     (0..3).for_each(|_| patience.fail());
     assert!(patience.is_over());
     patience.succeed(1_000_000);
-    assert!(patience.is_over(), "what was given up stays so");
+    assert!(patience.is_over(), "an exhausted failure budget stays exhausted");
 }
 
 proptest! {
-    /// More of the same is judged the same, and no judgement comes from nothing.
+    /// The verdict depends only on the total counts, not on how they are split into parts.
     #[test]
-    fn judgements_do_not_hang_on_how_counts_are_split(
+    fn the_verdict_does_not_depend_on_how_counts_are_split(
         parts in vec((0_u64..50, 0_u64..50), 1..6),
         per_mille in 0_u64..1000,
     ) {
@@ -176,9 +176,9 @@ proptest! {
         prop_assert_eq!(judged.is_some(), differ >= 3 && differ * 1000 > whole * per_mille);
     }
 
-    /// However the commands come, no second has more than it may.
+    /// For any arrival pattern, no second admits more commands than the limit.
     #[test]
-    fn a_pace_is_kept_in_each_second(
+    fn the_throttle_admits_at_most_its_limit_in_each_second(
         per_second in 0_u32..20,
         calls in vec((0_u64..2, 0_usize..10), 1..60),
     ) {

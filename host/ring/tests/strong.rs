@@ -51,7 +51,7 @@ fn apply(map: &mut ClusterMap, event: ServiceEvent) -> Result<u64, MapError> {
     map.apply(&MapEvent::Service(Box::new(event)))
 }
 
-/// Such a cluster with a service `s` that follows the flags of its nodes.
+/// A cluster of `count` members with a service `s` whose settings follow the nodes' flags.
 fn serving(count: u64, mode: Mode) -> ClusterMap {
     let release = Release {
         digest: "d".into(),
@@ -152,7 +152,7 @@ fn the_events_of_dead_nodes_keep_their_encoding() {
 }
 
 #[test]
-fn a_set_changes_only_from_its_current_term_to_enough_members_led_by_one_of_its_own() {
+fn reconfiguration_needs_current_term_enough_members_and_an_in_sync_primary() {
     let mut map = serving(4, Mode::Strong);
     assert_eq!(propose(&mut map, 0, &[1, 2, 3]), [1, 2, 3]);
     let term = first_group(&map).term;
@@ -164,7 +164,7 @@ fn a_set_changes_only_from_its_current_term_to_enough_members_led_by_one_of_its_
 }
 
 #[test]
-fn a_conversion_is_complete_only_for_the_settings_that_it_saw_and_is_never_undone() {
+fn a_conversion_completes_only_for_current_settings_and_is_irreversible() {
     let mut map = serving(1, Mode::Causal);
     let epoch = set_mode(&mut map, Mode::Strong).unwrap();
     let (converting, owners) = (map.clone(), map.owner_ids());

@@ -1,8 +1,9 @@
-//! Hash trees on random rows: kept up to date, or built by a scan amid writes, they equal a tree built at once.
+//! Hash trees on random rows: a tree that is updated incrementally, or built by a scan during
+//! writes, equals one built in a single pass.
 #![allow(
     clippy::indexing_slicing,
     clippy::unwrap_used,
-    reason = "what goes wrong here fails the test, as it should"
+    reason = "a panic fails the test"
 )]
 
 use std::collections::{BTreeMap, VecDeque};
@@ -20,8 +21,8 @@ fn size() -> RingSize {
     RingSize::new(8).unwrap()
 }
 
-/// One of a few positions, so that rows are met again: in few leaves, some with one hash for several keys, as hash tags make
-/// them, and at both ends of the range.
+/// One of a few positions, so that rows repeat: in few leaves, with several keys per hash (as with
+/// hash tags), and at both ends of the range.
 fn position() -> impl Strategy<Value = Position> {
     let (first, last) = size().hash_range(RANGE);
     let hash = prop_oneof![
@@ -42,7 +43,7 @@ fn row() -> impl Strategy<Value = TreeRow> {
     (0..6_u64, any::<bool>()).prop_map(|(digest, live)| TreeRow { digest, live })
 }
 
-/// The row as one of that key: as digests have the names of writes, no two keys share one.
+/// Makes the row's digest unique to `key`, as real digests are, since they include dots.
 fn of_key(key: &[u8], row: TreeRow) -> TreeRow {
     let number = key
         .iter()
@@ -51,16 +52,16 @@ fn of_key(key: &[u8], row: TreeRow) -> TreeRow {
     TreeRow { digest, ..row }
 }
 
-/// What happens while a tree is built.
+/// An event during the construction of a tree.
 #[derive(Clone, Debug)]
 enum Step {
     /// A row is written, or dropped.
     Write(Position, Option<TreeRow>),
-    /// The scan reads so many rows, and hands them over at once.
+    /// The scan reads this many rows and passes them to the tree at once.
     Page(usize),
     /// The scan goes on through the end of a leaf and takes a snapshot, to be read later.
     Snapshot(u16),
-    /// So many rows of the snapshots are handed over.
+    /// This many snapshot rows are passed to the tree.
     Deliver(usize),
 }
 
@@ -158,7 +159,7 @@ proptest! {
         let mut scan = Scan { rows, tree, next, undelivered: VecDeque::new() };
         for step in &steps {
             scan.play(step);
-            prop_assert_eq!(scan.tree.root(), None, "not before it is complete");
+            prop_assert_eq!(scan.tree.root(), None, "an incomplete tree has no root");
         }
         for step in [Step::Page(usize::MAX), Step::Deliver(usize::MAX)] {
             scan.play(&step);
@@ -168,7 +169,7 @@ proptest! {
         for step in steps.iter().filter(|step| matches!(step, Step::Write(..))) {
             scan.play(step);
         }
-        prop_assert_eq!(&scan.tree, &at_once(&scan.rows), "writes go on after it");
+        prop_assert_eq!(&scan.tree, &at_once(&scan.rows), "later writes keep the tree correct");
         let live = scan.rows.values().filter(|row| row.live).count();
         prop_assert_eq!(scan.tree.live(), Some(live as u64));
     }
@@ -195,7 +196,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_are_no_leaves(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+    fn random_bytes_do_not_decode_as_leaves(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
         prop_assert!(Leaves::decode(&bytes).is_err());
     }
 }

@@ -1,7 +1,8 @@
-//! A view's preference lists, on random rings with random nodes up: those of `preflist_from`, in ring order.
+//! A view's preference lists must equal those of `preflist_from`, on random rings with random nodes
+//! up.
 #![allow(
     clippy::unwrap_used,
-    reason = "a failed set-up fails the test, as it should"
+    reason = "a panic fails the test"
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,8 +19,8 @@ fn node(number: u8) -> NodeName {
     NodeName::new(&format!("n{number}")).unwrap()
 }
 
-/// A map with this ring, of `nodes` members. The claim would not make most of these rings, so it is put together from the
-/// parts in which a map is written down.
+/// A map with this ring and `nodes` members. The ring claim would not produce most of these rings,
+/// so the map is decoded from its serialized parts.
 fn map(ring: Ring, nodes: u8) -> ClusterMap {
     let member = |number: u8| Member {
         status: MemberStatus::Valid,
@@ -60,7 +61,7 @@ fn view() -> impl Strategy<Value = View> {
         let nodes = owners + idle;
         let ring = proptest::collection::vec(0..owners, partitions as usize);
         let up = proptest::collection::vec(proptest::bool::weighted(0.6), usize::from(nodes));
-        // The last is nobody: a node that asks to join has a view, and is no member.
+        // `me == nodes` is a non-member: a node that asks to join also has a view.
         (ring, up, 0..=nodes).prop_map(move |(ring, up, me)| {
             let size = RingSize::new(partitions).unwrap();
             let ring = ring.into_iter().map(node).collect();
@@ -72,7 +73,7 @@ fn view() -> impl Strategy<Value = View> {
     })
 }
 
-/// What a holder should be for an entry of a preference list.
+/// The expected holder for an entry of a preference list.
 fn holder(view: &View, replica: &Replica) -> Holder {
     let node = view.nodes().binary_search(&replica.node).unwrap();
     Holder {
@@ -103,7 +104,7 @@ proptest! {
                 prop_assert_eq!(holders, expected(&view, range, n), "{} of {}", range, n);
                 let preferred: Vec<Holder> = list.iter().map(|one| holder(&view, one)).collect();
                 prop_assert_eq!(view.preferred(range, n), preferred, "{} of {}", range, n);
-                // The list has its primaries first, so its head is the coordinator.
+                // The list has its owners first, so its head is the coordinating replica.
                 let head = list.first().map(|replica| holder(&view, replica));
                 let coordinator = view.coordinator(range, n);
                 prop_assert_eq!(coordinator.map(|c| c.role), head.map(|h| h.role));
@@ -116,14 +117,14 @@ proptest! {
     }
 
     #[test]
-    fn holders_on_this_node_are_known_without_names(view in view()) {
+    fn local_holders_are_identified_by_node_index(view in view()) {
         for range in view.ring().size().partitions() {
             for holder in view.holders(range, 3) {
                 let name = &view.nodes()[usize::from(holder.node)];
                 prop_assert_eq!(view.is_here(holder), name == view.me());
             }
         }
-        // As many again do not exist.
+        // The upper half of these ids is not on the ring.
         for partition in (0..2 * view.ring().size().get()).map(PartitionId::from_id) {
             prop_assert_eq!(view.owns(partition), view.ring().is_owner(view.me(), partition));
         }
@@ -133,7 +134,7 @@ proptest! {
     }
 
     #[test]
-    fn with_one_replica_the_holder_is_the_place(view in view()) {
+    fn place_matches_the_preference_list_of_one_replica(view in view()) {
         for range in view.ring().size().partitions() {
             let list = preflist_from(view.ring(), &|node| view.is_up(node), range, 1);
             let place = view.place(range);
@@ -152,7 +153,7 @@ proptest! {
 }
 
 #[test]
-fn commands_go_to_members_of_which_nothing_was_heard_yet() {
+fn commands_are_routed_to_members_that_are_presumed_up() {
     let size = RingSize::new(8).unwrap();
     let owners = (0..8).map(|n| node(n % 2)).collect();
     let map = Arc::new(map(Ring::new(size, HashId::V1, owners, 1).unwrap(), 2));
@@ -166,7 +167,7 @@ fn commands_go_to_members_of_which_nothing_was_heard_yet() {
 }
 
 #[test]
-fn widths_are_brought_into_bounds() {
+fn replica_counts_are_clamped() {
     let size = RingSize::new(128).unwrap();
     let ring = Ring::single(node(0), size, HashId::V1);
     let view = View::new(node(0), Arc::new(map(ring, 1)), &BTreeSet::new(), None);
@@ -176,7 +177,7 @@ fn widths_are_brought_into_bounds() {
     assert_eq!(lengths, [1, 1, widest, widest, widest]);
     assert!(
         view.holders(PartitionId::from_id(128), 3).is_empty(),
-        "of another ring"
+        "a partition of another ring has no holders"
     );
     assert_eq!(view.coordinator(PartitionId::from_id(128), 3), None);
     assert_eq!(

@@ -1,5 +1,5 @@
-//! What the replicas of a service tell the node's dispatcher: which ranges have tasks due, and
-//! which awaited tags have changed.
+//! The timer schedule through which a service's replicas notify the node's dispatcher: which ranges
+//! have tasks due, and which awaited tags have changed.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -12,7 +12,7 @@ use vnode_ring::PartitionId;
 use super::census::Tally;
 use super::{Backlog, Census, Kind};
 
-/// Shared by the replicas of one service on one node.
+/// The timer schedule, shared by the replicas of one service on one node.
 #[derive(Default)]
 pub struct Agenda {
     timers: Schedule,
@@ -45,7 +45,7 @@ impl Agenda {
         self.backlogs.lock().insert(range, backlog);
     }
 
-    /// The same with the commands that the tasks will run.
+    /// A range's backlog, plus the commands that its tasks will run.
     #[doc(hidden)]
     pub fn census(&self, range: PartitionId) -> Census {
         let Backlog { pending, dead } = self.backlog(range);
@@ -83,7 +83,7 @@ impl Agenda {
     }
 }
 
-/// When each range has to be asked for tasks next. Asking too early does no harm.
+/// When to poll each range for tasks next. Polling too early is harmless.
 #[derive(Default)]
 pub struct Schedule {
     due: Mutex<BTreeMap<PartitionId, u64>>,
@@ -91,7 +91,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Has a range asked at this time, unless it is due earlier.
+    /// Schedules a poll of a range at `due_ms`, unless an earlier one is scheduled.
     pub fn add(&self, range: PartitionId, due_ms: u64) {
         let mut due = self.due.lock();
         if due.get(&range).is_none_or(|known| due_ms < *known) {
@@ -100,7 +100,8 @@ impl Schedule {
         }
     }
 
-    /// Removes the ranges that are due, and says when the next is. Busy ranges do not count.
+    /// Removes and returns the ranges that are due, with the next due time. Busy ranges are
+    /// skipped.
     pub fn take_due(
         &self,
         now_ms: u64,
@@ -113,7 +114,7 @@ impl Schedule {
         (taken, idle.map(|(_, due_ms)| *due_ms).min())
     }
 
-    /// Waits until some range has become due earlier than it was.
+    /// Waits until some range's due time has moved earlier.
     pub async fn advanced(&self) {
         self.has_advanced.notified().await;
     }

@@ -1,4 +1,4 @@
-//! Gives the tasks that a task leads to the same identities wherever it runs.
+//! Derives task identities deterministically, so that they are the same wherever a task runs.
 //!
 //! A restored cluster runs the tasks of its backup again. The requests that they make, directly or
 //! through further timers and messages, must carry the idempotency keys that they had the first
@@ -12,7 +12,7 @@ use super::{Kind, TaskId, digest};
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// A task whose command commits as often as any other of its service, by its identity.
+    /// The identity of a task whose command has its service's normal commit guarantee.
     Task(u64),
     /// A message from a causal service, which even a strong receiver may run twice.
     Repeatable(u64),
@@ -29,7 +29,7 @@ impl Cause {
 pub(super) struct Descendants {
     cause: Option<Cause>,
     is_strong: bool,
-    /// How many it has made so far in each queue.
+    /// The number of tasks that the command has created so far in each queue.
     counts: BTreeMap<(Kind, u64), u64>,
 }
 

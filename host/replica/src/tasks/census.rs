@@ -1,5 +1,5 @@
-//! Counts pending tasks by the command that they will run, so that an operation which takes a
-//! command away can tell which tasks it strands.
+//! Counts pending tasks by the command that they will run, so that an operation that removes a
+//! command can report the tasks that would be stranded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub struct Call {
     pub service: Option<String>,
     /// The command's name.
     pub command: String,
-    /// The number of its words, the name included.
+    /// The number of arguments, including the command name.
     pub words: usize,
 }
 
@@ -26,7 +26,7 @@ impl Call {
         let (service, run, more) = match action {
             Action::Timer { run, .. } => (None, run, 0),
             Action::Message { service, run } => (Some(service), run, 0),
-            // The status and the body.
+            // The response's status and body are two more arguments.
             Action::Http { on_response, .. } => (None, on_response?, 2),
         };
         Some(Call {
@@ -37,15 +37,15 @@ impl Call {
     }
 }
 
-/// The tasks of some ranges. Field order is wire format.
+/// Task counts of one or more ranges. Field order is wire format.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Census {
-    /// Those that will be tried, by [`Kind`](super::Kind).
+    /// Pending tasks, by [`Kind`](super::Kind).
     pub pending: [u64; 3],
     /// Dead letters.
     pub dead: u64,
-    /// How many of the pending ones will run each command.
+    /// The number of pending tasks that will run each command.
     pub calls: BTreeMap<Call, u64>,
 }
 
@@ -63,7 +63,8 @@ impl std::iter::Sum for Census {
     }
 }
 
-/// The calls of one range. Its index keeps the counts, and the node's agenda reads them.
+/// One range's pending tasks by command. The task index updates the counts, and the `Agenda` reads
+/// them.
 #[derive(Clone, Default)]
 pub(super) struct Tally(Arc<Mutex<BTreeMap<Arc<Call>, u64>>>);
 

@@ -1,8 +1,8 @@
 //! Holds back the messages of a range while a backup reads their senders and receivers.
 //!
-//! The holds are a row of the range, so they outlast its leader. One that has lapsed is removed in
-//! the commit that hands out the next messages. A backup that still finds its hold therefore knows
-//! that none was handed out, whatever the clocks say.
+//! The holds are stored in a row of the range, so they survive a change of its leader. An expired
+//! hold is removed in the commit that dispatches the next messages. A backup that still finds its
+//! hold therefore knows that no message was dispatched, regardless of clocks.
 
 use bincode::{Decode, Encode};
 use vnode_ring::PartitionId;
@@ -22,18 +22,18 @@ pub(crate) fn is_hold(key: &[u8]) -> bool {
     key == KEY
 }
 
-/// What a backup does with its hold. Variant order is wire format.
+/// A backup's operation on its hold. Variant order is wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum HoldStep {
-    /// No more messages are handed out.
+    /// Stops dispatching messages.
     Begin,
-    /// Prolongs it. From the first renewal on, delivered messages also stay in their outboxes.
+    /// Extends the hold. From the first renewal on, delivered messages also stay in their outboxes.
     Renew,
-    /// Lets the messages go.
+    /// Releases the hold.
     End,
 }
 
-/// Field order is stored format.
+/// One backup's hold on a range. Field order is stored format.
 #[derive(Clone, Copy, Encode, Decode)]
 struct Hold {
     id: u64,

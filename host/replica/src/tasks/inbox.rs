@@ -17,7 +17,7 @@ pub(super) fn is_receipt(key: &[u8]) -> bool {
     key.starts_with(KEY_PREFIX)
 }
 
-/// Names one attempt to deliver a message.
+/// Identifies one attempt to deliver a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Ticket {
     /// A digest of the sending service, tag and queue.
@@ -30,7 +30,7 @@ pub struct Ticket {
     pub attempt: u32,
 }
 
-/// The command was applied, or why it was rejected.
+/// The result of a delivery: `Ok` if the command was applied, otherwise why it was rejected.
 pub type Receipt = Result<(), String>;
 
 impl Ticket {
@@ -38,18 +38,20 @@ impl Ticket {
         [KEY_PREFIX, format!("{:x}", self.stream).as_bytes()].concat()
     }
 
-    /// The receipt for this attempt, unless it has to run. A rejection also stops earlier attempts
-    /// that arrive late, so a dead letter is never applied behind its sender's back.
+    /// The receipt for this attempt, or `None` if it has to run. A rejection also applies to
+    /// earlier attempts that arrive late, so a dead letter is never applied without its sender
+    /// knowing.
     fn after(&self, last: &Ticket, receipt: Receipt) -> Option<Receipt> {
         let is_same = self.nonce == last.nonce;
         match self.seq.cmp(&last.seq) {
-            // Even under a new number, which a dead letter gets when it is retried.
+            // Already applied, even if it has a new `seq`, as a retried dead letter does.
             _ if is_same && receipt.is_ok() => Some(receipt),
             Ordering::Greater => None,
             Ordering::Equal if is_same => (self.attempt <= last.attempt).then_some(receipt),
-            // A late copy, whose sender no longer listens; or the sender has lost writes.
+            // Either a late duplicate whose sender is no longer waiting, or the sender has lost
+            // writes.
             _ => Some(Err(
-                "the receiver has had a later message of this sender".into()
+                "the receiver already has a later message from this sender".into()
             )),
         }
     }
@@ -67,7 +69,7 @@ impl Replica {
         Ok(last.and_then(|(last, receipt)| ticket.after(&last, receipt)))
     }
 
-    /// Stages what became of an attempt. A causal replica remembers nothing.
+    /// Stages the result of a delivery attempt. A causal replica stores no receipts.
     pub fn stage_receipt(
         &mut self,
         (hash, ticket): (u64, &Ticket),

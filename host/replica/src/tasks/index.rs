@@ -1,7 +1,7 @@
 //! Finds the tasks that are due, without reading rows that are not.
 //!
-//! Only a replica that is asked for the tasks of a range indexes them. It scans the range once, and
-//! follows every commit from then on.
+//! A replica indexes a range's tasks only once it is polled for them. It scans the range once, and
+//! then updates the index on every commit.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -11,7 +11,7 @@ use bincode::{Decode, Encode};
 use vnode_ring::{PartitionId, RingSize};
 use vnode_store::{Batch, Page, Scan};
 
-use super::queues::{Due, Queues, Turn};
+use super::queues::{Due, Queues, TaskState};
 use super::task::Row;
 use super::{Agenda, Call, Census, Kind, StoredTask, TaskId, read};
 use crate::{Replica, ReplicaError, cursor};
@@ -23,15 +23,15 @@ const STEP_BYTES: usize = 1024 * 1024;
 const LISTED_MAX: usize = 64;
 const LISTED_BYTES_MAX: usize = 1024 * 1024;
 
-/// How often a range whose messages are held back is asked again.
+/// The polling interval for a range whose messages are held back.
 const HELD_POLL_MS: u64 = 250;
 
-/// Some tasks of a range.
+/// A page of a range's tasks.
 #[derive(Debug, Default, Encode, Decode)]
 pub struct Listing {
     /// The tasks.
     pub tasks: Vec<StoredTask>,
-    /// When to ask for more; `None` if there are none.
+    /// When to poll for more tasks; `None` if there are none.
     pub more_at_ms: Option<u64>,
 }
 
@@ -46,43 +46,43 @@ struct RangeIndex {
     queues: Queues,
     /// The cursor of the scan.
     reached: Vec<u8>,
-    /// Until then a queue may lack its first task, so nothing may run.
+    /// Until the scan is complete a queue may lack its first task, so no task may run.
     is_complete: bool,
-    /// A backup has held its messages back, and they have not all been delivered since.
+    /// A backup has held the range's messages back, and they have not all been delivered since.
     is_behind: bool,
 }
 
-fn turn_of(key: &[u8], object: Option<&[u8]>) -> Turn {
+fn state_of(key: &[u8], object: Option<&[u8]>) -> TaskState {
     let Some((Row { task, .. }, since_ms)) = object.and_then(|object| read(key, object)) else {
-        return Turn::Gone;
+        return TaskState::Gone;
     };
     match task.due_ms {
-        Some(at_ms) => Turn::At(Due { at_ms, since_ms }, Call::of(task.action)),
-        None => Turn::Dead,
+        Some(at_ms) => TaskState::At(Due { at_ms, since_ms }, Call::of(task.action)),
+        None => TaskState::Dead,
     }
 }
 
 impl Index {
-    /// Follows a batch that has been applied.
+    /// Updates the index for a write batch that has been applied.
     pub(crate) fn note_batch(&mut self, ring_size: RingSize, batch: &Batch) {
         for change in batch.changes() {
             let Some(id) = TaskId::of_row(change.row) else {
                 continue;
             };
-            let (range, turn) = (
+            let (range, state) = (
                 ring_size.range_of(id.hash),
-                turn_of(change.row.key, change.object),
+                state_of(change.row.key, change.object),
             );
-            let due_ms = match (self.ranges.get_mut(&range), turn) {
-                (Some(RangeIndex { queues, .. }), turn) => {
-                    let is_leap = matches!(&turn, Turn::At(due, _) if queues.is_leap(due.since_ms));
-                    queues.set(id, turn);
+            let due_ms = match (self.ranges.get_mut(&range), state) {
+                (Some(RangeIndex { queues, .. }), state) => {
+                    let is_clock_jump = matches!(&state, TaskState::At(due, _) if queues.is_clock_jump(due.since_ms));
+                    queues.set(id, state);
                     self.agenda.set_backlog(range, queues.backlog());
                     let next = queues.next(id.kind);
-                    next.map(|(due_ms, _)| if is_leap { 0 } else { due_ms })
+                    next.map(|(due_ms, _)| if is_clock_jump { 0 } else { due_ms })
                 }
-                (None, Turn::At(..)) => Some(0),
-                (None, Turn::Dead | Turn::Gone) => None,
+                (None, TaskState::At(..)) => Some(0),
+                (None, TaskState::Dead | TaskState::Gone) => None,
             };
             if let Some(due_ms) = due_ms {
                 self.agenda.of(id.kind).add(range, due_ms);
@@ -90,12 +90,12 @@ impl Index {
         }
     }
 
-    /// Forgets all tasks, after rows were dropped without a batch.
+    /// Forgets all tasks, after rows were dropped without a write batch.
     pub(crate) fn clear(&mut self) {
         self.ranges.clear();
     }
 
-    /// Exchanges what is known of the rows, along with those.
+    /// Swaps the indexes of two replicas whose rows are being swapped.
     pub(crate) fn swap(&mut self, other: &mut Index) {
         std::mem::swap(&mut self.ranges, &mut other.ranges);
     }
@@ -181,7 +181,7 @@ impl Replica {
         self.list(range, 0, next, |_, id| after.set(Some(id)))
     }
 
-    /// Reads the tasks that `next` names, as long as they are due. `pass` moves on from each.
+    /// Reads the tasks that `next` yields, as long as they are due. `pass` advances past each one.
     fn list(
         &mut self,
         range: PartitionId,
@@ -206,7 +206,8 @@ impl Replica {
             let (due_ms, since_ms) = (found.stored.task.due_ms, found.written_ms);
             let due = due_ms.map(|at_ms| Due { at_ms, since_ms });
             match due.filter(|due| due.at_ms > now_ms && due.corrected(now_ms).is_none()) {
-                // Its turn was corrected by a clock that was behind, so its row is right after all.
+                // The due time was corrected by a clock that was behind, so the row's own time was
+                // right.
                 Some(due) => {
                     let index = self.tasks.ranges.entry(range).or_default();
                     index.queues.reschedule(id, due);
@@ -235,7 +236,7 @@ impl Replica {
             let page = self.store.scan(&scan, &mut |row, object| {
                 index.reached = cursor::encode(row.hash, row.key);
                 if let Some(id) = TaskId::of_row(row) {
-                    index.queues.set(id, turn_of(row.key, Some(object)));
+                    index.queues.set(id, state_of(row.key, Some(object)));
                 }
                 ControlFlow::Continue(())
             })?;

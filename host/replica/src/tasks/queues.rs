@@ -8,15 +8,15 @@ use super::census::Tally;
 use super::task::SKEW_MAX_MS;
 use super::{Call, Census, Kind, TaskId};
 
-/// What a task's row says about its turn.
+/// A task's scheduling state, according to its row.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum TaskState {
     At(Due, Option<Call>),
     Dead,
     Gone,
 }
 
-/// When a task is due, and when that was decided.
+/// When a task is due, and when that due time was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Due {
     pub(super) at_ms: u64,
@@ -24,9 +24,9 @@ pub(super) struct Due {
 }
 
 impl Due {
-    /// If it was decided by a clock that was ahead: the same delay, counted from now.
+    /// If the due time was set by a clock that was ahead, returns the same delay counted from now.
     pub(super) fn corrected(self, now_ms: u64) -> Option<Due> {
-        // A time that this clock had long passed was not computed from it.
+        // A due time long before `since_ms` was not computed from that clock.
         let is_delay = self.at_ms.saturating_add(SKEW_MAX_MS) >= self.since_ms;
         (is_delay && is_ahead(self.since_ms, now_ms)).then(|| Due {
             at_ms: now_ms.saturating_add(self.at_ms.saturating_sub(self.since_ms)),
@@ -42,7 +42,7 @@ fn is_ahead(time_ms: u64, now_ms: u64) -> bool {
 /// How many tasks a range has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// Those that will be tried, by [`Kind`].
+    /// Pending tasks, by [`Kind`].
     pub pending: [u64; 3],
     /// Dead letters.
     pub dead: u64,
@@ -67,24 +67,24 @@ pub(super) struct Queues {
     dead: BTreeSet<TaskId>,
     counts: [u64; 3],
     pub(super) tally: Tally,
-    /// No pending task's turn was decided later.
+    /// An upper bound on the `since_ms` of all pending tasks.
     latest_ms: u64,
 }
 
 impl Queues {
-    pub(super) fn set(&mut self, id: TaskId, turn: Turn) {
-        match turn {
-            Turn::Dead => self.dead.insert(id),
-            Turn::At(..) | Turn::Gone => self.dead.remove(&id),
+    pub(super) fn set(&mut self, id: TaskId, state: TaskState) {
+        match state {
+            TaskState::Dead => self.dead.insert(id),
+            TaskState::At(..) | TaskState::Gone => self.dead.remove(&id),
         };
-        let is_pending = matches!(turn, Turn::At(..));
-        let before = self.in_queue(id, |queues| match turn {
-            Turn::At(due, call) => {
+        let is_pending = matches!(state, TaskState::At(..));
+        let before = self.in_queue(id, |queues| match state {
+            TaskState::At(due, call) => {
                 queues.latest_ms = queues.latest_ms.max(due.since_ms);
                 let call = call.map(|call| queues.tally.add(call));
                 queues.pending.insert(id, (due, call))
             }
-            Turn::Dead | Turn::Gone => queues.pending.remove(&id),
+            TaskState::Dead | TaskState::Gone => queues.pending.remove(&id),
         });
         if let Some(count) = self.counts.get_mut(id.kind as usize) {
             *count = *count + u64::from(is_pending) - u64::from(before.is_some());
@@ -94,7 +94,7 @@ impl Queues {
         }
     }
 
-    /// Gives a pending task another turn than its row does.
+    /// Overrides a pending task's due time in memory, without changing its row.
     pub(super) fn reschedule(&mut self, id: TaskId, due: Due) {
         self.latest_ms = self.latest_ms.max(due.since_ms);
         self.in_queue(id, |queues| {
@@ -102,12 +102,12 @@ impl Queues {
         });
     }
 
-    /// Whether a turn that was decided at this time may need a correction.
-    pub(super) fn is_leap(&self, since_ms: u64) -> bool {
+    /// Whether a due time set at `since_ms` may come from a clock that jumped ahead.
+    pub(super) fn is_clock_jump(&self, since_ms: u64) -> bool {
         is_ahead(since_ms, self.latest_ms)
     }
 
-    /// Corrects the turns that were decided by a clock that was ahead. Returns whether there may
+    /// Corrects the due times that were set by a clock that was ahead. Returns whether there may
     /// have been any.
     pub(super) fn correct(&mut self, now_ms: u64) -> bool {
         if !is_ahead(self.latest_ms, now_ms) {
@@ -182,7 +182,7 @@ mod tests {
 
     use super::*;
 
-    fn change() -> impl Strategy<Value = (TaskId, Turn)> {
+    fn change() -> impl Strategy<Value = (TaskId, TaskState)> {
         let id = (0..2_u64, 0..3_usize, 0..2_u64, 0..4_u64);
         let id = id.prop_map(|(hash, kind, queue, seq)| TaskId {
             hash,
@@ -197,14 +197,14 @@ mod tests {
                 command: "RUN".into(),
                 words,
             };
-            Turn::At(Due { at_ms, since_ms: 0 }, Some(call))
+            TaskState::At(Due { at_ms, since_ms: 0 }, Some(call))
         };
-        let turn = prop_oneof![
+        let state = prop_oneof![
             (0..9_u64, 1..3_usize).prop_map(at),
-            Just(Turn::Dead),
-            Just(Turn::Gone)
+            Just(TaskState::Dead),
+            Just(TaskState::Gone)
         ];
-        (id, turn)
+        (id, state)
     }
 
     proptest! {
@@ -213,11 +213,11 @@ mod tests {
             changes in prop::collection::vec(change(), 0..80),
         ) {
             let (mut queues, mut model) = (Queues::default(), BTreeMap::new());
-            for (id, turn) in changes {
-                queues.set(id, turn.clone());
-                model.insert(id, turn);
-                let pending = model.iter().filter_map(|(id, turn)| match turn {
-                    Turn::At(due, _) => Some((due.at_ms, *id)),
+            for (id, state) in changes {
+                queues.set(id, state.clone());
+                model.insert(id, state);
+                let pending = model.iter().filter_map(|(id, state)| match state {
+                    TaskState::At(due, _) => Some((due.at_ms, *id)),
                     _ => None,
                 });
                 let calls: u64 = queues.census().calls.values().sum();
@@ -228,7 +228,7 @@ mod tests {
                     !earlier.any(|(_, other)| (other.hash, other.queue) == (one.hash, one.queue))
                 };
                 prop_assert_eq!(queues.next(id.kind), of_kind.clone().filter(is_head).min());
-                let dead = model.values().filter(|turn| **turn == Turn::Dead).count();
+                let dead = model.values().filter(|state| **state == TaskState::Dead).count();
                 prop_assert_eq!(queues.backlog().dead, dead as u64);
                 prop_assert_eq!(queues.backlog().pending[id.kind as usize], of_kind.count() as u64);
             }

@@ -1,4 +1,5 @@
-//! What a task is, and how its row is named and encoded. Field and variant order is stored format.
+//! The task types, and the keys and encoding of their rows. Field and variant order is stored
+//! format.
 
 use std::fmt;
 
@@ -17,7 +18,7 @@ const BACKOFF_FIRST_MS: u64 = 100;
 const BACKOFF_MAX_MS: u64 = 60_000;
 /// The longest delay while the cluster, and not the task, is at fault.
 const OUTAGE_BACKOFF_MAX_MS: u64 = 2_000;
-/// The members' times differ by less. Whatever happened further ahead was timed by a wrong clock.
+/// The assumed limit on clock skew between members. A time further ahead comes from a wrong clock.
 pub(super) const SKEW_MAX_MS: u64 = 5_000;
 
 /// The kinds of tasks. Each is dispatched on its own, so that a backlog of one delays no other.
@@ -35,7 +36,7 @@ impl Kind {
     /// All kinds, in order.
     pub const ALL: [Kind; 3] = [Kind::Timer, Kind::Message, Kind::Http];
 
-    /// Its name in metrics and listings.
+    /// The kind's name in metrics and listings.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Timer => "timer",
@@ -45,18 +46,18 @@ impl Kind {
     }
 }
 
-/// Names a task. The tasks of one queue sort in the order in which they must run.
+/// Identifies a task. The tasks of one queue sort in the order in which they must run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct TaskId {
-    /// The hash of the tag that owns it.
+    /// The hash of the tag that owns the task.
     pub hash: u64,
-    /// Its kind.
+    /// The task's kind.
     pub kind: Kind,
-    /// A digest of its receiver. A timer is alone in its queue.
+    /// A digest of the task's receiver. Each timer has its own queue.
     pub queue: u64,
-    /// Rises with each message of the tag.
+    /// A sequence number that increases with each message of the tag.
     pub seq: u64,
-    /// Tells apart messages that two causal coordinators gave one `seq`.
+    /// Distinguishes messages to which two coordinating replicas gave the same `seq`.
     pub nonce: u64,
 }
 
@@ -72,13 +73,13 @@ impl TaskId {
         }
     }
 
-    /// The identity of a message or request, unless its row has another. A timer's id is no
-    /// identity, because later timers of its name have the same.
+    /// The default identity of a message or request, which its row may override. A timer has none,
+    /// because later timers of the same name reuse its id.
     pub(super) fn identity(self) -> Option<u64> {
         (self.kind != Kind::Timer).then_some(self.hash ^ self.nonce)
     }
 
-    /// The lowest and the highest id in its queue.
+    /// The lowest and the highest id in this task's queue.
     pub(super) fn queue_bounds(self) -> std::ops::RangeInclusive<TaskId> {
         let at = |seq| TaskId {
             seq,
@@ -88,7 +89,7 @@ impl TaskId {
         at(0)..=at(u64::MAX)
     }
 
-    /// The key of its row. It has no braces, so no guest's key can be the same row.
+    /// The key of the task's row. It has no braces, so no guest key can address the same row.
     pub(super) fn key(self) -> Vec<u8> {
         [PREFIX, TASK_PREFIX, self.to_string().as_bytes()].concat()
     }
@@ -100,7 +101,7 @@ impl TaskId {
         TaskId::parse(std::str::from_utf8(text).ok()?).filter(|id| id.hash == row.hash)
     }
 
-    /// Reads the form that operators see.
+    /// Parses the text form that operators see.
     pub fn parse(text: &str) -> Option<TaskId> {
         let mut fields = text.split('-').map(|hex| u64::from_str_radix(hex, 16).ok());
         let id = TaskId {
@@ -125,7 +126,7 @@ impl fmt::Display for TaskId {
     }
 }
 
-/// 64 bits of a cryptographic hash, since clients choose what goes in.
+/// 64 bits of a cryptographic hash, since clients control the input.
 pub fn digest(domain: &[u8], bytes: &[u8]) -> u64 {
     HashId::EtfSha1.hash(domain, bytes).prefix()
 }
@@ -133,7 +134,7 @@ pub fn digest(domain: &[u8], bytes: &[u8]) -> u64 {
 /// A command to run later.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Invocation {
-    /// Its name in the descriptor.
+    /// The command's name in the descriptor.
     pub command: String,
     /// The arguments after the name.
     pub args: Vec<Vec<u8>>,
@@ -149,16 +150,16 @@ pub struct HttpRequest {
     pub body: Vec<u8>,
 }
 
-/// What a task does.
+/// The work that a task performs.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Action {
     /// Runs a command of the owning tag.
     Timer {
-        /// Unique within the tag.
+        /// The timer's name, unique within the tag.
         name: Vec<u8>,
-        /// When it is to run, whatever retries have done to [`Task::due_ms`].
+        /// The scheduled time. Unlike [`Task::due_ms`], retries do not change it.
         at_ms: u64,
-        /// Its period, if it repeats.
+        /// The timer's period, if it repeats.
         every_ms: Option<u64>,
         /// The command.
         run: Invocation,
@@ -180,7 +181,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// The kind of its task.
+    /// The kind of task that performs this action.
     pub fn kind(&self) -> Kind {
         match self {
             Action::Timer { .. } => Kind::Timer,
@@ -189,7 +190,7 @@ impl Action {
         }
     }
 
-    /// The command that it runs in the end, if any.
+    /// The command that the action eventually runs, if any.
     pub fn invocation(&self) -> Option<&Invocation> {
         match self {
             Action::Timer { run, .. } | Action::Message { run, .. } => Some(run),
@@ -201,19 +202,19 @@ impl Action {
 /// The value of a task's row.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Task {
-    /// When to try it next; `None` for a dead letter.
+    /// When to try the task next; `None` for a dead letter.
     pub due_ms: Option<u64>,
-    /// When a command or an operator has set it.
+    /// When a command or an operator set the task.
     pub set_ms: u64,
     /// Failed attempts, whatever the cause.
     pub attempts: u32,
-    /// Those in which the task itself was at fault.
+    /// Failed attempts in which the task itself was at fault.
     pub rejections: u32,
     /// Why the last attempt failed.
     pub error: String,
-    /// A strong service numbered it, so no other message of its tag has its `seq`.
+    /// A strong service numbered the task, so no other message of its tag has the same `seq`.
     pub is_sequenced: bool,
-    /// What it does.
+    /// The work that the task performs.
     pub action: Action,
 }
 
@@ -221,7 +222,8 @@ impl Task {
     pub(super) fn new(action: Action, set_ms: u64, is_sequenced: bool) -> Task {
         let due_ms = match action {
             Action::Timer { at_ms, .. } => at_ms,
-            // Not the present, or a successor with a slower clock would hold it back.
+            // Use 0 rather than the current time, or a successor with a slower clock would delay
+            // the task.
             Action::Message { .. } | Action::Http { .. } => 0,
         };
         Task {
@@ -235,8 +237,8 @@ impl Task {
         }
     }
 
-    /// What is left of it after a success: the next run of a repeating timer, and how many periods
-    /// later that is. Runs that were missed are skipped.
+    /// After a successful run, returns the next run of a repeating timer and how many periods later
+    /// it is. Missed runs are skipped.
     pub(super) fn succeeded(mut self, now_ms: u64) -> Option<(Task, u64)> {
         let Action::Timer {
             at_ms,
@@ -280,8 +282,9 @@ impl Task {
 /// A task as its row holds it.
 pub(super) struct Row {
     pub(super) task: Task,
-    /// The identity of its next run; see [`Cause`](super::Cause). It follows the task, from feature
-    /// level 3 on. Without it, the task's id or the version of its row serves as the identity.
+    /// The identity of the task's next run; see [`Cause`](super::Cause). It is encoded after the
+    /// task, from feature level 3 on. Without it, the task's id or its row's version is the
+    /// identity.
     pub(super) identity: Option<u64>,
 }
 
@@ -304,13 +307,13 @@ impl Decode<()> for Row {
 /// A message for subscribers.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Publication {
-    /// Its channel.
+    /// The channel to publish on.
     pub channel: Vec<u8>,
-    /// Its content.
+    /// The message's content.
     pub message: Vec<u8>,
 }
 
-/// What a command asks for besides its writes.
+/// An action that a command requests in addition to its writes.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Deferred {
     /// A new task, in this queue unless it is a timer.
@@ -329,7 +332,7 @@ impl fmt::Display for Invocation {
     }
 }
 
-/// Without the headers and the body of a request, which may hold secrets.
+/// Omits the headers and the body of a request, which may hold secrets.
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

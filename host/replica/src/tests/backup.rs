@@ -1,4 +1,4 @@
-//! Watched reads, and rows that are loaded.
+//! Watched reads for backups, and the loading of restored rows.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ fn read(from: Vec<u8>, page: u64) -> Read {
 
 proptest! {
     #[test]
-    fn a_watched_span_ends_up_as_it_is_at_its_last_page(
+    fn a_watched_read_yields_the_spans_state_at_its_last_page(
         writes in prop::collection::vec(prop::collection::vec((0..ROWS, any::<bool>()), 0..8), 12),
     ) {
         let (mut source, mut copy) = (primary(), BTreeMap::new());
@@ -49,7 +49,7 @@ proptest! {
 }
 
 #[test]
-fn a_page_that_is_asked_for_twice_loses_the_watch() {
+fn requesting_a_page_twice_drops_the_watch() {
     let (mut source, from) = (primary(), cursor::encode(row(0).hash, b""));
     let mut has = |page| {
         source
@@ -64,7 +64,7 @@ fn a_page_that_is_asked_for_twice_loses_the_watch() {
 }
 
 #[test]
-fn a_causal_replica_replicates_a_restored_row_each_time_and_keeps_the_later_state() {
+fn repeated_causal_restore_always_commits_and_keeps_the_later_state() {
     let (mut replica, [old, new]) = (
         replica(),
         [1, 2].map(|seq| foreign(9, seq, 1, Some(&seq.to_string()))),

@@ -29,7 +29,7 @@ pub(super) fn write_until(replica: &mut Replica, nth: u16, deadline_ms: u64) {
 }
 
 #[test]
-fn a_sweep_is_scheduled_for_each_next_deadline_and_then_no_more() {
+fn a_sweep_is_scheduled_for_each_deadline_until_none_is_left() {
     let (mut replica, schedule) = (replica(), Arc::<ExpirySchedule>::default());
     replica.schedule_expiry_in(Arc::clone(&schedule));
     write(&mut replica, row(0), Some("lasting"));
@@ -65,7 +65,7 @@ fn an_emptied_row_supersedes_stale_copies_but_not_a_renewal() {
 }
 
 #[test]
-fn the_grace_of_an_emptied_row_counts_from_its_deadline() {
+fn the_tombstone_grace_of_an_emptied_row_starts_at_its_deadline() {
     let (mut swept, mut lagging) = (replica(), replica());
     write_until(&mut swept, 1, DEADLINE_MS);
     let full = object(&mut swept, row(1)).unwrap();
@@ -82,7 +82,7 @@ fn the_grace_of_an_emptied_row_counts_from_its_deadline() {
 
 #[test]
 fn a_primary_replicates_a_removal_ahead_of_the_writes_that_rely_on_it() {
-    let (mut first, mut backup) = (primary(), primary());
+    let (mut first, mut follower) = (primary(), primary());
     for nth in 1..=3 {
         write_until(&mut first, nth, DEADLINE_MS);
     }
@@ -92,9 +92,9 @@ fn a_primary_replicates_a_removal_ahead_of_the_writes_that_rely_on_it() {
     let mut batches: Vec<_> = first.take_written().collect();
     batches.pop();
     let position = batches.last().map(|batch| batch.position);
-    backup.install(&batches, &StrongPage::default(), position);
-    assert_eq!(object(&mut backup, row(1)), None);
-    assert_eq!(values(&mut backup, row(2)), ["brief"]);
+    follower.install(&batches, &StrongPage::default(), position);
+    assert_eq!(object(&mut follower, row(1)), None);
+    assert_eq!(values(&mut follower, row(2)), ["brief"]);
 
     first.sweep_expired(DEADLINE_MS).unwrap();
     assert_eq!(first.take_written().count(), 1);

@@ -47,7 +47,7 @@ proptest! {
 }
 
 #[test]
-fn a_freed_key_leaves_the_count_and_the_mean() {
+fn a_swept_key_is_removed_from_the_count_and_the_mean_ttl() {
     let mut replica = replica();
     let counter = replica.count_keys(range()).unwrap();
     write_until(&mut replica, 1, NOW_MS + 100);

@@ -1,4 +1,4 @@
-//! A replica in strong mode: its log, catching up, and the replies that it keeps for tokens.
+//! A replica in strong mode: its log, catching up, and stored replies for idempotency tokens.
 
 use std::time::Instant;
 
@@ -27,21 +27,21 @@ fn objects(replica: &mut Replica) -> Vec<Option<Vec<u8>>> {
 }
 
 #[test]
-fn a_backup_that_installs_the_batches_has_the_same_rows_and_position() {
-    let (mut first, mut backup) = (primary(), primary());
+fn a_follower_that_installs_the_log_has_the_same_rows_and_position() {
+    let (mut first, mut follower) = (primary(), primary());
     write(&mut first, row(1), Some("kept"));
     write(&mut first, row(2), Some("deleted"));
     write(&mut first, row(2), None);
     let batches: Vec<_> = first.take_written().collect();
     let last = Some(Position { term: 1, number: 3 });
     assert_eq!(
-        backup.install(&batches, &Page::default(), last),
+        follower.install(&batches, &Page::default(), last),
         Installed::Done
     );
-    assert_eq!(objects(&mut backup), objects(&mut first));
-    assert_eq!(object(&mut backup, row(2)), None, "no tombstone is kept");
-    assert_eq!(backup.stored_position(CLUSTER).unwrap(), Some(last));
-    assert_eq!(backup.stored_position(CLUSTER + 1).unwrap(), Some(None));
+    assert_eq!(objects(&mut follower), objects(&mut first));
+    assert_eq!(object(&mut follower, row(2)), None, "no tombstone is kept");
+    assert_eq!(follower.stored_position(CLUSTER).unwrap(), Some(last));
+    assert_eq!(follower.stored_position(CLUSTER + 1).unwrap(), Some(None));
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn catching_up_replaces_changed_rows_and_removes_those_that_the_primary_lacks() 
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "any instant will do")]
-fn a_memo_outlasts_its_retention_and_is_removed_later() {
+fn a_stored_reply_is_kept_for_its_retention_and_removed_later() {
     let (mut replica, start) = (primary(), Instant::now());
     let memo = |name| Memo::new(row(1).hash, name);
     let mut is_first_kept_after = |names: std::ops::Range<u128>, now| {

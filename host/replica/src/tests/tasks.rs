@@ -65,7 +65,7 @@ fn args(tasks: &[StoredTask]) -> Vec<&[u8]> {
 }
 
 #[test]
-fn only_the_first_message_of_each_queue_is_offered_and_again_after_its_lease() {
+fn only_queue_heads_are_offered_and_again_when_their_lease_expires() {
     let mut replica = primary();
     defer(
         &mut replica,
@@ -78,7 +78,7 @@ fn only_the_first_message_of_each_queue_is_offered_and_again_after_its_lease() {
     settle(&mut replica, &first[0], Settlement::Succeeded, NOW_MS);
     let next = take(&mut replica, Kind::Message, NOW_MS + LEASE_MS);
     assert_eq!(args(&next), [b"a2", b"b1"]);
-    assert_eq!(replica.store().stats().live, 0, "tasks are no keys");
+    assert_eq!(replica.store().stats().live, 0, "tasks do not count as keys");
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn a_clock_that_was_behind_fires_no_timer_early() {
 }
 
 #[test]
-fn a_failed_task_waits_as_long_as_its_endpoint_has_asked() {
+fn a_failed_task_waits_for_the_delay_that_its_endpoint_requested() {
     let mut replica = primary();
     defer(&mut replica, &[message(1, "a")]);
     let first = take(&mut replica, Kind::Message, NOW_MS).remove(0);
@@ -160,7 +160,7 @@ fn original_and_restored(timer: Deferred) -> [Replica; 2] {
             .unwrap();
     }
     restored.commit().unwrap();
-    // Its own writes get other dots.
+    // An extra write, so that the restored replica's later writes get different dots.
     write(&mut restored, row(2), Some("x"));
     for replica in [&original, &restored] {
         replica.tasks.agenda.allow_identities(true);
@@ -183,7 +183,7 @@ fn fire(replica: &mut Replica, deferred: &[Deferred], now_ms: u64) -> Vec<u64> {
 }
 
 #[test]
-fn what_a_chain_of_restored_timers_sends_keeps_its_identity() {
+fn messages_from_a_chain_of_restored_timers_keep_their_identities() {
     let [mut original, mut restored] = original_and_restored(timer(NOW_MS, None));
     let failing = take(&mut restored, Kind::Timer, NOW_MS).remove(0);
     let failed = Settlement::Failed("no".into(), None);
@@ -270,7 +270,7 @@ fn a_causal_timer_survives_the_concurrent_completion_of_the_one_that_it_replaced
     assert_eq!(take(&mut here, Kind::Timer, NOW_MS)[0].task.due_ms, Some(2));
     assert_eq!(here.store().stats().live, 0);
 
-    // It also outlasts a later retry of the one that it has replaced.
+    // The new timer also survives a later retry of the timer that it replaced.
     defer(&mut there, &[timer(3, None)]);
     let old = take(&mut there, Kind::Timer, NOW_MS).remove(0);
     here.stage_deferred((row(1).hash, None), &[timer(4, None)], NOW_MS + 1)
@@ -288,7 +288,7 @@ fn a_causal_timer_survives_the_concurrent_completion_of_the_one_that_it_replaced
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "any instant will do")]
-fn the_removal_of_old_memos_spares_tasks_and_receipts() {
+fn expiry_of_stored_replies_keeps_tasks_and_receipts() {
     let (mut replica, hash, start) = (primary(), row(1).hash, Instant::now());
     let ticket = Ticket {
         stream: 0xabc,
@@ -329,7 +329,7 @@ fn the_stored_form_of_a_task_does_not_change() {
 }
 
 #[test]
-fn a_hold_keeps_messages_in_their_outbox_and_cannot_be_renewed_once_one_has_left() {
+fn a_hold_blocks_messages_and_cannot_be_renewed_after_a_dispatch() {
     let mut replica = primary();
     let hold = |replica: &mut Replica, step, now_ms| {
         let is_done = replica.stage_hold(range(), (7, step), now_ms).unwrap();
@@ -347,7 +347,7 @@ fn a_hold_keeps_messages_in_their_outbox_and_cannot_be_renewed_once_one_has_left
     assert!(take(&mut replica, Kind::Message, NOW_MS + LEASE_MS).is_empty());
     assert_eq!(take(&mut replica, Kind::Timer, NOW_MS).len(), 1);
 
-    // It is late, but nothing has been handed out.
+    // The hold has expired, but can be renewed because no message was dispatched.
     assert!(hold(&mut replica, HoldStep::Renew, NOW_MS + 60_000));
     assert_eq!(
         args(&take(&mut replica, Kind::Message, NOW_MS + 120_000)),

@@ -1,4 +1,4 @@
-//! The one permission check: whether a grant allows a role's actions on a resource.
+//! The permission check: whether a grant allows a role's actions on a resource.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The most services, key prefixes or channel prefixes of one grant.
 const ENTRIES_MAX: usize = 32;
-/// The longest of them, in bytes.
+/// The longest service name or prefix in a grant, in bytes.
 const ENTRY_BYTES_MAX: usize = 128;
 
 /// A role includes the ones before it. Variant order is wire format.
@@ -27,7 +27,7 @@ impl Role {
     /// From the weakest to the strongest.
     pub const ALL: [Role; 4] = [Role::Read, Role::Write, Role::Deploy, Role::Admin];
 
-    /// Its name in the API and the CLI.
+    /// The role's name in the API and the CLI.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -50,19 +50,19 @@ impl fmt::Display for Role {
 pub struct Grant {
     /// The role.
     pub role: Role,
-    /// The services that it applies to; all if empty.
+    /// The services that the grant applies to; all if empty.
     pub services: BTreeSet<String>,
-    /// The prefixes of the keys that it applies to; all keys if empty.
+    /// The key prefixes that the grant applies to; all keys if empty.
     pub prefixes: BTreeSet<String>,
-    /// The prefixes of the channels that it applies to. If empty, they are those of the keys, and
-    /// only a grant without any limit has all channels: a channel belongs to no service.
+    /// The channel prefixes that the grant applies to. If empty, the key prefixes are used.
+    /// Channels belong to no service, so only a grant without any limit then covers all channels.
     pub channels: BTreeSet<String>,
 }
 
-/// What an action touches.
+/// The resource that an action accesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource<'a> {
-    /// The state of the cluster, which has no stored data in it.
+    /// Cluster state, excluding stored data.
     Cluster,
     /// The data of any service.
     AllServices,
@@ -70,7 +70,7 @@ pub enum Resource<'a> {
     Service(&'a str),
     /// One key of a service.
     Key(&'a str, &'a [u8]),
-    /// One key of whichever services the grant has.
+    /// One key in any of the grant's services.
     AnyKey(&'a [u8]),
     /// One channel.
     Channel(&'a [u8]),
@@ -78,10 +78,10 @@ pub enum Resource<'a> {
     Pattern(&'a [u8]),
 }
 
-/// What a grant lacks. The display continues a sentence that begins with the user.
+/// Why a grant denies an action. The message is meant to follow the user's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// A stronger role.
+    /// The action needs a stronger role.
     #[error("has the {has} role, and this needs {needs}")]
     Role {
         /// The role of the grant.
@@ -89,13 +89,13 @@ pub enum Denied {
         /// The role of the action.
         needs: Role,
     },
-    /// Another service.
+    /// The service is outside the grant.
     #[error("is limited to the services {0:?}")]
     Service(BTreeSet<String>),
-    /// Another key, or all keys.
+    /// The action needs a key outside the grant's prefixes, or all keys.
     #[error("is limited to keys that start with one of {0:?}, and the command needs others")]
     Key(BTreeSet<String>),
-    /// Another channel.
+    /// The channel is outside the grant's prefixes.
     #[error("is limited to channels that start with one of {0:?}; see `host user set --channel`")]
     Channel(BTreeSet<String>),
 }
@@ -144,14 +144,14 @@ impl Grant {
     /// Checks an action that needs `role`.
     ///
     /// # Errors
-    /// Says what the grant lacks.
+    /// Returns the reason for the denial.
     #[inline]
     pub fn allows(&self, role: Role, resource: Resource<'_>) -> Result<(), Denied> {
         if self.role < role {
             let (has, needs) = (self.role, role);
             return Err(Denied::Role { has, needs });
         }
-        // An empty name and an empty key are allowed only where all are.
+        // An empty service name or key passes only if the grant allows all services or all keys.
         let (service, key): (&str, &[u8]) = match resource {
             Resource::Cluster => return Ok(()),
             Resource::AllServices => ("", b""),
@@ -170,7 +170,7 @@ impl Grant {
         }
     }
 
-    /// Whether it applies to any part of a service.
+    /// Whether the grant covers any part of a service.
     #[must_use]
     #[inline]
     pub fn has_service(&self, service: &str) -> bool {
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn each_limit_narrows_what_a_role_reaches() {
+    fn each_limit_narrows_the_resources_of_a_role() {
         let grants = [
             grant(Role::Read, [&[], &[], &[]]),
             grant(Role::Read, [&["kv"], &[], &[]]),

@@ -1,35 +1,38 @@
-//! Making a ring better step by step.
+//! Local search that improves a ring.
 //!
-//! A step swaps two owners, or hands a partition to a node that is worth as much and owns one less. Steps are tried where a list
-//! is bad, or where a partition moved that more moves than needed were spent on. The search ends where no step helps.
+//! A step swaps two owners, or gives a partition to a node of equal weight that owns one partition
+//! less. Steps are tried on partitions in bad preference lists, and on moved partitions while there
+//! are too many moves. The search stops when no step helps.
 
 use super::members::Members;
 use super::spacing::{Assignment, Badness, Spacing};
 
-/// How much work a search may do, counted in looks at a partition and its surroundings.
+/// The work that a search may still do, counted in evaluations of a partition and its neighbours.
 #[derive(Debug)]
 pub(super) struct Budget(pub(super) usize);
 
 impl Budget {
-    pub(super) fn spend(&mut self, looks: usize) -> bool {
-        let left = self.0.checked_sub(looks);
+    pub(super) fn spend(&mut self, evaluations: usize) -> bool {
+        let left = self.0.checked_sub(evaluations);
         self.0 = left.unwrap_or(0);
         left.is_some()
     }
 }
 
-/// What a search is after, the smaller the better: bad lists, moves beyond what they are worth, bad lists after a loss, moves.
+/// The cost that a search minimizes: bad lists, moves above the allowance, bad lists after a loss,
+/// and total moves.
 pub(super) type Rating = ((i64, i64), usize, i64, usize);
 
-/// Rates rings by what is bad on them and by how much of the present ring they move.
+/// Rates rings by their bad preference lists and by how many partitions they move.
 #[derive(Debug)]
 pub(super) struct Judge<'r> {
     pub(super) members: &'r Members,
     pub(super) spacing: &'r Spacing<'r>,
-    /// The present ring.
+    /// The current ring.
     pub(super) before: &'r Assignment,
-    /// How many partitions may move for the sake of what is bad only after a loss.
-    pub(super) moves_worth: usize,
+    /// How many partitions may move to fix lists that are bad only after the loss of a node or
+    /// location.
+    pub(super) moves_allowed: usize,
 }
 
 impl Judge<'_> {
@@ -38,7 +41,7 @@ impl Judge<'_> {
     }
 
     fn rating(&self, badness: Badness, moves: usize) -> Rating {
-        let excess = moves.saturating_sub(self.moves_worth);
+        let excess = moves.saturating_sub(self.moves_allowed);
         (badness.now(), excess, badness.after_loss, moves)
     }
 
@@ -46,13 +49,14 @@ impl Judge<'_> {
         usize::from(ring.owner(partition) != self.before.owner(partition))
     }
 
-    /// The lists that are bad around a partition, and around the one it is swapped with, and how many of the two have moved.
+    /// Counts the bad lists around a partition and its swap partner, and how many of the two have
+    /// moved.
     fn around(&self, ring: &Assignment, partition: usize, step: Step) -> (Badness, usize) {
         let badness = self.spacing.badness_at(ring, partition);
         let moved = self.moved(ring, partition);
         match step {
             Step::Swap(other) => {
-                // Lists that contain both count twice, before and after alike.
+                // Lists that contain both partitions count twice, both before and after the swap.
                 let there = self.spacing.badness_at(ring, other);
                 (badness.plus(there), moved + self.moved(ring, other))
             }
@@ -61,12 +65,12 @@ impl Judge<'_> {
     }
 }
 
-/// What to do with a partition.
+/// A change of one partition's owner.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// Let it and another have each other's owner.
+    /// Swaps owners with this other partition.
     Swap(usize),
-    /// Let a node own it.
+    /// Gives the partition to this node.
     Give(usize),
 }
 
@@ -79,7 +83,7 @@ impl Step {
     }
 }
 
-/// Takes steps as long as they make a better ring.
+/// Applies steps until none improves the ring or the budget runs out.
 pub(super) fn improve(ring: &mut Assignment, judge: &Judge<'_>, budget: &mut Budget) {
     let mut moves = ring.moves_from(judge.before);
     let mut owned = judge.members.owned(ring);
@@ -87,15 +91,15 @@ pub(super) fn improve(ring: &mut Assignment, judge: &Judge<'_>, budget: &mut Bud
         let mut improved = false;
         for partition in 0..ring.len() {
             let badness = judge.spacing.badness_at(ring, partition);
-            let astray = moves > judge.moves_worth && judge.moved(ring, partition) > 0;
-            if badness == Badness::default() && !astray {
+            let is_excess_move = moves > judge.moves_allowed && judge.moved(ring, partition) > 0;
+            if badness == Badness::default() && !is_excess_move {
                 continue;
             }
-            let heirs = heirs(judge.members, &owned, ring.owner(partition));
-            if !budget.spend(ring.len() + heirs.len()) {
+            let recipients = recipients(judge.members, &owned, ring.owner(partition));
+            if !budget.spend(ring.len() + recipients.len()) {
                 return;
             }
-            if let Some((step, moves_then)) = best_step(ring, judge, partition, &heirs, moves) {
+            if let Some((step, moves_then)) = best_step(ring, judge, partition, &recipients, moves) {
                 step.take(ring, partition);
                 moves = moves_then;
                 owned = judge.members.owned(ring);
@@ -108,9 +112,9 @@ pub(super) fn improve(ring: &mut Assignment, judge: &Judge<'_>, budget: &mut Bud
     }
 }
 
-/// The nodes that may own one partition instead of `owner`: of the same weight, with one less, and in the same location if nodes
-/// share any, as it has its own quota.
-fn heirs(members: &Members, owned: &[usize], owner: usize) -> Vec<usize> {
+/// The nodes that may take one partition from `owner`: those with equal weight and one partition
+/// less. If any nodes share a location they must also be in `owner`'s, since locations have quotas.
+fn recipients(members: &Members, owned: &[usize], owner: usize) -> Vec<usize> {
     let owns = |node: usize| owned.get(node).copied().unwrap_or(0);
     let nodes = (0..members.len()).filter(|&node| {
         owns(node) + 1 == owns(owner)
@@ -120,18 +124,18 @@ fn heirs(members: &Members, owned: &[usize], owner: usize) -> Vec<usize> {
     nodes.collect()
 }
 
-/// The best step for a partition, if one is better than none, with the number of moves there are then.
+/// Returns the step that most improves a partition, if any, and the resulting number of moves.
 fn best_step(
     ring: &mut Assignment,
     judge: &Judge<'_>,
     partition: usize,
-    heirs: &[usize],
+    recipients: &[usize],
     moves: usize,
 ) -> Option<(Step, usize)> {
     let owner = ring.owner(partition);
     let mut best = (judge.rating(Badness::default(), moves), None);
     let swaps = (0..ring.len()).map(Step::Swap);
-    for step in swaps.chain(heirs.iter().copied().map(Step::Give)) {
+    for step in swaps.chain(recipients.iter().copied().map(Step::Give)) {
         let undo = match step {
             Step::Swap(other) if ring.owner(other) == owner => continue,
             Step::Swap(_) => step,

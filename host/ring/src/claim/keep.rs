@@ -1,22 +1,23 @@
-//! From the present ring to one with the wanted quotas, by the fewest moves.
+//! Brings the current ring to the target quotas with the fewest moves.
 //!
-//! Every node gets what it lacks from those that own too much or are gone, each partition where it hurts least. What still hurts
-//! then is left to `improve.rs`.
+//! Each node below its quota takes partitions from nodes that are above theirs or have left,
+//! choosing those that add the fewest bad preference lists. `improve.rs` handles the remaining bad
+//! lists.
 
 use std::cmp::Reverse;
 
 use super::improve::Budget;
 use super::spacing::{Assignment, Badness, NOBODY, Spacing};
 
-/// The number of moves that no plan can do without.
-pub(super) fn moves_least(owned: &[usize], quotas: &[usize]) -> usize {
+/// The minimum number of moves needed to reach the quotas.
+pub(super) fn min_moves(owned: &[usize], quotas: &[usize]) -> usize {
     let pairs = owned.iter().zip(quotas);
     pairs
         .map(|(owned, quota)| quota.saturating_sub(*owned))
         .sum()
 }
 
-/// Hands partitions from nodes that own too much, and from nobody, to nodes that own too little.
+/// Gives unowned partitions, and those of nodes above their quota, to nodes below their quota.
 pub(super) fn hand_out(
     ring: &mut Assignment,
     spacing: &Spacing<'_>,
@@ -94,7 +95,7 @@ impl Needs {
     }
 }
 
-/// What changes when a partition gets another owner.
+/// The change in bad lists if `partition` were given to `node`.
 fn change(ring: &mut Assignment, spacing: &Spacing<'_>, partition: usize, node: usize) -> Badness {
     let owner = ring.owner(partition);
     let before = spacing.badness_at(ring, partition);
@@ -104,7 +105,7 @@ fn change(ring: &mut Assignment, spacing: &Spacing<'_>, partition: usize, node: 
     after.minus(before)
 }
 
-/// The node that should get a partition of nobody: the one that hurts least, then the one that lacks most.
+/// Picks the node for an unowned partition: by fewest added bad lists, then by largest deficit.
 fn neediest(
     ring: &mut Assignment,
     spacing: &Spacing<'_>,
@@ -122,8 +123,9 @@ fn neediest(
     nodes().min_by_key(|&node| (change(ring, spacing, partition, node), preference(node)))
 }
 
-/// The partition to give to `node`, from those whose owner has too much: the one that hurts least, then the one at the distance
-/// `gap` from those the node has, then that of the owner with the most to spare.
+/// Picks the partition to give to `node`, among those whose owner is above its quota: by fewest
+/// added bad lists, then by how close its distance from `node`'s partitions is to `gap`, then by
+/// the owner's surplus.
 fn best_place(
     ring: &mut Assignment,
     spacing: &Spacing<'_>,
@@ -150,7 +152,8 @@ fn best_place(
     places.min().map(|(_, (_, _, partition))| partition)
 }
 
-/// How far each partition is from the nearest one of `node`, either way; the length of the ring if there is none.
+/// Each partition's distance to the nearest partition of `node`, in either direction; the ring
+/// length if `node` owns none.
 fn distances(ring: &Assignment, node: usize) -> Vec<usize> {
     let turns = || (0..ring.len()).chain(0..ring.len());
     let mut distances = vec![ring.len(); ring.len()];

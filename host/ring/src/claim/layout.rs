@@ -1,18 +1,19 @@
-//! Rings from scratch: given how many partitions each node should own, an order in which those of a node are far apart.
+//! Builds rings from scratch: given each node's quota, spaces its partitions far apart.
 //!
-//! Groups of nodes that may fail together are laid out first, then the nodes of each group on its places. Nothing is searched.
-//! A ring is cut into blocks, and the places are filled row by row: one place of every block, then another of every block, and
-//! so on. A group with no more partitions than there are blocks then comes at most once in each block, and blocks are so long
-//! that it is never twice in a list.
+//! Groups of nodes that may fail together are laid out first, then the nodes within each group's
+//! positions. There is no search. The ring is cut into blocks, which are filled row by row: one
+//! position in every block, then a second in every block, and so on. A group with no more
+//! partitions than there are blocks then appears at most once per block, and blocks are long enough
+//! that it is never twice in a preference list.
 
 use std::cmp::Reverse;
 
 use super::spacing::Assignment;
 
-/// How groups share the places of a ring.
+/// How groups are distributed over the positions of a ring.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Pattern {
-    /// As many blocks as the largest group has partitions, all about as long.
+    /// As many blocks as the largest group has partitions, all of about equal length.
     Blocks,
     /// Blocks as long as there are groups, the last one shorter: the plain diagonal, best if there are only as many groups as
     /// replicas.
@@ -21,10 +22,10 @@ pub(super) enum Pattern {
     Even,
 }
 
-/// A ring on which every node owns as many partitions as `quotas` says.
+/// Builds a ring on which every node owns its quota of partitions.
 ///
-/// `apart` is the distance of a group's partitions that is worth keeping if it can be had. What a ring can have beyond that
-/// serves to change the neighbours of a group from block to block, so that many share its load when it fails.
+/// `apart` is the desired minimum distance between a group's partitions. Any slack beyond it varies
+/// a group's neighbours from block to block, so that many nodes share its load when it fails.
 pub(super) fn layout(
     groups: &[Vec<usize>],
     quotas: &[usize],
@@ -41,7 +42,8 @@ pub(super) fn layout(
             .collect();
         let total = counts.iter().sum();
         let mut turns = arrange(&counts, Pattern::Blocks, total);
-        // Where the circle of a group closes, its nodes are closest together; that should not be where the ring closes.
+        // A group's nodes are closest where its own cycle wraps; keep that away from where the ring
+        // wraps.
         turns.rotate_left(total / 2);
         totals.push(total);
         queues.push(
@@ -57,7 +59,7 @@ pub(super) fn layout(
     Assignment(owners.collect())
 }
 
-/// All nodes, those of each group at even distances.
+/// Orders all nodes so that those of each group are evenly spaced.
 pub(super) fn interleaved(groups: &[Vec<usize>]) -> impl Iterator<Item = usize> {
     let sizes: Vec<usize> = groups.iter().map(Vec::len).collect();
     let mut nodes: Vec<_> = groups.iter().map(|nodes| nodes.iter().copied()).collect();
@@ -65,7 +67,8 @@ pub(super) fn interleaved(groups: &[Vec<usize>]) -> impl Iterator<Item = usize> 
     turns.filter_map(move |group| nodes.get_mut(group)?.next())
 }
 
-/// Puts as many of each group as `counts` says on a circle, and returns the group at each place.
+/// Places `counts[group]` entries of each group on a circle, and returns the group at each
+/// position.
 fn arrange(counts: &[usize], pattern: Pattern, apart: usize) -> Vec<usize> {
     let places: usize = counts.iter().sum();
     let largest = counts.iter().copied().max().unwrap_or(0);
@@ -74,8 +77,8 @@ fn arrange(counts: &[usize], pattern: Pattern, apart: usize) -> Vec<usize> {
         Pattern::Blocks => even_blocks(places, largest),
         Pattern::Diagonal => diagonal_blocks(places, counts.len()),
     };
-    // The largest groups go first and fill whole rows. The others may run on from one row into the next: they lack at least one
-    // block, so that where they do, a block lies between.
+    // The largest groups go first and fill whole rows. Smaller ones may spill into the next row;
+    // they are absent from at least one block, which separates the two parts.
     let mut groups: Vec<(usize, usize)> = counts.iter().copied().enumerate().collect();
     groups.sort_by_key(|&(_, count)| Reverse(count));
     let takers = groups
@@ -107,10 +110,10 @@ fn diagonal_blocks(places: usize, length: usize) -> Vec<usize> {
         .collect()
 }
 
-/// All places, the first row of every block first.
+/// Lists all positions row by row: the first row of every block, then the second, and so on.
 ///
-/// A row is not at the same place in every block: rows are mixed with so many neighbours as leaves any two places of a row, or
-/// of rows next to each other, `apart` from block to block.
+/// A row's offset differs from block to block. Neighbouring rows are shuffled as far as possible
+/// while positions of the same or adjacent rows in consecutive blocks stay at least `apart` apart.
 fn by_rows(blocks: &[usize], apart: usize) -> Vec<usize> {
     let shortest = blocks.iter().copied().min().unwrap_or(0);
     let longest = blocks.iter().copied().max().unwrap_or(0);
@@ -133,14 +136,14 @@ fn by_rows(blocks: &[usize], apart: usize) -> Vec<usize> {
     rows.concat()
 }
 
-/// A number that looks random, the same for the same arguments everywhere (the finaliser of splitmix64).
+/// A deterministic pseudo-random number (the finaliser of splitmix64).
 fn scramble(block: usize, row: usize) -> usize {
     let mut mixed = (block << 20 | row).wrapping_mul(0x9e37_79b9);
     mixed = (mixed ^ mixed >> 15).wrapping_mul(0x85eb_ca6b);
     mixed ^ mixed >> 13
 }
 
-/// Every group at even distances, ties in the order of the groups.
+/// Spaces each group's entries evenly; ties are broken by group order.
 fn evenly(counts: &[usize]) -> Vec<usize> {
     let mut order = Vec::new();
     for (group, &count) in counts.iter().enumerate() {

@@ -10,7 +10,7 @@ use crate::ring::NodeName;
 #[derive(Clone, Debug)]
 pub(super) struct Members {
     nodes: Vec<Member>,
-    /// Names of locations by number; `None` for that of a node without one.
+    /// Location names by number; `None` for the implicit location of a node that has none.
     locations: Vec<Option<String>>,
 }
 
@@ -64,7 +64,8 @@ impl Members {
         self.locations.len()
     }
 
-    /// Whether any two nodes share a location; if not, locations say no more than nodes do.
+    /// Whether any two nodes share a location. If not, checking locations is the same as checking
+    /// nodes.
     pub(super) fn share_locations(&self) -> bool {
         self.location_count() < self.len()
     }
@@ -77,7 +78,7 @@ impl Members {
         self.nodes.get(node).map_or(0, |node| node.weight)
     }
 
-    /// The location of a node, by number; that of no node is no location either.
+    /// A node's location number. `NOBODY` maps to itself.
     pub(super) fn location(&self, node: usize) -> usize {
         self.nodes.get(node).map_or(node, |node| node.location)
     }
@@ -101,7 +102,7 @@ impl Members {
             .ok()
     }
 
-    /// A ring by number; whoever is not a member is nobody.
+    /// Converts owners to node numbers; non-members become `NOBODY`.
     pub(super) fn assignment(&self, owners: &[NodeName]) -> Assignment {
         let number = |owner| self.number(owner).unwrap_or(NOBODY);
         Assignment(owners.iter().map(number).collect())
@@ -119,8 +120,8 @@ impl Members {
         owned
     }
 
-    /// The nodes of each location. Nodes, and locations by their first node, are in the order in which they first own something on
-    /// the ring; those that own nothing come last, by name.
+    /// The nodes of each location. Nodes are ordered by their first partition on the ring, and
+    /// locations by their first node. Nodes without partitions come last, by name.
     pub(super) fn by_location(&self, ring: &Assignment) -> Vec<Vec<usize>> {
         let mut first: Vec<usize> = vec![ring.len(); self.len()];
         for (partition, &owner) in ring.0.iter().enumerate().rev() {
@@ -148,7 +149,8 @@ impl Members {
         groups
     }
 
-    /// These members and `count` more of average weight, in the location given or each in one of its own.
+    /// Returns these members plus `count` nodes of average weight, in `location` or each in a new
+    /// one.
     pub(super) fn with_more(&self, count: usize, location: Option<usize>) -> Members {
         let mut more = self.clone();
         let average = self.weights().sum::<u64>() / u64::try_from(self.len()).unwrap_or(1);

@@ -1,21 +1,22 @@
-//! How many partitions each node should own.
+//! Computes how many partitions each node should own.
 //!
-//! Shares follow the weights, within what safe preference lists allow. With lists of `n` on a ring of `N`, a node that owns more
-//! than `N / n` partitions is in some list twice; if there are fewer nodes than `n`, one that owns less than that is missing from
-//! some list. The same holds for locations. For their sake a node may own more than its share, but not without limit.
+//! Shares follow the weights, as far as safe preference lists allow. With lists of `n` on a ring of
+//! `N`, a node that owns more than `N / n` partitions is in some list twice. With fewer than `n`
+//! nodes, a node that owns less than that is missing from some list. The same holds for locations.
+//! To balance locations a node may exceed its share, up to a limit.
 
 use std::cmp::{Ordering, Reverse};
 
 use super::members::Members;
 
-/// For the sake of locations a node owns at most this many times its share. The first node of a new location would otherwise
-/// hold a replica of everything.
+/// To balance locations, a node owns at most this multiple of its share. Otherwise the first node
+/// of a new location would hold a replica of everything.
 const LOCATION_LOAD_MAX: u64 = 2;
 
-/// How many partitions each node should own, by number.
+/// Returns how many partitions each node should own, by node number.
 ///
-/// Where rounding leaves a choice, it favours the node that owns more of what it should now, then the first by name. `owned`
-/// has what each node owns now.
+/// Rounding ties favour the node that is furthest above its share now, then the first by name.
+/// `owned` has each node's current partition count.
 pub(super) fn quotas(
     members: &Members,
     partitions: usize,
@@ -68,8 +69,8 @@ pub(super) fn quotas(
     quotas
 }
 
-/// Quotas without regard to locations, but for the order of ties: it goes around the locations, lest all nodes that get one
-/// partition more be in the same.
+/// Quotas that ignore locations, except that ties rotate through them, so that the nodes with an
+/// extra partition are not all in one location.
 fn flat_quotas(members: &Members, partitions: usize, n: usize, owned: &[usize]) -> Vec<usize> {
     let (least, most) = node_bounds(partitions, n, members.len());
     let mut met = vec![0; members.location_count()];
@@ -96,13 +97,13 @@ fn flat_quotas(members: &Members, partitions: usize, n: usize, owned: &[usize]) 
     quotas.into_iter().map(|(_, quota)| quota).collect()
 }
 
-/// The most each location may own, by number.
+/// The most partitions that each location may own, by location number.
 pub(super) fn location_limits(members: &Members, partitions: usize, n: usize) -> Vec<usize> {
     let flat = flat_quotas(members, partitions, n, &vec![0; members.len()]);
     sums(members, &load_limits(members, partitions, n, &flat))
 }
 
-/// The most each node may own for the sake of locations.
+/// The most partitions that each node may own when balancing locations.
 fn load_limits(members: &Members, partitions: usize, n: usize, flat: &[usize]) -> Vec<usize> {
     let (_, most) = node_bounds(partitions, n, members.len());
     let weights: u64 = members.weights().sum();
@@ -117,7 +118,8 @@ fn load_limits(members: &Members, partitions: usize, n: usize, flat: &[usize]) -
         .collect()
 }
 
-/// The least and the most that a node may own if all lists are to be on distinct nodes, or as close to that as can be.
+/// The fewest and most partitions that a node may own so that lists span as many distinct nodes as
+/// possible.
 fn node_bounds(partitions: usize, n: usize, nodes: usize) -> (usize, usize) {
     let most = if nodes < n {
         partitions
@@ -127,7 +129,7 @@ fn node_bounds(partitions: usize, n: usize, nodes: usize) -> (usize, usize) {
     (least(partitions, n, nodes), most)
 }
 
-/// The same for locations, of which each cannot own more than its limit.
+/// Like `node_bounds`, for locations, each of which is capped by its entry in `limits`.
 fn location_bounds(partitions: usize, n: usize, limits: &[usize]) -> (usize, usize) {
     let room = |most: usize| limits.iter().map(|&limit| limit.min(most)).sum::<usize>();
     let first = if limits.len() < n {
@@ -142,7 +144,8 @@ fn location_bounds(partitions: usize, n: usize, limits: &[usize]) -> (usize, usi
     )
 }
 
-/// The least that a group may own: with no more groups than replicas, every list needs every group.
+/// The fewest partitions that a group may own. With at most `n` groups, every list needs every
+/// group.
 fn least(partitions: usize, n: usize, groups: usize) -> usize {
     match groups.cmp(&n) {
         Ordering::Less => partitions.div_ceil(n).min(partitions / groups),
@@ -151,7 +154,7 @@ fn least(partitions: usize, n: usize, groups: usize) -> usize {
     }
 }
 
-/// Adds up, for each location, what its nodes have.
+/// Sums per-node counts by location.
 fn sums(members: &Members, by_node: &[usize]) -> Vec<usize> {
     let mut sums = vec![0; members.location_count()];
     for (node, count) in by_node.iter().enumerate() {
@@ -161,7 +164,7 @@ fn sums(members: &Members, by_node: &[usize]) -> Vec<usize> {
     sums
 }
 
-/// What a node or a location has to say in a division.
+/// The inputs of `apportion` for one node or location.
 #[derive(Clone, Debug)]
 struct Claim {
     weight: u64,
@@ -170,10 +173,10 @@ struct Claim {
     owned: usize,
 }
 
-/// Divides `total` in proportion to the weights and within the bounds, the rest to the largest remainders.
+/// Divides `total` in proportion to the weights and within the bounds, by largest remainder.
 ///
-/// Claims beyond their bounds are held there and the others share what is left, until all are within (as flexible boxes do in
-/// CSS). The sum is `total` if the bounds allow it.
+/// Shares outside their bounds are clamped and the others divide the rest, until all are within
+/// bounds (as in CSS flexbox). The sum is `total` if the bounds allow it.
 fn apportion(total: usize, claims: &[Claim]) -> Vec<usize> {
     let mut held: Vec<Option<usize>> = vec![None; claims.len()];
     let (rest, weights) = loop {

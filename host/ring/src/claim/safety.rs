@@ -1,4 +1,5 @@
-//! How safe an assignment is: which preference lists are bad, how many must be, and what would help.
+//! The safety report of an assignment: bad preference lists, how many are unavoidable, and
+//! remedies.
 
 use std::collections::BTreeSet;
 
@@ -11,26 +12,27 @@ use crate::ring::NodeName;
 /// How safe the preference lists of a ring are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Safety {
-    /// Replicas that share a node.
+    /// How replicas are spread over nodes.
     pub nodes: Spread,
-    /// Replicas that share a location although there are enough. A node without a location is one of its own.
+    /// How replicas are spread over locations. A node without a location counts as its own.
     pub locations: Spread,
-    /// What would let a claim avoid all bad lists, each by itself; empty if none need be bad.
+    /// Changes that would each let a claim avoid all bad lists; empty if none are unavoidable.
     pub cures: Vec<Cure>,
 }
 
 /// How replicas are spread over nodes or over locations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spread {
-    /// On how many different ones each list should be: of nodes on `n`, of locations on no more than there are.
+    /// How many distinct nodes or locations each list should span: `n`, but no more locations than
+    /// exist.
     pub wanted: usize,
-    /// The lists that are on fewer, each by the position of its first partition, in ring order.
+    /// The lists that span fewer than `wanted`, each given by its first partition, in ring order.
     pub bad: Vec<u16>,
-    /// At least so many are bad on every ring of these claimers, given that no node owns more than twice its share for the sake
-    /// of locations.
+    /// A lower bound on the bad lists of any ring of these claimers, given that no node owns more
+    /// than twice its share to balance locations.
     pub unavoidable: usize,
-    /// How many lists would be on fewer than wanted, or than are left, after the loss of that one node or location which is the
-    /// worst for them, with the owner of the next partition standing in.
+    /// How many lists would span fewer than `wanted` (or than remain) after the worst-case loss of
+    /// one node or location, with the next partition's owner as the fallback.
     pub after_loss: usize,
 }
 
@@ -39,14 +41,14 @@ pub struct Spread {
 pub enum Cure {
     /// More nodes of average weight.
     AddNodes {
-        /// How many.
+        /// The number of nodes to add.
         count: usize,
-        /// Where. `None` if each is to be in a location of its own.
+        /// The location of the new nodes; `None` if each needs a location of its own.
         location: Option<String>,
     },
     /// Fewer replicas of each key.
     SmallerN {
-        /// The largest that works.
+        /// The largest `n` without unavoidable bad lists.
         n: usize,
     },
 }
@@ -62,7 +64,7 @@ pub fn safety(owners: &[NodeName], claimers: &[Claimer], n: u16) -> Result<Safet
         return Err(ClaimError::NoReplicas);
     }
     let members = Members::new(claimers)?;
-    let everyone = Members::new(&with_strangers(claimers, owners))?;
+    let everyone = Members::new(&with_unlisted_owners(claimers, owners))?;
     let ring = everyone.assignment(owners);
     let width = super::width(n, ring.len());
     let extended = (width + 1).min(ring.len());
@@ -86,12 +88,12 @@ pub fn safety(owners: &[NodeName], claimers: &[Claimer], n: u16) -> Result<Safet
     })
 }
 
-/// The claimers, those with the weight 0 too, and the owners that are not among them.
-fn with_strangers(claimers: &[Claimer], owners: &[NodeName]) -> Vec<Claimer> {
+/// All claimers, including those with weight 0, plus the owners that are not claimers.
+fn with_unlisted_owners(claimers: &[Claimer], owners: &[NodeName]) -> Vec<Claimer> {
     let known: BTreeSet<&NodeName> = claimers.iter().map(|claimer| &claimer.node).collect();
-    let strangers: BTreeSet<&NodeName> =
+    let unlisted: BTreeSet<&NodeName> =
         owners.iter().filter(|node| !known.contains(node)).collect();
-    let strangers = strangers.into_iter().map(|node| Claimer {
+    let unlisted = unlisted.into_iter().map(|node| Claimer {
         node: node.clone(),
         location: None,
         weight: 1,
@@ -100,7 +102,7 @@ fn with_strangers(claimers: &[Claimer], owners: &[NodeName]) -> Vec<Claimer> {
         weight: claimer.weight.max(1),
         ..claimer
     });
-    claimers.chain(strangers).collect()
+    claimers.chain(unlisted).collect()
 }
 
 /// The windows of `width` partitions with fewer than `wanted` groups among their owners.
@@ -133,8 +135,8 @@ fn unavoidable_by_location(members: &Members, partitions: usize, n: usize) -> us
     )
 }
 
-/// A lower bound on the lists of `n` that are on fewer different groups than they could be, when no group can own more than its
-/// limit. It is the least possible number wherever the limits are no narrower than `partitions / n`.
+/// A lower bound on the lists of `n` that span fewer groups than possible, when no group can exceed
+/// its limit. The bound is tight if no limit is below `partitions / n`.
 fn unavoidable(partitions: usize, n: usize, limits: &[usize]) -> usize {
     let groups = limits.len();
     if groups <= n {
@@ -144,9 +146,10 @@ fn unavoidable(partitions: usize, n: usize, limits: &[usize]) -> usize {
             .map(|limit| partitions.saturating_sub(n * limit))
             .max()
             .unwrap_or(0);
-        // With as many groups as replicas each good list is a permutation, and the next one shifts it by one place. Unless n
-        // divides the ring size the last one must meet the first shifted; to shift n places against each other takes
-        // rearrangements that together reach over all of them, and one over k places makes k - 1 lists bad.
+        // With exactly n groups, each good list is a permutation and the next list is its rotation
+        // by one. Unless n divides the ring size, the sequence is out of phase where the ring
+        // wraps. Fixing the phase takes rearrangements that together cover all n positions, and one
+        // over k positions makes k - 1 lists bad.
         let shift = if groups == n && !partitions.is_multiple_of(n) {
             n - 1
         } else {
@@ -158,8 +161,8 @@ fn unavoidable(partitions: usize, n: usize, limits: &[usize]) -> usize {
     if limits.iter().map(|&limit| even.min(limit)).sum::<usize>() >= partitions {
         return 0;
     }
-    // What the narrow groups cannot take makes the others own more than one partition in n, and a list can hide at most n - 1
-    // surplus replicas.
+    // Partitions that the capped groups cannot take push the others above one partition in n, and
+    // one bad list absorbs at most n - 1 surplus replicas.
     let (narrow, wide): (Vec<usize>, Vec<usize>) =
         limits.iter().partition(|&&limit| n * limit < partitions);
     let left = partitions.saturating_sub(narrow.iter().sum());
@@ -175,7 +178,7 @@ fn cures(members: &Members, partitions: usize, n: usize) -> Vec<Cure> {
     if safe(members, n) {
         return Vec::new();
     }
-    // Adding to a location more nodes than there are now is another cluster.
+    // Do not suggest much more than doubling the cluster.
     let nodes_max = members.len() + n;
     let enough = |location: Option<usize>| {
         (1..=nodes_max).find(|&count| safe(&members.with_more(count, location), n))

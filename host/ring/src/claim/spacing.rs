@@ -1,11 +1,13 @@
-//! Counting bad preference lists.
+//! Counts bad preference lists.
 //!
-//! A list is bad when its replicas are on fewer nodes, or in fewer locations, than they could be. Lists are windows of the ring,
-//! so a change of one owner touches only the few windows that contain it, and a search can ask for those alone.
+//! A list is bad if its replicas span fewer nodes or locations than they could. Lists are windows
+//! of the ring, so changing one owner affects only the few windows that contain its partition, and
+//! a search evaluates only those.
 
 use super::members::Members;
 
-/// The owner of a partition that nobody owns for the moment. It counts as a node and a location of its own.
+/// Placeholder owner of an unassigned partition. Each occurrence counts as a distinct node and
+/// location.
 pub(super) const NOBODY: usize = usize::MAX;
 
 /// The owner of each partition, by number, in ring order.
@@ -40,20 +42,20 @@ impl Assignment {
     }
 }
 
-/// Bad lists of each kind, in the order of their importance, or a change of these.
+/// Counts of bad lists by kind, most important first, or a difference of such counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Badness {
     /// Lists on too few nodes.
     pub(super) nodes: i64,
     /// Lists in too few locations.
     pub(super) locations: i64,
-    /// Lists that, with the next partition, are on too few nodes or in too few locations: what is left of them, and their
-    /// natural stand-in, would be bad after a loss.
+    /// Lists that span too few nodes or locations when extended by the next partition (their
+    /// fallback), and so would be bad after a loss.
     pub(super) after_loss: i64,
 }
 
 impl Badness {
-    /// What is bad without any loss.
+    /// The bad lists while all nodes are up.
     pub(super) fn now(self) -> (i64, i64) {
         (self.nodes, self.locations)
     }
@@ -75,7 +77,7 @@ impl Badness {
     }
 }
 
-/// What the members of a cluster can expect of each preference list.
+/// Evaluates preference lists against the spread that the members allow.
 #[derive(Clone, Debug)]
 pub(super) struct Spacing<'m> {
     members: &'m Members,
@@ -94,13 +96,14 @@ impl<'m> Spacing<'m> {
         }
     }
 
-    /// Whether fewer than `width` nodes, or all of them if there are not so many, are in the window from `first` on.
+    /// Whether the window starting at `first` spans fewer than `width` nodes, capped at the member
+    /// count.
     pub(super) fn few_nodes(&self, ring: &Assignment, first: usize, width: usize) -> bool {
         let wanted = width.min(self.members.len());
         distinct(width, |step| ring.owner(first + step)) < wanted
     }
 
-    /// The same for locations.
+    /// Like `few_nodes`, for locations.
     pub(super) fn few_locations(&self, ring: &Assignment, first: usize, width: usize) -> bool {
         let wanted = width.min(self.members.location_count());
         let location = |step| self.members.location(ring.owner(first + step));
@@ -158,7 +161,7 @@ impl<'m> Spacing<'m> {
     }
 }
 
-/// How many different groups there are on the first `width` steps.
+/// Counts the distinct values of `group(0..width)`.
 pub(super) fn distinct(width: usize, group: impl Fn(usize) -> usize) -> usize {
     (0..width)
         .filter(|&step| {

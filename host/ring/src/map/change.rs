@@ -1,6 +1,6 @@
-//! Changes that operators stage: what they ask for, and when they may.
+//! The changes that operators stage, and their validation.
 //!
-//! Staging moves nothing. What the staged changes lead to is in `plan.rs`.
+//! Staging moves no data. `plan.rs` computes the effect of the staged changes.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,41 +11,41 @@ use crate::ring::NodeName;
 /// The longest name of a location, in characters.
 const LOCATION_CHARS_MAX: usize = 128;
 
-/// What is to happen to a member.
+/// A change to a member that can be staged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Change {
-    /// It is let in. Staged by the node itself.
+    /// The node joins. Staged by the node itself.
     Join,
-    /// It hands over what it owns, and goes. If it has only asked to join, that is taken back at once.
+    /// The node hands off its partitions and leaves. A pending join is cancelled at once.
     Leave,
-    /// It goes, and everything that it owns is handed over to one that joins.
+    /// The node hands off all its partitions to a joining node and leaves.
     Replace {
-        /// The one that joins.
+        /// The joining node.
         by: NodeName,
     },
-    /// It is gone: one that joins owns its partitions at once, without their data.
+    /// The node is lost: a joining node takes its partitions at once, without their data.
     ForceReplace {
-        /// The one that joins.
+        /// The joining node.
         by: NodeName,
     },
-    /// It is gone: others own its partitions at once, without their data.
+    /// The node is lost: the other members take its partitions at once, without their data.
     ForceRemove,
-    /// It is somewhere else; `None` for nowhere in particular.
+    /// Sets the node's location; `None` clears it.
     Location(Option<String>),
-    /// It is to own more or less than the others.
+    /// Sets the node's weight, its relative share of the ring.
     Weight(u16),
-    /// The ring is to have twice or half as many partitions. Not about the member, which only says so. With the present size, while
-    /// the ring is being resized: that is given up.
+    /// Doubles or halves the number of partitions; the member only stages this. During a resize,
+    /// the current size aborts the resize.
     Resize {
-        /// How many partitions.
+        /// The new number of partitions.
         partitions: u16,
-        /// Replicas that all services with rows have.
+        /// The replica count shared by all services that store rows.
         n: u16,
     },
 }
 
-/// Changes of one kind exclude each other.
+/// The category of a change; staging one replaces another of the same category.
 #[derive(PartialEq, Eq)]
 enum Kind {
     Membership,
@@ -74,24 +74,24 @@ impl Change {
     }
 }
 
-/// A change that waits for its commit.
+/// A change that is staged but not yet committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Staged {
     /// The member.
     pub node: NodeName,
-    /// What is to happen to it.
+    /// The change to the member.
     pub change: Change,
 }
 
-/// Stages a change, instead of one of its kind for the same node.
+/// Stages a change, replacing any of the same kind for the same node.
 pub(super) fn stage(map: &mut ClusterMap, staged: &Staged) -> Result<(), MapError> {
     let Staged { node, change } = staged;
     let status = map.member(node)?.status;
     let refuse = |wanted: &str| Err(map.illegal(node, status, wanted));
     match change {
-        // Only the node itself can say what it is.
-        Change::Join => return refuse("let in again"),
-        // There is nothing to hand over: it takes back that it asked to join.
+        // Only the node itself can stage a join, because a join needs its card.
+        Change::Join => return refuse("added again"),
+        // A joining node has nothing to hand off, so just cancel its join.
         Change::Leave if status == MemberStatus::Joining => {
             map.members.remove(node);
             map.staged
@@ -102,7 +102,7 @@ pub(super) fn stage(map: &mut ClusterMap, staged: &Staged) -> Result<(), MapErro
             return refuse("leaving");
         }
         Change::ForceReplace { .. } | Change::ForceRemove if status == MemberStatus::Joining => {
-            return refuse("removed; `host cluster leave` takes its join back");
+            return refuse("removed; `host cluster leave` cancels its join");
         }
         Change::Resize { partitions, n } => resize::check(map, *partitions, *n)?,
         Change::Location(Some(location)) => {

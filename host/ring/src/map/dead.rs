@@ -8,7 +8,8 @@ use crate::ring::NodeName;
 use crate::strong::MemberId;
 
 impl ClusterMap {
-    /// The dead members, in the order of their deaths. One that was removed may linger briefly.
+    /// The dead members, in the order in which they were marked. A removed member may stay listed
+    /// briefly.
     #[doc(hidden)]
     #[must_use]
     pub fn dead(&self) -> &[MemberId] {

@@ -18,7 +18,7 @@ use crate::rollout::Versions;
 use crate::service::Services;
 use crate::strong::Groups;
 
-/// A map as it is written down, before its invariants have been checked.
+/// The serialized form of a map, whose invariants are not yet checked.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Parts {
     cluster: ClusterId,

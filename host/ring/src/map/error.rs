@@ -1,4 +1,4 @@
-//! Why an event does not happen to a cluster map.
+//! Why the cluster map rejects an event.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,19 +13,19 @@ use crate::ring::NodeName;
 use crate::rollout::RolloutError;
 use crate::service::ServiceError;
 
-/// Why an event does not happen. The words are for operators.
+/// Why the cluster map rejects an event. The messages are shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MapError {
-    /// The cluster has begun, or has not.
-    #[error("the cluster has its map already, or none yet")]
+    /// The founding event was repeated, or another event came before it.
+    #[error("the founding event must be the first event of the cluster map, and occur only once")]
     NotTheBeginning,
-    /// The node is not one of the cluster's.
+    /// The node is not a member of the cluster.
     #[error("{node} is not a member; `host cluster status` lists them")]
     NotMember {
         /// The node.
         node: NodeName,
     },
-    /// Another node has the name.
+    /// Another node already has this name.
     #[error(
         "the cluster has another node named {node}; start this one with another --name and a data directory of its own"
     )]
@@ -33,57 +33,57 @@ pub enum MapError {
         /// The name.
         node: NodeName,
     },
-    /// No more nodes fit into a cluster.
+    /// The cluster has reached its member limit.
     #[error(
-        "the cluster has {MEMBERS_MAX} members already, those that join among them; `host cluster clear` forgets who is not in yet"
+        "the cluster has {MEMBERS_MAX} members already, including joining ones; `host cluster clear` cancels pending joins"
     )]
     TooManyMembers,
-    /// A ring cannot take in rows of another.
+    /// The joining node's ring size or hash differs from the cluster's.
     #[error(
         "the cluster's ring has {wanted} partitions and hash {wanted_hash}, {node} has {found} and {hash}; start it with --join and a new data directory, which leaves its keys behind; to keep them (same hash only), start it alone and double or halve its ring until `host cluster resize {wanted}` is done"
     )]
     OtherRing {
         /// The node.
         node: NodeName,
-        /// The cluster's.
+        /// The cluster's ring size.
         wanted: RingSize,
-        /// The cluster's.
+        /// The cluster's hash function.
         wanted_hash: HashId,
-        /// The node's.
+        /// The node's ring size.
         found: RingSize,
-        /// The node's.
+        /// The node's hash function.
         hash: HashId,
     },
-    /// Somebody has to own the ring.
-    #[error("nobody but {node} may own partitions; let another node join first")]
+    /// No other member could own the partitions.
+    #[error("no member except {node} may own partitions; let another node join first")]
     OnlyMember {
         /// The node.
         node: NodeName,
     },
-    /// A member's status does not allow it.
+    /// The member's status does not allow the change.
     #[error("{node} is {status}, which does not allow it to be {wanted}")]
     Status {
         /// The node.
         node: NodeName,
-        /// What it is.
+        /// The member's current status.
         status: MemberStatus,
-        /// What was wanted.
+        /// The requested status or action.
         wanted: String,
     },
-    /// The one that replaces has to be new.
+    /// A replacement must be a joining node.
     #[error(
-        "{by} is {status}; only a node that joins can replace another: `host cluster join` makes it one"
+        "{by} is {status}; only a joining node can replace another; stage it with `host cluster join`"
     )]
     NotJoining {
         /// The node that was to replace another.
         by: NodeName,
-        /// What it is.
+        /// That node's status.
         status: MemberStatus,
     },
-    /// One node replaces one other.
-    #[error("{by} already replaces {node}; `host cluster clear` forgets all staged changes")]
+    /// The joining node already replaces another member.
+    #[error("{by} already replaces {node}; `host cluster clear` discards all staged changes")]
     AlreadyReplacement {
-        /// The node that replaces.
+        /// The replacement node.
         by: NodeName,
         /// The node that it replaces.
         node: NodeName,
@@ -91,36 +91,36 @@ pub enum MapError {
     /// There is nothing to plan.
     #[error("nothing is staged; stage a change first, such as `host cluster join`")]
     NothingStaged,
-    /// What was planned is not what a commit would do now.
+    /// The plan is outdated: a commit would now have a different effect.
     #[error(
-        "plan {found} is not that of the cluster any more, which is {current}; look at `host cluster plan` again"
+        "plan {found} is outdated, the current plan is {current}; run `host cluster plan` again"
     )]
     StalePlan {
         /// The plan that was to be committed.
         found: PlanId,
-        /// What a commit would do now.
+        /// The id of the current plan.
         current: PlanId,
     },
-    /// The staged changes leave nobody to own the ring.
+    /// The staged changes would leave no member to own partitions.
     #[error(
-        "with the staged changes no member would be left to own partitions: every one leaves, is down or has weight 0; let another node join too, or forget them with `host cluster clear`"
+        "with the staged changes no member would be left to own partitions: every one leaves, is down or has weight 0; let another node join too, or discard the changes with `host cluster clear`"
     )]
     NobodyLeft,
-    /// A location's name is no name.
-    #[error("a location has 1 to 128 visible characters")]
+    /// The location name is invalid.
+    #[error("a location must have 1 to 128 visible characters")]
     Location,
-    /// The transfer is over, or another try has begun.
+    /// The transfer has finished, or a newer attempt has begun.
     #[error("no transfer of partition {partition} is at attempt {attempt}")]
     NoTransfer {
         /// The partition.
         partition: PartitionId,
-        /// The try.
+        /// The attempt number.
         attempt: u64,
     },
-    /// It does not happen to a rollout.
+    /// A rollout event was rejected.
     #[error(transparent)]
     Rollout(#[from] RolloutError),
-    /// The ring cannot be resized, or is being resized and something else has to wait.
+    /// The ring cannot be resized, or a resize in progress blocks the change.
     #[error(transparent)]
     Resize(#[from] ResizeError),
     /// A service cannot be deployed, changed or removed.

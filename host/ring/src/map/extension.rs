@@ -14,7 +14,7 @@ use super::{ClusterMap, MapError, MapEvent};
 use crate::service::{ServiceError, ServiceEvent};
 use crate::strong::MemberId;
 
-/// Starts the carrier's name. The event's bytes follow in hexadecimal.
+/// Prefix of the service name that carries an extension. The event's bytes follow in hexadecimal.
 const MARKER: char = '\0';
 const ENCODING: bincode::config::Configuration = bincode::config::standard();
 
@@ -32,7 +32,8 @@ pub enum Extension {
     EffectsPaused(String, bool),
 }
 
-/// The state that only [`Extension`]s change. While it is the default, the map has a released form.
+/// The state that only [`Extension`]s change. While it is the default, older releases can decode
+/// the map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Extended {
     /// See [`ClusterMap::dead`].

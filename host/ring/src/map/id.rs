@@ -1,11 +1,11 @@
-//! The name of a cluster.
+//! The id of a cluster.
 
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Name of a cluster: drawn when its first node starts, and never changed.
+/// A cluster's id: chosen at random when its first node starts, and never changed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub [u8; 16]);
 
@@ -29,9 +29,9 @@ impl FromStr for ClusterId {
     }
 }
 
-/// Not the name of a cluster.
+/// The text is not a valid cluster id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the name of a cluster has 32 hexadecimal digits")]
+#[error("a cluster id must have 32 hexadecimal digits")]
 pub struct NotClusterId;
 
 impl fmt::Debug for ClusterId {

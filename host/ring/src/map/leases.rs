@@ -27,11 +27,11 @@ pub struct Lease {
     pub purpose: Purpose,
     /// The names of the services.
     pub services: BTreeSet<String>,
-    /// How often it has been renewed.
+    /// How often the lease has been renewed.
     pub renewals: u64,
 }
 
-/// What a lease is for. Variant order is wire format.
+/// The purpose of a lease. Variant order is wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Purpose {
@@ -50,9 +50,9 @@ pub enum Purpose {
 pub enum LeaseEvent {
     /// A restore takes a lease and stages its services.
     Restore {
-        /// The lease, and the id in each of the services.
+        /// The id of the lease, which is also recorded in each staged service.
         id: u64,
-        /// Whether it may replace services.
+        /// Whether the restore may replace services.
         replace: bool,
         /// The services of the backup.
         services: Vec<Restoration>,
@@ -67,7 +67,8 @@ pub enum LeaseEvent {
     Expire(u64, u64),
     /// A restore has loaded all its rows.
     Switch(Switch),
-    /// An event of an earlier release, refused also if it would overlap a conversion and a rollout.
+    /// A service event of an earlier release, which is also refused if a conversion and a rollout
+    /// would overlap.
     Exclusive(Box<ServiceEvent>),
 }
 
@@ -77,9 +78,9 @@ pub enum LeaseEvent {
 pub struct Switch {
     /// The lease.
     pub id: u64,
-    /// All its services. Each gets its short names, or stays removed if it has `None`.
+    /// All services of the lease. Each gets its short names, or stays removed if it has `None`.
     pub services: BTreeMap<String, Option<BTreeSet<String>>>,
-    /// Pauses the effects of those that have any. A service that was paused stays so in any case.
+    /// Pauses the effects of the services that have any. A paused service stays paused either way.
     pub pauses_effects: bool,
 }
 
@@ -115,14 +116,14 @@ impl Lease {
 }
 
 impl ClusterMap {
-    /// The restores and imports under way.
+    /// The restores and imports in progress.
     #[doc(hidden)]
     #[must_use]
     pub fn leases(&self) -> &Leases {
         &self.extended.leases
     }
 
-    /// The lease on a service, with its id. Names that differ only in case are one name.
+    /// The lease on a service, with its id. Service names are compared case-insensitively.
     #[doc(hidden)]
     #[must_use]
     pub fn lease_on(&self, service: &str) -> Option<(u64, &Lease)> {
@@ -137,7 +138,8 @@ impl ClusterMap {
         lease.map_or(Ok(()), |(_, lease)| Err(lease.refusal(service)))
     }
 
-    /// Refuses a resize during a restore, whose switch deletes rows. An import is like any client.
+    /// Refuses a resize during a restore, whose switch deletes rows. An import writes like any
+    /// client and does not conflict.
     pub(super) fn check_no_restore(&self) -> Result<(), ServiceError> {
         let leases = self.leases().values();
         let mut restores = leases.filter(|lease| lease.purpose != Purpose::Import);
@@ -222,14 +224,15 @@ impl ClusterMap {
             let members = self.member_numbers();
             self.services.stage(service, members, &mut self.versions)?;
         }
-        // What would refuse the switch is found before any row is loaded.
+        // Dry-run the switch, so that a conflict is found before any row is loaded.
         let switch = Switch::new(id, names.map(|name| (name, None)).collect());
         self.clone().switch(&switch)
     }
 
     fn switch(&mut self, switch: &Switch) -> Result<(), MapError> {
         let Switch { id, services, .. } = switch;
-        // Without a lease, `finish_restore` tells a repeated switch from a restore that has ended.
+        // Without a lease, `finish_restore` distinguishes a repeated switch from an abandoned
+        // restore.
         if let Some(lease) = self.extended.leases.remove(id) {
             let listed = services.keys().cloned().collect();
             if let Some(name) = lease.services.symmetric_difference(&listed).next() {
@@ -249,7 +252,7 @@ impl ClusterMap {
     }
 
     fn promote(&mut self, name: &str, purpose: Purpose) -> Result<(), ServiceError> {
-        // What an earlier release has left of an interrupted restore is worth nothing.
+        // The remains of an interrupted restore by an earlier release may always be replaced.
         let old = self.services.get(name);
         if purpose != Purpose::Replace
             && old.is_some_and(|old| old.is_hosted() && old.restore.is_none())
@@ -293,7 +296,7 @@ impl ClusterMap {
     }
 }
 
-/// Moves the value of one key to another, which loses its own in any case.
+/// Moves the value at `from` to `to`. The old value at `to` is removed even if `from` is absent.
 fn rename<T>(map: &mut BTreeMap<String, T>, from: &str, to: &str) {
     map.remove(to);
     let moved = map.remove(from);

@@ -1,25 +1,25 @@
-//! What operators say of transfers for the whole cluster, on top of the settings of each node.
+//! Cluster-wide transfer limits, which operators set on top of each node's settings.
 
 use serde::{Deserialize, Serialize};
 
-/// Limits of transfers. What is `None` is left to whoever else says something: the node's operator, then the cluster's, then
-/// the node's settings.
+/// Transfer limits. A `None` field falls through to the next source: first the override for the
+/// node, then the override for the cluster, then the node's settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferLimits {
-    /// Transfers that a node sends at once.
+    /// The most transfers that a node sends concurrently.
     #[serde(rename = "out")]
     pub out_max: Option<u16>,
-    /// Transfers that a node receives at once.
+    /// The most transfers that a node receives concurrently.
     #[serde(rename = "in")]
     pub in_max: Option<u16>,
-    /// Bytes that a node sends in a second; 0 is as many as it can.
+    /// The most bytes that a node sends per second; 0 means unlimited.
     pub bytes_per_second: Option<u64>,
-    /// Whether nothing moves for now.
+    /// Whether transfers are paused.
     pub paused: bool,
 }
 
 impl TransferLimits {
-    /// These, and where they say nothing, what `others` say. Who pauses one of the two pauses both.
+    /// Fills unset limits from `others`. The result is paused if either is paused.
     #[must_use]
     pub fn or(self, others: TransferLimits) -> TransferLimits {
         TransferLimits {

@@ -1,8 +1,9 @@
-//! Plans: what a commit of the staged changes would do, computed before anything is done.
+//! Plans: the effect that committing the staged changes would have, computed in advance.
 //!
-//! Owns the way from staged changes to the map that a commit leads to (`riak_core_claimant`). Who should own what is chosen once, for
-//! the plan; the commit says it to all nodes, so that none of them has to choose again, today or when it reads its log after an
-//! upgrade. Everything else follows from the map. If that has changed, the plan is stale.
+//! This module derives the committed map from the staged changes (`riak_core_claimant`). The new
+//! owners are chosen once, for the plan, and the commit event carries them, so no node has to run
+//! the ring claim again, even when it replays its log after an upgrade. Everything else is derived
+//! from the map; if that has changed, the plan is stale.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,7 +19,7 @@ use crate::index::PartitionId;
 use crate::member::MemberStatus;
 use crate::ring::NodeName;
 
-/// Name of a plan: part of a hash of the map that it leads to, as eight hexadecimal digits.
+/// A plan's id: part of a hash of the resulting map, shown as eight hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PlanId(u32);
 
@@ -34,9 +35,9 @@ impl fmt::Debug for PlanId {
     }
 }
 
-/// Not a plan's name.
+/// The text is not a valid plan id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not the name of a plan, which has eight hexadecimal digits")]
+#[error("{0:?} is not a plan id; expected eight hexadecimal digits")]
 pub struct NotPlanId(String);
 
 impl FromStr for PlanId {
@@ -58,33 +59,33 @@ impl FromStr for PlanId {
 pub struct Move {
     /// The partition.
     pub partition: PartitionId,
-    /// Who owns it now.
+    /// The current owner.
     pub from: NodeName,
-    /// Who will.
+    /// The next owner.
     pub to: NodeName,
-    /// Whether what `from` holds of it is given up, because `from` is gone.
+    /// Whether the partition's data on `from` is abandoned, because `from` was force-removed.
     pub lossy: bool,
 }
 
-/// What a commit would do.
+/// The effect of committing the staged changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// Its name.
+    /// The plan's id.
     pub id: PlanId,
-    /// The changes that led to it.
+    /// The staged changes that the plan applies.
     pub changes: Vec<Staged>,
     /// The map after the commit.
     pub after: ClusterMap,
-    /// The partitions that change their owner, in ring order; those too that were on their way before.
+    /// The partitions that change owner, in ring order, including transfers already in progress.
     pub moves: Vec<Move>,
-    /// Who owns what once everything has moved, in ring order. After a resize there are more or fewer of them.
+    /// The owner of each partition after all moves, in ring order. A resize changes the length.
     pub owners: Vec<NodeName>,
-    /// How safe the ring is then.
+    /// The safety report of the final ring.
     pub safety: Safety,
 }
 
 impl Plan {
-    /// The event that does what the plan shows.
+    /// The event that commits this plan.
     #[must_use]
     pub fn commit(&self) -> MapEvent {
         MapEvent::PlanCommitted {
@@ -94,7 +95,7 @@ impl Plan {
     }
 }
 
-/// What is to be planned.
+/// The staged changes; fails if there are none.
 fn staged(map: &ClusterMap) -> Result<Vec<Staged>, MapError> {
     let changes = map.staged();
     match changes.is_empty() {
@@ -103,7 +104,7 @@ fn staged(map: &ClusterMap) -> Result<Vec<Staged>, MapError> {
     }
 }
 
-/// The plan with the best owners that the claim finds.
+/// Computes the plan, with owners chosen by the ring claim.
 pub(super) fn plan(map: &ClusterMap) -> Result<Plan, MapError> {
     let changes = staged(map)?;
     let owners = match resize::staged(map, &changes)? {
@@ -117,7 +118,7 @@ pub(super) fn plan(map: &ClusterMap) -> Result<Plan, MapError> {
     leading_to(map, &owners)
 }
 
-/// The plan after which these own the partitions, in ring order.
+/// Computes the plan that ends with these owners, in ring order.
 pub(super) fn leading_to(map: &ClusterMap, owners: &[NodeName]) -> Result<Plan, MapError> {
     let changes = staged(map)?;
     let mut after = map.clone();
@@ -128,7 +129,7 @@ pub(super) fn leading_to(map: &ClusterMap, owners: &[NodeName]) -> Result<Plan, 
             let gone = members_after(&mut after, &changes)?;
             let moves = reassign(&mut after, owners, &gone);
             gone.iter().for_each(|node| after.forget(node));
-            after.let_go();
+            after.mark_drained_as_exiting();
             if let Some(resize) = &mut after.resize {
                 resize.owners = owners.to_vec();
             }
@@ -146,7 +147,7 @@ pub(super) fn leading_to(map: &ClusterMap, owners: &[NodeName]) -> Result<Plan, 
     })
 }
 
-/// Gives the members the status and the properties that they will have. Returns those that are gone at once.
+/// Applies the changes to the members' status and properties. Returns the force-removed members.
 fn members_after(
     after: &mut ClusterMap,
     changes: &[Staged],
@@ -154,9 +155,9 @@ fn members_after(
     let mut gone = BTreeSet::new();
     for Staged { node, change } in changes {
         match change {
-            Change::Join => after.become_(node, MemberStatus::Valid)?,
-            // It may have been marked down since this was staged.
-            Change::Leave | Change::Replace { .. } => after.become_(node, MemberStatus::Leaving)?,
+            Change::Join => after.set_status(node, MemberStatus::Valid)?,
+            // Fails if the node was marked down after the change was staged.
+            Change::Leave | Change::Replace { .. } => after.set_status(node, MemberStatus::Leaving)?,
             Change::ForceReplace { .. } | Change::ForceRemove => {
                 if let Some(member) = after.members.get_mut(node) {
                     member.status = MemberStatus::Exiting;
@@ -173,33 +174,33 @@ fn members_after(
                     member.weight = *weight;
                 }
             }
-            // It is alone, and was planned by itself.
+            // A resize is committed alone, and is planned separately.
             Change::Resize { .. } => {}
         }
     }
     Ok(gone)
 }
 
-/// Who should own what in the end. One that replaces another takes over exactly what that one owned, unless other changes ask
-/// for a claim.
+/// The final owner of each partition. A replacement takes exactly the partitions of the node that
+/// it replaces, unless other changes require a ring claim.
 fn owners_after(
     map: &ClusterMap,
     changes: &[Staged],
     claimers: &[Claimer],
 ) -> Result<Vec<NodeName>, MapError> {
     let mut owners = map.future_owners();
-    // One that was leaving has given all that it owned to others.
+    // A node that was already leaving has no partitions left for its replacement to take.
     let owned = |node: &NodeName| owners.contains(node);
     let something_to_take = changes
         .iter()
         .all(|staged| staged.change.by().is_none() || owned(&staged.node));
     for owner in &mut owners {
-        let heir = changes
+        let replacement = changes
             .iter()
             .find(|staged| staged.node == *owner)
             .and_then(|staged| staged.change.by());
-        if let Some(heir) = heir {
-            *owner = heir.clone();
+        if let Some(replacement) = replacement {
+            *owner = replacement.clone();
         }
     }
     let replaces = |node: &NodeName| changes.iter().any(|s| s.change.by() == Some(node));
@@ -211,11 +212,12 @@ fn owners_after(
     if only_replaced && something_to_take {
         return Ok(owners);
     }
-    // The claimers of a map name nobody twice and n is never 0, so a claim fails for one reason.
+    // A map has no duplicate claimers and n is never 0, so a claim can only fail for lack of nodes.
     claim(&owners, claimers, map.n).map_err(|_| MapError::NobodyLeft)
 }
 
-/// Hands what the gone owned to their heirs at once, and begins the other transfers that lead to `target`.
+/// Reassigns the partitions of `gone` nodes at once, and starts transfers for the other moves to
+/// `target`.
 pub(super) fn reassign(
     after: &mut ClusterMap,
     target: &[NodeName],
@@ -250,7 +252,8 @@ pub(super) fn reassign(
     moves
 }
 
-/// Names what operators decide about: members, owners, transfers and the size of the ring; not addresses, nor the epoch.
+/// Computes a plan's id from what operators decide: members, owners, transfers and ring size.
+/// Addresses and the epoch are excluded.
 pub(super) fn name(after: &ClusterMap) -> PlanId {
     let mut hash = Sha1::new();
     let mut text = |part: &str| {
@@ -310,7 +313,7 @@ mod tests {
         }
     }
 
-    /// A log that a program with another claim has written means what it meant then.
+    /// A Raft log written by a build with a different claim algorithm must replay to the same map.
     #[test]
     fn a_commit_leads_to_the_owners_it_names_whatever_the_claim_would_choose() {
         let map = joining();
@@ -324,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn owners_that_cannot_be_are_refused() {
+    fn a_commit_with_a_non_member_as_owner_is_rejected() {
         let map = joining();
         let mut owners = map.plan().unwrap().owners;
         owners.fill(NodeName::new("stranger").unwrap());

@@ -1,11 +1,13 @@
-//! Whether a node can go on by the map of a recovery, which may lack what the node has seen agreed on.
+//! Checks whether a node can adopt a recovered map, which may lack changes that the node saw
+//! committed.
 
 use super::ClusterMap;
 use crate::service::{Entry, Mode, is_staged, serving_name, storage_name};
 
 impl ClusterMap {
-    /// What was done to rows under this map of which `recovered` knows nothing, in words for operators. Under that map they would not be
-    /// found, or not be understood. Other owners do no harm: rows go to theirs as hints.
+    /// Describes, for operators, an operation that changed rows under this map but is missing from
+    /// `recovered`. Such rows would be lost or unreadable under that map. Different owners are
+    /// harmless, because rows reach their owner by hinted handoff.
     #[must_use]
     pub fn undone_by(&self, recovered: &ClusterMap) -> Option<String> {
         let (size, theirs) = (self.ring.size(), recovered.resize());

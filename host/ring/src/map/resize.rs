@@ -1,12 +1,14 @@
-//! Resizing the ring: from a commit to the day when nobody has rows of the other ring any more.
+//! Ring resize: from its commit until no node has rows of the other ring.
 //!
-//! The ring doubles or halves as `split.rs` says, so that each node only divides or joins its own rows. First (*filling*) partitions
-//! move until that can be done, which a ring that doubles does not need, and every node copies its rows to where they will be. Then
-//! the ring *flips* in one event: before it everything is as it was, after it the new ring is the ring. Each node takes what was
-//! written since its copy over before it serves a partition, and says when it holds nothing by the old numbers (*cleaning*). Whoever
-//! was away does all of that when he is back. A resize that is given up before its flip is cleaned up in the same way.
+//! The ring doubles or halves as described in `split.rs`, so each node only splits or merges its
+//! own rows. In the *filling* stage, partitions move until that is possible (needed only when
+//! halving), and every node copies its rows to their new partitions. Then the ring *flips*: one
+//! event replaces the old ring with the new one. Before serving a partition, each node copies the
+//! writes made since its first copy. In the *cleaning* stage, each node reports when it has no rows
+//! under the old partition ids. A node that was down does all of this when it returns. A resize
+//! that is aborted before the flip is cleaned up in the same way.
 //!
-//! While a ring is resized nothing else changes but who is up: one thing after another, as in riak.
+//! As in riak, other membership changes wait until the resize is done.
 
 use std::collections::BTreeSet;
 
@@ -21,42 +23,42 @@ use crate::member::MemberStatus;
 use crate::ring::{NodeName, Ring};
 use crate::split::Split;
 
-/// A resize under way.
+/// A resize in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resize {
-    /// Its name in the cluster: the epoch at which it began.
+    /// The resize's id: the epoch at which it began.
     pub id: u64,
-    /// The size before.
+    /// The old ring size.
     pub from: RingSize,
-    /// The size that was asked for.
+    /// The requested ring size.
     pub to: RingSize,
-    /// Replicas of the services with rows.
+    /// The replica count of the services that store rows.
     pub n: u16,
-    /// Who is to own what when it is over, in ring order, as the newest plan says.
+    /// The owner of each partition after the resize, in ring order, according to the latest plan.
     pub owners: Vec<NodeName>,
-    /// How far it is.
+    /// The current stage.
     pub stage: ResizeStage,
 }
 
-/// How far a resize is.
+/// The stage of a resize.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResizeStage {
-    /// The ring is the old one. It may still be given up.
+    /// The old ring is still in use, and the resize can be aborted.
     Filling {
-        /// Who owned what when it began, in ring order.
+        /// The owners at the start of the resize, in ring order.
         before: Vec<NodeName>,
-        /// Those that have copied their rows.
+        /// The members that have copied their rows.
         filled: BTreeSet<NodeName>,
     },
-    /// The ring has flipped, or the resize was given up. These members may have rows of the other ring.
+    /// The ring has flipped, or the resize was aborted. Members are removing the other ring's rows.
     Cleaning {
-        /// Who.
+        /// The members that may still have rows of the other ring.
         left: BTreeSet<NodeName>,
     },
 }
 
 impl ResizeStage {
-    /// In one word, for people.
+    /// The stage's name, for display.
     #[must_use]
     pub fn word(&self) -> &'static str {
         match self {
@@ -66,22 +68,22 @@ impl ResizeStage {
     }
 }
 
-/// What happens to a resize. Each names it, so that nothing is said of a later one.
+/// A change to a resize. Each carries the resize's id, so that it cannot affect a later resize.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResizeEvent {
-    /// A member has copied its rows to where the new ring has them.
+    /// A member has copied its rows to their partitions on the new ring.
     Filled {
         /// The resize.
         id: u64,
         /// The member.
         node: NodeName,
     },
-    /// The new ring is the ring.
+    /// The new ring replaces the old one.
     Flipped {
         /// The resize.
         id: u64,
     },
-    /// A member holds nothing by the numbers of the other ring any more.
+    /// A member has removed all its rows of the other ring.
     Cleaned {
         /// The resize.
         id: u64,
@@ -90,36 +92,37 @@ pub enum ResizeEvent {
     },
 }
 
-/// Why a resize does not happen, or something else does not because of one. The words are for operators.
+/// Why a resize, or another change during a resize, is rejected. The messages are shown to
+/// operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ResizeError {
-    /// No ring has that size.
+    /// The ring size is invalid.
     #[error(
         "ring size {found} is not a power of two from {} to {}",
         RingSize::MIN,
         RingSize::MAX
     )]
     Size {
-        /// What was asked for.
+        /// The requested size.
         found: u16,
     },
-    /// One step at a time.
+    /// A resize can only double or halve the ring.
     #[error(
-        "the ring has {from} partitions and can be resized to twice or half as many, not to {found}; go there in steps"
+        "the ring has {from} partitions and can be resized to twice or half as many, not to {found}; resize in several steps"
     )]
     Step {
         /// The size of the ring.
         from: RingSize,
-        /// What was asked for.
+        /// The requested size.
         found: u16,
     },
-    /// There is nothing to do, and nothing to give up.
+    /// The ring already has this size, and there is no resize to abort.
     #[error("the ring has {from} partitions already")]
     Same {
         /// The size of the ring.
         from: RingSize,
     },
-    /// The number of replicas does not allow it.
+    /// The replica count does not allow a resize.
     #[error(
         "a ring is resized only for services with an odd number of replicas that fits both sizes, not yet for n={n}"
     )]
@@ -127,88 +130,89 @@ pub enum ResizeError {
         /// The number of replicas.
         n: u16,
     },
-    /// It is committed alone.
+    /// A resize cannot be committed together with other changes.
     #[error(
-        "a resize is committed alone; commit the other changes first, or forget them with `host cluster clear`"
+        "a resize must be committed alone; commit the other changes first, or discard them with `host cluster clear`"
     )]
     Alone,
-    /// Everything else has to be at rest.
+    /// Transfers must finish before a resize.
     #[error("{count} partitions are moving; resize the ring when `host transfers` shows none")]
     Transfers {
-        /// How many.
+        /// The number of transfers in progress.
         count: usize,
     },
-    /// A rollout has to be over.
+    /// A rollout must finish before a resize.
     #[error(
-        "service {service} is going over to another version; finish that first, see `host guest show`"
+        "service {service} has a rollout in progress; finish that first, see `host guest show`"
     )]
     Rollout {
         /// The service.
         service: String,
     },
-    /// Everybody takes part.
-    #[error("{node} is {status}; a ring is resized when every member is valid")]
+    /// Every member must be valid for a resize.
+    #[error("{node} is {status}; a ring can only be resized when every member is valid")]
     Member {
         /// The member.
         node: NodeName,
-        /// What it is.
+        /// The member's status.
         status: MemberStatus,
     },
-    /// Something else has to wait for it.
+    /// The change must wait until the resize is done.
     #[error(
-        "the ring is being resized from {from} to {to} partitions; wait until that is done, or give it up with `host cluster resize {from}`"
+        "the ring is being resized from {from} to {to} partitions; wait until that is done, or abort it with `host cluster resize {from}`"
     )]
     Filling {
-        /// The size before.
+        /// The old ring size.
         from: RingSize,
-        /// The size after.
+        /// The new ring size.
         to: RingSize,
     },
-    /// Something else has to wait until everybody has cleaned up.
+    /// The change must wait until every member has cleaned up after the resize.
     #[error(
         "the ring was resized a moment ago, and {left} still has rows of the other size; wait until `host transfers` shows no resize"
     )]
     Cleaning {
-        /// One of those that have.
+        /// A member that has not cleaned up yet.
         left: NodeName,
     },
-    /// It is not the resize under way, or not at that stage.
+    /// The event is for another resize, or for another stage.
     #[error("no such resize is under way")]
     None,
-    /// Somebody has not said that his rows are copied.
+    /// A member has not reported that its rows are copied.
     #[error("{node} has not copied its rows yet")]
     NotFilled {
-        /// Who.
+        /// The member.
         node: NodeName,
     },
-    /// A range of a strong service still serves.
+    /// A range of a strong service is still serving.
     #[error("not every range of the strong services has stopped for the resize yet")]
     NotSealed,
 }
 
-/// Refuses what has to wait for a resize.
+/// Fails if a resize is in progress.
 pub(super) fn check_none(map: &ClusterMap) -> Result<(), ResizeError> {
     match &map.resize {
         None => Ok(()),
-        Some(resize) => Err(resize.in_the_way()),
+        Some(resize) => Err(resize.conflict_error()),
     }
 }
 
-/// Refuses another change that has to wait for a resize.
+/// Fails if a resize in progress does not allow this change.
 pub(super) fn check_allows(map: &ClusterMap, change: &Change) -> Result<(), ResizeError> {
     match &map.resize {
-        Some(resize) if !resize.allows(change) => Err(resize.in_the_way()),
+        Some(resize) if !resize.allows(change) => Err(resize.conflict_error()),
         _ => Ok(()),
     }
 }
 
 impl Resize {
-    /// What is left to do after the flip does not need those who are gone, and they cannot do it.
+    /// Allows only a force-remove during cleaning: a lost node cannot clean up, and is not needed
+    /// for it.
     fn allows(&self, change: &Change) -> bool {
         !self.is_filling() && *change == Change::ForceRemove
     }
 
-    fn in_the_way(&self) -> ResizeError {
+    fn conflict_error(&self) -> ResizeError {
         let filling = ResizeError::Filling {
             from: self.from,
             to: self.to,
@@ -222,19 +226,19 @@ impl Resize {
         }
     }
 
-    /// How the old ring's rows come to lie on the new one.
+    /// The mapping from the old ring's partitions to the new ring's.
     #[must_use]
     pub fn split(&self) -> Option<Split> {
         Split::new(self.from, self.to, self.n)
     }
 
-    /// Whether the ring is the old one and may become the new one.
+    /// Whether the resize is in the filling stage, before the flip.
     #[must_use]
     pub fn is_filling(&self) -> bool {
         matches!(self.stage, ResizeStage::Filling { .. })
     }
 
-    /// Who owned what when it began, until the ring flips.
+    /// The owners at the start of the resize; `None` after the filling stage.
     fn before(&self) -> Option<&[NodeName]> {
         match &self.stage {
             ResizeStage::Filling { before, .. } => Some(before),
@@ -248,21 +252,21 @@ impl Resize {
         matches!(&self.stage, ResizeStage::Filling { filled, .. } if filled.contains(node))
     }
 
-    /// Whether a member may have rows by the numbers of a ring that is not the cluster's any more.
+    /// Whether a member has yet to clean up its rows of the ring that is not in use.
     #[must_use]
     pub fn is_left(&self, node: &NodeName) -> bool {
         matches!(&self.stage, ResizeStage::Cleaning { left } if left.contains(node))
     }
 }
 
-/// The ring's next size, if `partitions` is one. None gives up the resize that is under way.
+/// Validates `partitions` as the next ring size. `None` means aborting the resize in progress.
 fn wanted(map: &ClusterMap, partitions: u16) -> Result<Option<RingSize>, ResizeError> {
     let from = map.ring.size();
-    let given_up = partitions == from.get();
+    let is_same_size = partitions == from.get();
     match &map.resize {
-        Some(resize) if resize.is_filling() && given_up => return Ok(None),
-        Some(resize) => return Err(resize.in_the_way()),
-        None if given_up => return Err(ResizeError::Same { from }),
+        Some(resize) if resize.is_filling() && is_same_size => return Ok(None),
+        Some(resize) => return Err(resize.conflict_error()),
+        None if is_same_size => return Err(ResizeError::Same { from }),
         None => {}
     }
     let to = from.next_generation(partitions.into());
@@ -277,7 +281,7 @@ fn wanted(map: &ClusterMap, partitions: u16) -> Result<Option<RingSize>, ResizeE
     }
 }
 
-/// Refuses a resize that cannot be.
+/// Fails if the ring cannot be resized to `partitions` with `n` replicas.
 pub(super) fn check(map: &ClusterMap, partitions: u16, n: u16) -> Result<(), ResizeError> {
     if let Some(to) = wanted(map, partitions)? {
         let split = Split::new(map.ring.size(), to, n);
@@ -286,12 +290,12 @@ pub(super) fn check(map: &ClusterMap, partitions: u16, n: u16) -> Result<(), Res
     Ok(())
 }
 
-/// What a commit does that has to do with a resize.
+/// The effect of committing a staged resize.
 pub(super) enum Step {
-    /// The ring gets that size, for services with so many replicas.
+    /// Starts a resize to this size, for services with this replica count.
     Begin(RingSize, u16),
-    /// It stays as it is: the resize under way is given up.
-    GiveUp,
+    /// Aborts the resize in progress and keeps the current size.
+    Abort,
 }
 
 /// The step that is staged, if there is one.
@@ -310,32 +314,33 @@ pub(super) fn staged(map: &ClusterMap, changes: &[Staged]) -> Result<Option<Step
         return Err(ResizeError::Alone);
     }
     let to = wanted(map, partitions)?;
-    Ok(Some(to.map_or(Step::GiveUp, |to| Step::Begin(to, n))))
+    Ok(Some(to.map_or(Step::Abort, |to| Step::Begin(to, n))))
 }
 
-/// Who should own what in the end.
+/// The owner of each partition once the step is complete.
 pub(super) fn owners_after(map: &ClusterMap, step: &Step) -> Result<Vec<NodeName>, MapError> {
     let owners = map.ring.owners();
     let (to, n) = match (step, &map.resize) {
         (Step::Begin(to, n), _) => (*to, *n),
-        (Step::GiveUp, Some(resize)) => return Ok(resize.before().unwrap_or(owners).to_vec()),
-        (Step::GiveUp, None) => return Err(ResizeError::None.into()),
+        (Step::Abort, Some(resize)) => return Ok(resize.before().unwrap_or(owners).to_vec()),
+        (Step::Abort, None) => return Err(ResizeError::None.into()),
     };
     let split = Split::new(map.ring.size(), to, n).ok_or(ResizeError::Replicas { n })?;
-    let heirs = match split.doubles() {
-        // Nobody is without an owner on a ring that doubles.
+    let initial_owners = match split.doubles() {
+        // Doubling always yields an owner for every partition.
         true => split.owners_after(owners).unwrap_or_default(),
-        // Of the two parts of a partition one stays where it is.
+        // Of the two partitions that merge, one stays on its node.
         false => to
             .partitions()
-            .filter_map(|heir| split.sources(heir).pop())
+            .filter_map(|target| split.sources(target).pop())
             .map(|source| map.ring.owner(source).clone())
             .collect(),
     };
-    claim(&heirs, &map.claimers(), map.n).map_err(|_| MapError::NobodyLeft)
+    claim(&initial_owners, &map.claimers(), map.n).map_err(|_| MapError::NobodyLeft)
 }
 
-/// Takes the step that leads to these owners. Returns what moves before the ring flips, or back.
+/// Applies the step that leads to these owners. Returns the moves that precede the flip, or that
+/// undo an aborted resize.
 pub(super) fn take(
     after: &mut ClusterMap,
     step: &Step,
@@ -348,7 +353,7 @@ pub(super) fn take(
         }
         return Ok(plan::reassign(after, owners, &BTreeSet::new()));
     };
-    check_at_rest(after)?;
+    check_idle(after)?;
     after.check_no_restore()?;
     let from = after.ring.size();
     let split = Split::new(from, to, n).ok_or(ResizeError::Replicas { n })?;
@@ -371,8 +376,8 @@ pub(super) fn take(
     Ok(moves)
 }
 
-/// Everything else is done, and everybody is there.
-fn check_at_rest(map: &ClusterMap) -> Result<(), ResizeError> {
+/// Fails unless all members are valid and no transfer or rollout is in progress.
+fn check_idle(map: &ClusterMap) -> Result<(), ResizeError> {
     let mut members = map.members.iter();
     if let Some((node, member)) = members.find(|(_, one)| one.status != MemberStatus::Valid) {
         return Err(ResizeError::Member {
@@ -392,8 +397,8 @@ fn check_at_rest(map: &ClusterMap) -> Result<(), ResizeError> {
     Ok(())
 }
 
-/// Lets something happen to the resize under way.
-pub(super) fn happen(map: &mut ClusterMap, event: &ResizeEvent) -> Result<(), MapError> {
+/// Applies an event to the resize in progress.
+pub(super) fn apply_event(map: &mut ClusterMap, event: &ResizeEvent) -> Result<(), MapError> {
     let (ResizeEvent::Filled { id, .. }
     | ResizeEvent::Flipped { id }
     | ResizeEvent::Cleaned { id, .. }) = event;
@@ -407,7 +412,7 @@ pub(super) fn happen(map: &mut ClusterMap, event: &ResizeEvent) -> Result<(), Ma
             left.remove(node);
         }
         (ResizeEvent::Flipped { .. }, ResizeStage::Filling { .. }) => flip(map)?,
-        // It is a stage further already.
+        // The resize is already past this stage.
         (ResizeEvent::Filled { .. } | ResizeEvent::Flipped { .. }, _) => {}
         (ResizeEvent::Cleaned { .. }, _) => return Err(ResizeError::None.into()),
     }
@@ -441,7 +446,8 @@ fn flip(map: &mut ClusterMap) -> Result<(), MapError> {
     Ok(())
 }
 
-/// Members that have to say something before the ring flips. Those that are down do what they have missed when they are back.
+/// The members that must still report their copy before the flip. Down members catch up when they
+/// return.
 fn waits_for(map: &ClusterMap) -> impl Iterator<Item = &NodeName> {
     let resize = map.resize.as_ref();
     let members = map.members.iter();
@@ -452,7 +458,7 @@ fn waits_for(map: &ClusterMap) -> impl Iterator<Item = &NodeName> {
 }
 
 impl ClusterMap {
-    /// The resize that may flip now.
+    /// The resize in progress, if it is ready to flip.
     #[must_use]
     pub fn flips(&self) -> Option<&Resize> {
         self.resize.as_ref().filter(|_| self.is_sealed())
@@ -466,8 +472,8 @@ impl ClusterMap {
     }
 }
 
-/// A resize is over when no member has rows of the other ring any more. What a larger or smaller ring can do better than the one it
-/// came from follows as transfers.
+/// Ends the resize once no member has rows of the other ring. Then starts the transfers to the
+/// owners that the ring claim chose for the new size.
 pub(super) fn finish(map: &mut ClusterMap) {
     let Some(resize) = &mut map.resize else {
         return;

@@ -4,20 +4,20 @@ use std::collections::BTreeSet;
 
 use super::{ClusterMap, MapError, resize};
 use crate::member::{Member, MemberStatus};
-use crate::rollout::{self, RolloutEvent, Surroundings, Versions};
+use crate::rollout::{self, RolloutEvent, ClusterState, Versions};
 use crate::service::{
     Deployment, Entry, Guarding, Mode, ServiceError, ServiceEvent, Services, Settings,
 };
 
 impl ClusterMap {
-    /// The services of the cluster. There are none while a member runs release 0.1.0: each node
-    /// then runs those that it was started with.
+    /// The services of the cluster. Empty while any member runs release 0.1.0; each node then runs
+    /// the services that it was started with.
     #[must_use]
     pub fn services(&self) -> &Services {
         &self.services
     }
 
-    /// Whether a member runs a service, or will once it has fetched it.
+    /// Whether a member runs a service, or will once it has fetched the guest.
     #[must_use]
     pub fn runs(&self, member: &Member, service: &str) -> bool {
         let entry = self.services.get(service);
@@ -57,7 +57,7 @@ impl ClusterMap {
                 for service in services {
                     let mut service = service.clone();
                     let Deployment { name, settings, .. } = &mut service.deployment;
-                    // Other members that run it may have causal rows.
+                    // Other members that run the service may have causal rows.
                     let running = self.members.values().filter(|one| self.runs(one, name));
                     if settings.mode != Mode::Causal {
                         settings.mode = if running.count() > 1 {
@@ -151,7 +151,7 @@ impl ClusterMap {
 
     pub(super) fn check_addition(&self, name: &str) -> Result<(), MapError> {
         resize::check_none(self)?;
-        // A member is about to have it adopted, and may have rows.
+        // A member that runs this service is about to have it adopted, and may already have rows.
         let mut members = self.members.values();
         if self.services.get(name).is_none() && members.any(|one| self.runs(one, name)) {
             return Err(ServiceError::Exists(name.to_owned()).into());
@@ -169,7 +169,7 @@ impl ClusterMap {
             self.check_unleased(service)?;
         }
         let before = self.versions.get(service).cloned();
-        let after = rollout::happen(service, before.clone(), event, &self.surroundings(service))?;
+        let after = rollout::apply_event(service, before.clone(), event, &self.cluster_state(service))?;
         if let Some(before) = before {
             self.services.follow_rollout(service, &before, &after);
         }
@@ -177,8 +177,8 @@ impl ClusterMap {
         Ok(())
     }
 
-    /// What a rollout of a service depends on.
-    fn surroundings(&self, service: &str) -> Surroundings<'_> {
+    /// The cluster state that a service's rollout depends on.
+    fn cluster_state(&self, service: &str) -> ClusterState<'_> {
         let waited_for = self.members.iter().filter(|(_, member)| {
             matches!(member.status, MemberStatus::Valid | MemberStatus::Leaving)
                 && self.runs(member, service)
@@ -187,7 +187,7 @@ impl ClusterMap {
             let guest = member.card.guests.get(service);
             (node, guest.map_or("", |guest| guest.digest.as_str()))
         });
-        Surroundings {
+        ClusterState {
             epoch: self.epoch() + 1,
             ring: &self.ring,
             serving: serving.collect(),

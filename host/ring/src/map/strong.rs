@@ -1,4 +1,5 @@
-//! Keeps the groups of strong services in the map, and says where their ranges should be.
+//! Maintains the in-sync sets of strong services in the map, and computes where their ranges
+//! belong.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,13 +13,13 @@ use crate::split::Split;
 use crate::strong::{Groups, MemberId, Proposal};
 
 impl ClusterMap {
-    /// The groups of each strong service, by its name.
+    /// The replication groups of each strong service, by service name.
     #[must_use]
     pub fn groups(&self) -> &BTreeMap<String, Arc<Groups>> {
         &self.groups
     }
 
-    /// The name of the member with a number.
+    /// The name of the member with this member number.
     #[must_use]
     pub fn name_of(&self, id: MemberId) -> Option<&NodeName> {
         let found = self
@@ -36,8 +37,8 @@ impl ClusterMap {
     }
 
     /// For each range in ring order, the nodes that should hold a strong service with `n` replicas:
-    /// the first `n` distinct owners from that partition on, once all transfers are done. Dead ones
-    /// are skipped as long as there are others.
+    /// the first `n` distinct owners from that partition on, once all transfers are done. Dead
+    /// members are skipped as long as there are others.
     #[must_use]
     pub fn placement(&self, n: u16) -> Vec<Vec<MemberId>> {
         let owners = self.future_owners();
@@ -70,8 +71,8 @@ impl ClusterMap {
         (0..owners.len()).map(wanted).collect()
     }
 
-    /// Whether strong ranges should stop for a resize. Each needs a majority of its nodes in sync
-    /// first, so that two which merge have a member in common.
+    /// Whether strong ranges should stop serving for a resize. Each first needs a majority of its
+    /// nodes in sync, so that two ranges that merge have a member in common.
     #[must_use]
     pub fn is_sealing(&self) -> bool {
         let has_majorities = |(name, groups): (&String, &Arc<Groups>)| {
@@ -142,7 +143,7 @@ impl ClusterMap {
         }
     }
 
-    /// Starts a new term everywhere, after a recovery.
+    /// Starts a new term in every strong range, after a recovery.
     pub(super) fn renew_groups(&mut self) {
         let term = self.epoch();
         self.groups
@@ -150,7 +151,7 @@ impl ClusterMap {
             .for_each(|groups| Arc::make_mut(groups).renew(term));
     }
 
-    /// Makes the groups follow the services and the members. `term` is the epoch of this change.
+    /// Updates the groups to match the services and members. `term` is the epoch of this change.
     pub(super) fn fit_groups(&mut self, term: u64) {
         let is_strong = |entry: &Entry| entry.is_hosted() && entry.settings.mode == Mode::Strong;
         let services = &self.services;

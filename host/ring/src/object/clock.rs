@@ -1,8 +1,8 @@
-//! Hybrid logical clock stamps.
+//! Hybrid logical clock timestamps.
 //!
-//! Owns the arithmetic of [`Hlc`] and nothing else: the wall clock is an argument, because the core reads none. Stamps order
-//! concurrent values for display and for last-write policies; they never decide whether one write has seen another, that is
-//! the work of dots and contexts.
+//! Only the arithmetic of [`Hlc`] is here; the wall clock is an argument, because this crate reads
+//! no clock. Timestamps order concurrent values for display and for last-write policies. Causality
+//! is tracked by dots and contexts, never by timestamps.
 
 use std::fmt;
 
@@ -21,11 +21,11 @@ const MILLIS_MAX: u64 = (1 << (u64::BITS - COUNTER_BITS)) - 1;
 pub struct Hlc(pub u64);
 
 impl Hlc {
-    /// The stamp after `last` at wall-clock time `now_ms` (milliseconds since the Unix epoch).
+    /// The timestamp after `last` at wall-clock time `now_ms` (milliseconds since the Unix epoch).
     ///
-    /// The result is greater than `last` even when the wall clock stands still or steps back, and when the counter is full:
-    /// then it carries into the milliseconds. To take in a stamp from elsewhere pass `last.max(remote)`. A stamp at the end of
-    /// the 48-bit range (the year 10889) stays where it is.
+    /// The result is greater than `last` even if the wall clock stalls or steps back. A full
+    /// counter carries into the milliseconds. To account for a remote timestamp, pass
+    /// `last.max(remote)`. Saturates at the end of the 48-bit range (the year 10889).
     #[must_use]
     pub fn next(last: Hlc, now_ms: u64) -> Hlc {
         let wall = now_ms.min(MILLIS_MAX) << COUNTER_BITS;
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_stamp_is_always_later() {
+    fn the_next_timestamp_is_always_later() {
         let full_counter = Hlc((7 << 16) | 0xffff);
         let table = [
             // last, wall clock, next
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_prints_millis_and_counter() {
+    fn a_timestamp_prints_millis_and_counter() {
         assert_eq!(
             Hlc((1_700_000_000_000 << 16) | 3).to_string(),
             "1700000000000.3"

@@ -1,4 +1,4 @@
-//! The byte format's smallest pieces, shared by objects and context tokens.
+//! Encoding primitives shared by objects and context tokens.
 //!
 //! All integers, lengths and options are bincode 2 with its standard configuration (little endian, variable-length integers);
 //! only this file calls bincode. Reading borrows and never allocates, so a forged length costs nothing.
@@ -13,15 +13,15 @@ use super::encoded::VersionRef;
 use super::{Actor, Dot, FIRST_SCHEMA, Hlc, ObjectError};
 
 const CONFIG: Configuration = config::standard();
-/// Before a number of two bytes. A smaller first byte is the number itself.
+/// Tag of a two-byte integer. A smaller first byte is the integer itself.
 const U16_FOLLOWS: u8 = 251;
-/// Before a number of four bytes.
+/// Tag of a four-byte integer.
 const U32_FOLLOWS: u8 = 252;
-/// Before a number of eight bytes.
+/// Tag of an eight-byte integer.
 const U64_FOLLOWS: u8 = 253;
 /// An option's tag when there is a value.
 const VALUE_FOLLOWS: u8 = 1;
-/// In the place of an option's tag: a value follows, behind its schema. Values of the first schema need no mark.
+/// Replaces the option tag when a schema number precedes the value. Not used for `FIRST_SCHEMA`.
 const SCHEMA_FOLLOWS: u8 = 2;
 
 /// A cursor over encoded bytes.
@@ -40,7 +40,7 @@ impl<'a> Reader<'a> {
         self.rest
     }
 
-    /// The bytes read since `earlier`, a copy of this reader from before.
+    /// The bytes read since `earlier`, an earlier copy of this reader.
     pub(super) fn since(&self, earlier: Reader<'a>) -> &'a [u8] {
         let read = earlier.rest.len().saturating_sub(self.rest.len());
         earlier.rest.get(..read).unwrap_or_default()
@@ -62,12 +62,12 @@ impl<'a> Reader<'a> {
 
     #[inline]
     pub(super) fn count(&mut self, what: &'static str) -> Result<usize, ObjectError> {
-        // A count that no memory could hold is one for which there are too few bytes.
+        // Saturate: a count beyond `usize` fails later, when the input runs out.
         Ok(usize::try_from(self.integer(what)?).unwrap_or(usize::MAX))
     }
 
-    /// Reads a whole number. Its four layouts are read here, since every look at an object reads several numbers; what is none of
-    /// them bincode reads, and says what is wrong.
+    /// Reads a varint. Its four layouts are decoded inline because every object access reads
+    /// several integers. Any other input goes to bincode, which produces the error.
     #[inline]
     fn integer(&mut self, what: &'static str) -> Result<u64, ObjectError> {
         let [mark, rest @ ..] = self.rest else {
@@ -93,7 +93,8 @@ impl<'a> Reader<'a> {
         Ok(number)
     }
 
-    /// Always in line: else its halves are written one by one and read together, for which a processor has to wait.
+    /// Always inlined: otherwise the two fields are stored separately and loaded together, which
+    /// stalls the CPU.
     #[inline(always)]
     pub(super) fn dot(&mut self, what: &'static str) -> Result<Dot, ObjectError> {
         Ok(Dot {
@@ -156,7 +157,7 @@ pub(super) fn put_dot(out: &mut Vec<u8>, dot: Dot) {
     put(out, (dot.actor.0, dot.seq));
 }
 
-/// Appends one version's dot, stamp and value.
+/// Appends one version's dot, timestamp and value.
 pub(super) fn put_version(out: &mut Vec<u8>, version: VersionRef<'_>) {
     put_dot(out, version.dot);
     put(out, version.hlc.0);
@@ -196,9 +197,10 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever bytes there are, what is read here by hand is what bincode reads, and leaves the same rest.
+        /// For any input, the inline decoder returns the same result as bincode and consumes the
+        /// same bytes.
         #[test]
-        fn numbers_and_values_are_those_of_bincode(bytes in bytes()) {
+        fn inline_decoding_matches_bincode(bytes in bytes()) {
             let mut reader = Reader::new(&bytes);
             let read = reader.integer("object").ok();
             let known = bincode::borrow_decode_from_slice::<u64, _>(&bytes, CONFIG).ok();

@@ -1,7 +1,7 @@
 //! Dots and causal contexts: which writes a reader or a replica has seen.
 //!
-//! Owns the comparison of contexts and the opaque token in which clients carry one. It never hands out dots: a vnode counts
-//! its own sequence. Values live in the parent module.
+//! Defines the comparison of contexts and the opaque token in which clients carry one. Each vnode
+//! assigns its own dots. Values are in the parent module.
 
 use std::fmt;
 
@@ -14,29 +14,29 @@ use super::codec::{self, Reader};
 /// The most actors a context may name when it comes from a client or is about to be written.
 pub const CONTEXT_ACTORS_MAX: usize = 1024;
 
-/// A context.
+/// Token format that holds only a context.
 const TOKEN_FORMAT: u8 = 1;
-/// A context and the dot of the client's own last write.
+/// Token format that holds a context and the dot of the client's own last write.
 const TOKEN_FORMAT_OWN: u8 = 2;
 const TOKEN_CHECKSUM_BYTES: usize = 4;
 
 /// One incarnation of one vnode: the source of dots.
 ///
-/// A vnode that lost its store, or came back from a backup, must take a new random actor; else it would give out dots that
-/// others believe to have seen already (riak_kv issue 679).
+/// A vnode that lost its store, or was restored from a backup, must take a new random actor.
+/// Otherwise it would reuse dots that other replicas have already seen (riak_kv issue 679).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Actor(pub u64);
 
-/// The name of one write: the `seq`-th of an actor, counted over the whole vnode from 1.
+/// The id of one write: an actor and its sequence number, counted from 1 across the whole vnode.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Dot {
-    /// The vnode incarnation that took the write.
+    /// The vnode incarnation that coordinated the write.
     pub actor: Actor,
-    /// Its sequence number there; never reused, gaps allowed.
+    /// The write's sequence number in that actor; never reused, gaps allowed.
     pub seq: u64,
 }
 
@@ -46,7 +46,7 @@ impl fmt::Display for Dot {
     }
 }
 
-/// The set of writes somebody has seen, as the highest sequence number of each actor.
+/// A causal context: a set of seen writes, stored as the highest sequence number of each actor.
 ///
 /// A context covers a dot when it holds the dot's actor at that sequence number or above.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,9 +62,9 @@ impl Context {
         self.seq(dot.actor).is_some_and(|seq| seq >= dot.seq)
     }
 
-    /// The highest sequence number seen of `actor`, if any was.
+    /// The highest sequence number seen from `actor`, if any.
     ///
-    /// A vnode that finds itself here with a number above its own counter has lost writes, and needs a new actor.
+    /// If this exceeds a vnode's own counter, the vnode has lost writes and needs a new actor.
     #[must_use]
     pub fn seq(&self, actor: Actor) -> Option<u64> {
         let at = self.entries.binary_search_by_key(&actor, |entry| entry.0);
@@ -108,7 +108,7 @@ impl Context {
         self.entries.is_empty()
     }
 
-    /// How many actors it names.
+    /// The number of actors in the context.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
@@ -119,7 +119,7 @@ impl Context {
         self.entries.iter().map(|&(actor, seq)| Dot { actor, seq })
     }
 
-    /// Appends the number of entries and the entries, as an object's bytes hold them.
+    /// Appends the entry count and the entries, in the object encoding.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         codec::put_count(out, self.entries.len());
         for dot in self.dots() {
@@ -127,7 +127,7 @@ impl Context {
         }
     }
 
-    /// Adds an entry that must lie after all others, as encoded contexts have them.
+    /// Appends a decoded entry; fails unless its actor sorts after all others.
     pub(super) fn push_ascending(&mut self, dot: Dot) -> Result<(), ObjectError> {
         if self.entries.last().is_some_and(|last| last.0 >= dot.actor) {
             return Err(ObjectError::ContextOrder { actor: dot.actor });
@@ -137,18 +137,19 @@ impl Context {
     }
 }
 
-/// What a client has seen of a key, for it to hand back with its next write.
+/// The versions of a key that a client has seen, which it passes back with its next write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientContext {
-    /// What it has read.
+    /// The context that the client has read.
     pub context: Context,
-    /// Its own last write, where that stands beside values that it has not seen: the context cannot name the one without the others.
+    /// The client's own last write, if it has siblings that the client has not seen. The context
+    /// cannot cover that write without covering them too.
     pub own: Option<Dot>,
 }
 
 impl ClientContext {
-    /// The same as opaque bytes, for writes of `key` only: dots are counted over a whole vnode, so what was seen of one key would
-    /// cover values of another one that nobody has seen.
+    /// Encodes the context as an opaque token that is valid only for `key`. Dots are counted across
+    /// a whole vnode, so one key's context would wrongly cover unseen values of another key.
     ///
     /// The bytes begin with a format number and end with a checksum. The checksum catches mistakes, it does not authenticate.
     #[must_use]
@@ -166,11 +167,13 @@ impl ClientContext {
         token
     }
 
-    /// Reads a token made by [`ClientContext::to_token`].
+    /// Decodes a token made by [`ClientContext::to_token`].
     ///
     /// # Errors
-    /// Refuses what is damaged, of another key or of another format. The client should read the key again and use the token it gets
-    /// then. How many actors it may name is for the object to say: one that has many gives tokens that name them.
+    /// Fails if the token is damaged, belongs to another key or has an unknown format. The client
+    /// should then read the key again for a new token. The number of actors is not limited here,
+    /// because an object with many actors yields tokens with as many;
+    /// [`Object::put`](super::Object::put) checks it.
     pub fn from_token(token: &[u8], key: &[u8]) -> Result<ClientContext, ObjectError> {
         let body_bytes = token.len().saturating_sub(TOKEN_CHECKSUM_BYTES);
         let (body, checksum) = token.split_at(body_bytes);
@@ -260,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_come_back_as_what_was_seen_of_their_key() {
+    fn tokens_round_trip_only_for_their_own_key() {
         for context in [
             Context::default(),
             context(&[(1, 1)]),

@@ -1,9 +1,13 @@
-//! Objects as bytes: the format, a borrowed view of it, and the write that needs no [`Object`].
+//! Encoded objects: the format, a borrowed view of it, and a write path that needs no [`Object`].
 //!
-//! Format 1: the number 1; the context (count, then actor and sequence number of each entry, ascending by actor); the versions
-//! (count, then dot, stamp and optional value of each, ascending by dot; in front of a value of another schema than the first a mark
-//! and its schema). [`ObjectRef::parse`] is the only way in: it checks
-//! everything once, so what follows it never fails. Nothing here allocates but the output.
+//! Format 1 consists of:
+//! - the number 1;
+//! - the context: a count, then each entry's actor and sequence number, ascending by actor;
+//! - the versions: a count, then each one's dot, timestamp and optional value, ascending by dot. A
+//!   value whose schema is not the first is preceded by a tag and its schema.
+//!
+//! [`ObjectRef::parse`] validates everything once, so later accesses cannot fail. Only the output
+//! is allocated.
 
 use std::iter::Peekable;
 
@@ -13,7 +17,7 @@ use super::{Actor, Context, Dot, Hlc, Object, ObjectError, Version};
 pub(super) const FORMAT: u8 = 1;
 const WHAT: &str = "object";
 
-/// A checked view of an object's bytes.
+/// A validated view of an encoded object.
 #[derive(Clone, Copy, Debug)]
 pub struct ObjectRef<'a> {
     pub(super) context: Entries<'a>,
@@ -23,9 +27,9 @@ pub struct ObjectRef<'a> {
 /// One version inside an [`ObjectRef`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionRef<'a> {
-    /// The write's name.
+    /// The write's unique id.
     pub dot: Dot,
-    /// When it was written.
+    /// The write's timestamp.
     pub hlc: Hlc,
     /// The schema of the value's bytes; [`FIRST_SCHEMA`](super::FIRST_SCHEMA) for a tombstone.
     pub schema: u32,
@@ -34,7 +38,7 @@ pub struct VersionRef<'a> {
 }
 
 impl<'a> VersionRef<'a> {
-    /// What decides between two versions that claim the same dot, as it does for objects.
+    /// The tie-break key for two versions with the same dot; owned objects use it too.
     pub(super) fn strength(&self) -> (Hlc, u32, Option<&'a [u8]>) {
         (self.hlc, self.schema, self.value)
     }
@@ -65,7 +69,7 @@ impl<'a> ObjectRef<'a> {
         self.versions
     }
 
-    /// The version, be it a tombstone, if there is exactly one: the common case, an object without siblings.
+    /// The only version, which may be a tombstone, if the object has no siblings (the common case).
     #[must_use]
     pub fn single(&self) -> Option<VersionRef<'a>> {
         let mut versions = self.versions;
@@ -73,7 +77,8 @@ impl<'a> ObjectRef<'a> {
         (versions.left == 0).then_some(first)
     }
 
-    /// The stamp of the latest version, tombstones included; zero without versions. The next write's stamp must exceed it.
+    /// The timestamp of the latest version, tombstones included; zero without versions. The next
+    /// write's timestamp must exceed it.
     #[must_use]
     pub fn hlc(&self) -> Hlc {
         self.versions
@@ -164,7 +169,8 @@ pub fn encode_successor(old: Option<&ObjectRef<'_>>, version: VersionRef<'_>, ou
     codec::put_version(out, version);
 }
 
-/// Room for all a one-version object needs besides its old context and its value: ten integers and tags of at most 9 bytes.
+/// Capacity for a one-version object, excluding its old context and its value: ten integers and
+/// tags of at most 9 bytes each.
 const FRAME_BYTES: usize = 90;
 
 pub(super) fn encode(object: &Object, out: &mut Vec<u8>) {
@@ -176,7 +182,7 @@ pub(super) fn encode(object: &Object, out: &mut Vec<u8>) {
     }
 }
 
-/// Checked context entries, and the iterator over them.
+/// An iterator over validated context entries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entries<'a> {
     pub(super) bytes: &'a [u8],
@@ -217,7 +223,7 @@ impl Iterator for Entries<'_> {
     }
 }
 
-/// What a context covers, asked for dots in ascending order: then one pass over it is enough for all of them.
+/// Tests whether a context covers dots, in one pass. The dots must be given in ascending order.
 pub(super) struct Seen<'a>(Peekable<Entries<'a>>);
 
 impl<'a> Seen<'a> {
@@ -232,7 +238,7 @@ impl<'a> Seen<'a> {
     }
 }
 
-/// Checked versions, and the iterator over them.
+/// An iterator over validated versions.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Versions<'a> {
     pub(super) bytes: &'a [u8],
@@ -272,7 +278,7 @@ impl<'a> Iterator for Versions<'a> {
     }
 }
 
-/// In line for the same reason as [`Reader::dot`].
+/// Always inlined, for the same reason as [`Reader::dot`].
 #[inline(always)]
 fn read_version<'a>(reader: &mut Reader<'a>) -> Result<VersionRef<'a>, ObjectError> {
     let (dot, hlc) = (reader.dot(WHAT)?, reader.hlc(WHAT)?);
@@ -343,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_value_of_another_schema_than_the_first_is_marked() {
+    fn only_values_with_a_non_default_schema_are_tagged() {
         let write = |schema, value: Option<&[u8]>| {
             let version = VersionRef {
                 dot: dot(1, 1),
@@ -398,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn forged_lengths_cost_nothing() {
+    fn forged_lengths_are_rejected_without_allocating() {
         let huge = [253, 255, 255, 255, 255, 255, 255, 255, 127];
         let mut context = vec![FORMAT];
         context.extend_from_slice(&huge);
@@ -414,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn single_is_for_objects_without_siblings() {
+    fn single_returns_a_version_only_without_siblings() {
         let single = |bytes: &[u8]| {
             let object = ObjectRef::parse(bytes).unwrap();
             let single = object.single();

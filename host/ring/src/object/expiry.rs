@@ -20,30 +20,30 @@ const EXPIRING: u32 = 0xE791_7ED5;
 const FULL: u8 = 0;
 const EMPTIED: u8 = 1;
 
-/// What a version holds, with its deadline taken apart from its value.
+/// A version's decoded content: schema, value and deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Content<'a> {
     /// The schema of the value, as the guest numbers it.
     pub schema: u32,
     /// `None` for a tombstone and for an emptied version.
     pub value: Option<&'a [u8]>,
-    /// When it expires, in milliseconds since 1970.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub deadline_ms: Option<u64>,
 }
 
-/// What a reader sees of a key.
+/// A key's state as a reader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
-    /// It was deleted or never written.
+    /// The key was deleted or never written.
     Absent,
-    /// It has no value because a deadline has passed.
+    /// The key has no value because its deadline has passed.
     Expired,
-    /// It has a value, until this deadline if there is one.
+    /// The key has a value, until this deadline if there is one.
     Until(Option<u64>),
 }
 
 impl<'a> Content<'a> {
-    /// Whether its deadline has passed. An emptied version has expired by every clock.
+    /// Whether the deadline has passed. An emptied version counts as expired at any `now_ms`.
     #[inline]
     #[must_use]
     pub fn has_expired(&self, now_ms: u64) -> bool {
@@ -84,7 +84,7 @@ impl<'a> Content<'a> {
 }
 
 impl<'a> VersionRef<'a> {
-    /// Its value, schema and deadline.
+    /// The version's value, schema and deadline.
     #[inline]
     #[must_use]
     pub fn content(&self) -> Content<'a> {
@@ -98,8 +98,8 @@ impl<'a> VersionRef<'a> {
 }
 
 impl ObjectRef<'_> {
-    /// What a reader sees at `now_ms`. If it `merges` siblings, the key lasts as long as any of
-    /// them. Otherwise the latest one decides, so that an older one does not reappear.
+    /// The key's state at `now_ms`. If the reader `merges` siblings, the key lives as long as any
+    /// of them. Otherwise the latest sibling decides, so that an older one does not reappear.
     #[must_use]
     pub fn life(&self, now_ms: u64, merges: bool) -> Life {
         let written = self.versions().filter(|version| version.value.is_some());

@@ -1,7 +1,7 @@
-//! Two copies of an object as bytes: whether they differ, which is newer, and what they are together.
+//! Compares and merges two encoded copies of an object.
 //!
-//! Owns [`Object::merge`](super::Object::merge) on bytes and the digest by which replicas compare what they hold. Nothing here
-//! allocates but the output.
+//! Implements [`Object::merge`](super::Object::merge) on bytes, and the digest by which replicas
+//! compare objects. Only the output is allocated.
 
 use std::cmp::Ordering;
 
@@ -10,14 +10,14 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::encoded::{Entries, FORMAT, Seen};
 use super::{Dot, ObjectRef, VersionRef, codec};
 
-/// What [`merge_encoded`] found.
+/// The outcome of [`merge_encoded`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Merged {
-    /// The merge is our copy: theirs has nothing new. Also if both are equal.
+    /// The result equals our copy: theirs adds nothing, or both are equal.
     Ours,
-    /// The merge is their copy: ours has nothing that theirs has not.
+    /// The result equals their copy: ours adds nothing.
     Theirs,
-    /// Each has something the other has not; their merge has been written.
+    /// Each copy adds something; the merged object was written to the output.
     Both,
 }
 
@@ -55,7 +55,7 @@ impl ObjectRef<'_> {
         if !other.context.into_iter().all(|entry| ours.covers(entry)) {
             return false;
         }
-        // Their remaining versions are now known to be seen here. What could still change is a version of ours they superseded.
+        // We have seen all their versions. A merge still changes us if they superseded one of ours.
         let mut seen_there = Seen::new(other.context);
         let mut theirs = other.versions.peekable();
         self.versions.into_iter().all(|our| {
@@ -67,15 +67,16 @@ impl ObjectRef<'_> {
         })
     }
 
-    /// A number by which replicas tell whether they hold the same object.
+    /// A hash by which replicas compare objects.
     ///
-    /// Equal for objects with the same context and the same versions by dot and stamp; else different, but for one chance in
-    /// 2^64. So objects that a merge would change differ. Values are left out, as a dot names one write only;
-    /// so replicas that keep the same write in different schemas hold the same object. Part of what
-    /// nodes tell each other: the same on every machine, and frozen.
+    /// Objects with the same context and the same dots and timestamps have equal digests; others
+    /// collide with probability 2^-64. Values are excluded because a dot identifies its write, so
+    /// replicas that store one write in different schemas have the same digest. Nodes exchange
+    /// digests, so the function is frozen and platform-independent.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        // Xxh3 of each entry and version, seeded with what came before. It takes in the length, which keeps the two apart.
+        // Chained XXH3 of each entry and version. It hashes the input length, so an entry cannot be
+        // confused with a version.
         let of_context = self.context.fold(0, |before, entry| {
             let words = [entry.actor.0, entry.seq].map(u64::to_le_bytes);
             xxh3_64_with_seed(words.as_flattened(), before)
@@ -135,7 +136,7 @@ fn kept<'a>(
     })
 }
 
-/// Which of two ascending lists goes on; `None` at the end of both.
+/// Compares the next items of two ascending lists; `None` when both are exhausted.
 fn order<T, K: Ord>(our: Option<&T>, their: Option<&T>, key: impl Fn(&T) -> K) -> Option<Ordering> {
     match (our, their) {
         (Some(our), Some(their)) => Some(key(our).cmp(&key(their))),
@@ -173,7 +174,7 @@ mod tests {
         let ours = ObjectRef::parse(ours).unwrap();
         let theirs = ObjectRef::parse(theirs).unwrap();
         let merged = merge_encoded(&ours, &theirs, &mut out);
-        // The common cases must not even reserve.
+        // The common cases must not allocate.
         assert_eq!(out.capacity() > 0, merged == Merged::Both);
         (merged, out)
     }
@@ -206,7 +207,8 @@ mod tests {
                 },
                 hlc: Hlc(1),
                 schema,
-                // The bytes of the later schema come earlier, and decide nothing.
+                // The later schema's bytes sort first, to show that the schema decides and not the
+                // bytes.
                 value: Some(if schema == 1 { b"one" } else { b"int" }),
             };
             let mut bytes = Vec::new();
@@ -225,7 +227,8 @@ mod tests {
 
     #[test]
     fn digests_are_frozen() {
-        // Nodes of different builds compare them. Computed apart from this code.
+        // Nodes of different builds compare digests. The expected values were computed
+        // independently.
         let table = [
             (object(&[], &[]), 0),
             (

@@ -1,4 +1,4 @@
-//! The scenarios that broke other stores, told with one or two replicas.
+//! Scenarios that have broken other stores, reproduced with one or two replicas.
 
 use super::*;
 
@@ -105,7 +105,7 @@ fn a_deletion_concurrent_with_a_write_does_not_hide_the_value() {
 }
 
 #[test]
-fn the_last_write_policy_never_leaves_nothing_where_nobody_deleted() {
+fn last_write_merge_keeps_a_value_if_the_key_was_never_deleted() {
     let alone = |by: (Actor, u64), seen: &Context, stamp: u64, value: &str| {
         let mut object = Object::default();
         let value = (FIRST_SCHEMA, Some(value.as_bytes().to_vec()));
@@ -121,7 +121,7 @@ fn the_last_write_policy_never_leaves_nothing_where_nobody_deleted() {
     };
     let first = alone((A, 1), &Context::default(), 100, "first");
     let apart = alone((B, 1), &Context::default(), 80, "apart");
-    // Its clock is behind, and its writer had seen the first.
+    // This actor's clock is behind, and its writer has seen `first`.
     let next = alone((Actor(3), 1), first.context(), 70, "next");
     let here = latest(&latest(&first, &apart), &next);
     let there = latest(&apart, &next);
@@ -134,42 +134,44 @@ fn the_last_write_policy_never_leaves_nothing_where_nobody_deleted() {
 }
 
 #[test]
-fn a_vnode_that_lost_its_store_writes_on_under_a_new_actor() {
+fn a_vnode_that_lost_its_store_needs_a_new_actor() {
     let mut here = Object::default();
     write(&mut here, &Context::default(), (A, 1), "one");
     let seen = here.context().clone();
     write(&mut here, &seen, (A, 2), "two");
     let replica = here;
-    // The store is gone; counting from 1 again under A would name a write the replica has already seen and dropped.
+    // The store is lost. Counting from 1 again as A would reuse a dot that the replica has already
+    // superseded.
     let mut amnesiac = Object::default();
     write(&mut amnesiac, &Context::default(), (A, 1), "three");
-    assert_eq!(values(&merged(&replica, &amnesiac)), ["two"], "kv679");
+    assert_eq!(values(&merged(&replica, &amnesiac)), ["two"], "a reused dot loses the write");
     let mut reborn = Object::default();
     write(&mut reborn, &Context::default(), (B, 1), "three");
     assert_eq!(
         merged(&replica, &reborn).versions().len(),
         2,
-        "nothing is lost"
+        "a new actor's write must survive the merge"
     );
 }
 
 #[test]
-fn a_tombstone_reaped_on_one_side_does_not_doom_later_writes() {
+fn tombstone_gc_on_one_replica_does_not_lose_later_writes() {
     let mut here = Object::default();
     write(&mut here, &Context::default(), (A, 7), "v");
     let seen = here.context().clone();
     delete(&mut here, &seen, (A, 8));
-    let not_reaped = here;
-    // The sequence is vnode-wide, so a write after the reaping still gets a dot that the old tombstone has not seen.
+    let not_collected = here;
+    // The sequence is vnode-wide, so a write after tombstone GC gets a dot that the old tombstone
+    // does not cover.
     let mut fresh = Object::default();
     write(&mut fresh, &Context::default(), (A, 9), "again");
-    for both in [merged(&not_reaped, &fresh), merged(&fresh, &not_reaped)] {
+    for both in [merged(&not_collected, &fresh), merged(&fresh, &not_collected)] {
         assert_eq!(values(&both), ["again"]);
     }
 }
 
 #[test]
-fn replicas_agree_even_on_two_writes_with_one_name() {
+fn replicas_converge_on_two_writes_with_the_same_dot() {
     let mut one = Object::default();
     let mut two = Object::default();
     write(&mut one, &Context::default(), (A, 1), "one");
@@ -196,7 +198,7 @@ fn a_write_is_refused_above_the_sibling_limit_but_a_merge_is_not() {
         refused,
         Err(ObjectError::TooManyVersions { count: 101 })
     ));
-    assert_eq!(object, full, "unchanged");
+    assert_eq!(object, full, "a rejected write changes nothing");
 
     object.merge(elsewhere);
     assert_eq!(object.versions().len(), 200);
@@ -205,7 +207,7 @@ fn a_write_is_refused_above_the_sibling_limit_but_a_merge_is_not() {
     assert_eq!(
         Object::decode(&bytes).unwrap(),
         object,
-        "what was merged must stay readable"
+        "a merged object must decode even above the sibling limit"
     );
     let seen = object.context().clone();
     write(&mut object, &seen, (A, 101), "the way out");
@@ -225,7 +227,7 @@ fn a_client_cannot_grow_a_context_without_bound() {
         refused,
         Err(ObjectError::TooManyActors { count: 1025 })
     ));
-    assert_eq!(object, full, "unchanged");
+    assert_eq!(object, full, "a rejected write changes nothing");
     // A new incarnation of a vnode must still be able to write, and a client to replace what it has read.
     let token = ClientContext::from(object.context().clone()).to_token(b"k");
     let seen = ClientContext::from_token(&token, b"k").unwrap().context;

@@ -1,8 +1,8 @@
-//! The gate after each stage of a rollout: may the next one begin?
+//! The gate after each rollout stage, which decides whether the next stage may begin.
 //!
-//! A pure judgement of two groups of vnodes over the same time: those that run the new version, and those that run the old one.
-//! After the last wave there is no old one any more; then errors are held against what it did before, and times against nothing:
-//! those depend on what else the machine does.
+//! A pure comparison of the vnodes on the new version with those on the old version over the same
+//! period. After the last wave no vnode runs the old version. Errors are then compared with its
+//! earlier counts, and durations are not compared, because they depend on the machine's other load.
 
 use std::collections::BTreeMap;
 
@@ -10,32 +10,33 @@ use serde::{Deserialize, Serialize};
 
 use crate::ring::NodeName;
 
-/// Upper bounds of the buckets of command durations, microseconds; the last bucket has none.
+/// Upper bounds of the command duration buckets, in microseconds; the last bucket is unbounded.
 pub const DURATION_BUCKETS_US: [u64; 14] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
     1_000_000,
 ];
 
-/// What a group of vnodes has done, which grows only, and what it uses.
+/// The cumulative counters and current memory use of a group of vnodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample {
-    /// Commands that ended, however.
+    /// Completed commands, successful or not.
     pub commands: u64,
-    /// Those that the guest refused, or that failed otherwise.
+    /// Commands that the guest rejected, or that failed otherwise.
     pub errors: u64,
-    /// Those in which the guest trapped, ran out of time or broke the contract.
+    /// Commands in which the guest trapped, timed out or violated its contract.
     pub traps: u64,
-    /// Whether there ever were any, also before what is looked at.
+    /// Whether any trap has occurred, including before the sampled period.
     #[serde(skip)]
     pub has_trapped: bool,
-    /// From arrival to reply, counted into [`DURATION_BUCKETS_US`] and one more.
+    /// Histogram of the time from arrival to reply: [`DURATION_BUCKETS_US`] plus an overflow
+    /// bucket.
     pub durations: [u64; DURATION_BUCKETS_US.len() + 1],
-    /// Linear memory of the largest instance now, percent of what one may have; 0 if there is none.
+    /// The largest instance's current linear memory, in percent of the limit; 0 without instances.
     pub memory_percent: u64,
 }
 
 impl Sample {
-    /// Both together.
+    /// Combines two samples.
     #[must_use]
     pub fn and(mut self, other: &Sample) -> Sample {
         self.commands += other.commands;
@@ -49,7 +50,7 @@ impl Sample {
         self
     }
 
-    /// What has happened since `before`.
+    /// The change in the counters since `before`.
     fn since(mut self, before: &Sample) -> Sample {
         self.has_trapped = self.traps > 0;
         self.commands = self.commands.saturating_sub(before.commands);
@@ -61,7 +62,7 @@ impl Sample {
         self
     }
 
-    /// The same counts without the durations: of another time, they say nothing about how fast anything is now.
+    /// The same counts without the durations, which are not comparable across different periods.
     #[must_use]
     pub fn without_durations(self) -> Sample {
         Sample {
@@ -70,13 +71,14 @@ impl Sample {
         }
     }
 
-    /// A bound that 99 of 100 commands kept, microseconds; none if there was no command, or if it is beyond all buckets.
+    /// An upper bound on the p99 duration, in microseconds; `None` without commands or beyond the
+    /// last bound.
     #[must_use]
     pub fn p99_us(&self) -> Option<u64> {
         DURATION_BUCKETS_US.get(self.p99_bucket()?).copied()
     }
 
-    /// What the 99th percentile is certainly above, microseconds; none if there was no command.
+    /// A lower bound on the p99 duration, in microseconds; `None` without commands.
     fn p99_above_us(&self) -> Option<u64> {
         let below = self.p99_bucket()?.checked_sub(1);
         let bound = below.and_then(|bucket| DURATION_BUCKETS_US.get(bucket));
@@ -94,7 +96,7 @@ impl Sample {
         bucket.filter(|_| counted > 0)
     }
 
-    /// Of a thousand commands, how many ended so.
+    /// `count` per thousand commands.
     fn per_mille(&self, count: u64) -> u64 {
         match self.commands {
             0 => 0,
@@ -103,13 +105,14 @@ impl Sample {
     }
 }
 
-/// What each node had counted of the new version and the old one when it was first heard.
+/// Each node's first reported samples of the new and the old version.
 #[derive(Clone, Debug, Default)]
 pub struct Baseline(BTreeMap<NodeName, [Sample; 2]>);
 
 impl Baseline {
-    /// What these nodes have done since, together. Whoever is heard for the first time, or has begun anew, has done nothing yet. When
-    /// nothing runs the old version any more, its counts are those of all the time before, without durations.
+    /// The activity of all nodes since the baseline, summed for the new and the old version. A node
+    /// that reports for the first time, or has restarted, counts as zero. If the old version ran no
+    /// commands, its all-time counts are returned instead, without durations.
     pub fn since(&mut self, now: &BTreeMap<NodeName, [Sample; 2]>) -> [Sample; 2] {
         let mut all = [Sample::default(); 2];
         for (node, samples) in now {
@@ -134,61 +137,67 @@ impl Baseline {
     }
 }
 
-/// What is too much. Each is a setting of the same name.
+/// The limits that a new version must stay within. Each is a setting of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thresholds {
-    /// Commands that the new version has to have run before it is judged.
+    /// The commands that the new version must have run before it can pass.
     pub commands_min: u64,
-    /// Traps in a thousand commands, beyond those of the old version. If that has ever trapped, there have to be ten more than twice as many.
+    /// Allowed traps per thousand commands above the old version's rate. If the old version has
+    /// ever trapped, a breach also needs ten more than twice its expected count.
     pub traps_per_mille: u64,
-    /// Errors in a thousand commands, if they are ten more than twice those of the old version.
+    /// Allowed errors per thousand commands. A breach also needs ten more than twice the old
+    /// version's expected count.
     pub errors_per_mille: u64,
-    /// The 99th percentile of durations, percent of that of the old version; beyond it is what certainly is, by the buckets.
-    /// What stays within a millisecond is never too slow.
+    /// Allowed p99 duration, in percent of the old version's. A breach needs the lower bound of the
+    /// p99 bucket to reach it. A p99 of up to a millisecond always passes.
     pub p99_percent: u64,
-    /// Linear memory of an instance, percent of its limit, if none of the old version has as much. Without one nothing is said.
+    /// Allowed linear memory of an instance, in percent of its limit, unless an instance of the old
+    /// version uses as much. Not checked if the old version has no instance.
     pub memory_percent: u64,
 }
 
-/// May the next stage begin?
+/// The gate's decision on whether the next stage may begin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing is wrong with it.
+    /// The new version is within all thresholds.
     Good,
-    /// So few commands that nothing can be said.
+    /// The new version has run too few commands to be judged.
     TooLittle {
-        /// How many there were.
+        /// The number of commands that it has run.
         commands: u64,
-        /// How many there have to be.
+        /// The number of commands required.
         wanted: u64,
     },
-    /// It has to go back, and why.
+    /// The new version must be rolled back, for this reason.
     Breach(String),
 }
 
-/// Commands of the new version before its errors and its times mean anything, whatever the thresholds say.
+/// The commands that each version must have run before errors and durations are compared,
+/// regardless of the thresholds.
 const JUDGED_MIN: u64 = 20;
-/// Errors, or traps, that may be chance beyond twice the usual ones: a stage is judged hundreds of times, and once is enough.
-const BY_CHANCE: u64 = 10;
-/// What is faster is not slow, microseconds: buckets below are too narrow to compare a group of few commands by.
+/// Errors or traps, beyond twice the usual count, that are put down to noise. A stage is judged
+/// hundreds of times, and a single breach rolls it back.
+const NOISE_MARGIN: u64 = 10;
+/// A p99 below this many microseconds always passes: lower buckets are too narrow for small
+/// samples.
 const FAST_US: u64 = 1_000;
 
-/// Judges the new version by what both groups did in the same time.
+/// Judges the new version by comparing both groups over the same period.
 #[must_use]
 pub fn judge(new: &Sample, old: &Sample, thresholds: &Thresholds) -> Verdict {
-    // One trap is enough, unless the old version traps, too, be it that it has not done so yet in this stage.
+    // One trap is a breach, unless the old version has also trapped, in this stage or earlier.
     let (traps, usual) = (new.per_mille(new.traps), old.per_mille(old.traps));
     let more = !(old.has_trapped || old.traps > 0) || has_more(new, old, |sample| sample.traps);
     if more && traps > usual + thresholds.traps_per_mille {
         return Verdict::Breach(format!(
-            "{} of {} commands trapped or ran out of time; of the old version {} of {}",
+            "{} of {} commands trapped or ran out of time; with the old version {} of {} did",
             new.traps, new.commands, old.traps, old.commands
         ));
     }
     let most = thresholds.memory_percent.max(old.memory_percent);
     if old.memory_percent > 0 && new.memory_percent > most {
         return Verdict::Breach(format!(
-            "an instance has {} % of the memory that it may have; of the old version {} %",
+            "an instance uses {} % of the memory limit; the old version uses {} %",
             new.memory_percent, old.memory_percent
         ));
     }
@@ -196,7 +205,7 @@ pub fn judge(new: &Sample, old: &Sample, thresholds: &Thresholds) -> Verdict {
     let more = has_more(new, old, |sample| sample.errors);
     if compares && more && new.per_mille(new.errors) > thresholds.errors_per_mille {
         return Verdict::Breach(format!(
-            "{} of {} commands failed; of the old version {} of {}",
+            "{} of {} commands failed; with the old version {} of {} did",
             new.errors, new.commands, old.errors, old.commands
         ));
     }
@@ -210,7 +219,7 @@ pub fn judge(new: &Sample, old: &Sample, thresholds: &Thresholds) -> Verdict {
         let most = (usual.saturating_mul(thresholds.p99_percent) / 100).max(FAST_US);
         if new.p99_above_us().is_some_and(|above| above >= most) {
             return Verdict::Breach(format!(
-                "99 of 100 commands within {}; of the old version within {usual} us",
+                "99 of 100 commands finished within {}; with the old version within {usual} us",
                 new.p99_us().map_or_else(
                     || "more than a second".to_owned(),
                     |p99| format!("{p99} us")
@@ -221,8 +230,9 @@ pub fn judge(new: &Sample, old: &Sample, thresholds: &Thresholds) -> Verdict {
     Verdict::Good
 }
 
-/// Whether the new version has more than twice as many of something as the old one would have had, and it is not chance.
+/// Whether the new version's count exceeds twice the old version's rate by more than
+/// `NOISE_MARGIN`.
 fn has_more(new: &Sample, old: &Sample, of: fn(&Sample) -> u64) -> bool {
-    let certain = u128::from(of(new).saturating_sub(BY_CHANCE));
+    let certain = u128::from(of(new).saturating_sub(NOISE_MARGIN));
     certain * u128::from(old.commands) > 2 * u128::from(of(old)) * u128::from(new.commands)
 }

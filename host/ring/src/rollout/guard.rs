@@ -1,5 +1,5 @@
-//! Decisions of a guarded rollout, in which both versions run every comparable command and the old
-//! one's result counts. Nothing is run here.
+//! Decision logic of a guarded rollout, in which both versions run every comparable command and the
+//! old version's result is used. No guest is executed here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,28 +7,28 @@ use serde::{Deserialize, Serialize};
 
 use super::shadow::{Compared, Tally, describe};
 
-/// Runs of the old version that look for a change of order. Two entries keep theirs in all of them
-/// once in 2^24 times.
+/// Runs of the old version that test for nondeterministic ordering. Two entries keep their order in
+/// all of them with probability 2^-24.
 const ORDER_PROBES: u64 = 24;
-/// Runs of the old version that look for any other variation.
+/// Runs of the old version that test for any other nondeterminism.
 const OTHER_PROBES: u64 = 2;
 
-/// How far two results of one command are apart.
+/// How much two results of one command differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Distance {
-    /// They are equal.
+    /// The results are equal.
     #[default]
     Same,
-    /// They have the same bytes in another order, as two serializations of one hash map do.
+    /// The results have the same bytes in another order, like two serializations of one hash map.
     Reordered,
-    /// They differ otherwise.
+    /// The results differ in content.
     Different,
 }
 
 /// One more run of a command, on a new instance and the same input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Probe {
-    /// Whether the new version runs it.
+    /// Whether the new version runs the command.
     pub new: bool,
     /// Selects the order of the instance's hash maps.
     pub hash_seed: u64,
@@ -41,7 +41,7 @@ pub struct Probe {
 pub enum Cause {
     /// The versions differ.
     Versions,
-    /// The old version differs from itself by this much.
+    /// The old version's results differ from each other by this much.
     Nondeterminism(Distance),
 }
 
@@ -71,7 +71,7 @@ pub fn diagnose<T>(
     if distance(&reference, &run(Probe { new: true, ..base })?) >= observed {
         return Some(Cause::Versions);
     }
-    // New instances agree, so one of the results depended on what its instance remembered.
+    // Fresh instances agree, so one of the results depended on state kept in its instance.
     let warm = run(Probe { warm: true, ..base })?;
     let noise = distance(&reference, &warm).max(distance(&reference, old));
     Some(match noise >= observed {
@@ -80,29 +80,30 @@ pub fn diagnose<T>(
     })
 }
 
-/// What the guard of one rollout has seen, on one node or on all.
+/// The observations of a rollout's guard, on one node or summed over all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Findings {
-    /// By command. Traps and overruns are those of the new version alone.
+    /// Counts by command. Traps and overruns are those of the new version only.
     pub commands: BTreeMap<String, Compared>,
-    /// Commands whose results are not compared, because the old version differs from itself.
+    /// Commands whose results are not compared, because the old version is nondeterministic for
+    /// them.
     pub nondeterministic: BTreeSet<String>,
     /// The first trap or overrun of the new version.
     pub failure: Option<String>,
 }
 
-/// What a guarded rollout tolerates.
+/// The failure rates that a guarded rollout tolerates.
 #[derive(Clone, Copy, Debug)]
 pub struct Tolerance {
     /// Traps in a thousand commands.
     pub traps_per_mille: u64,
-    /// Differences in a thousand commands. The default of 1 tolerates none: a sample may be wrong
-    /// by chance, but a difference that the guard has diagnosed is certain.
+    /// Differences per thousand commands. The default of 1 tolerates none: a sampled difference may
+    /// be noise, but one that the guard has diagnosed is certain.
     pub divergence_per_mille: u64,
 }
 
 impl Findings {
-    /// Both together.
+    /// Merges two sets of findings.
     #[must_use]
     pub fn and(mut self, other: Findings) -> Findings {
         for (command, seen) in other.commands {
@@ -144,8 +145,9 @@ impl Findings {
         found.map(|(command, seen)| describe(command, seen))
     }
 
-    /// What has yet to be compared before the guard may be lifted. If any of the comparable
-    /// commands are `writes`, they must make up half: reads alone say nothing about stored values.
+    /// Describes the comparisons still needed before the guard may be lifted. If any comparable
+    /// commands are `writes`, they must make up half of `commands_min`, because reads do not test
+    /// stored values.
     #[must_use]
     pub fn shortfall(&self, commands_min: u64, writes: &BTreeSet<String>) -> Option<String> {
         let compared = self.total().compared;

@@ -1,4 +1,4 @@
-//! In which order the partitions of a service go over to another version.
+//! The order in which a service's partitions move to a new version.
 
 use std::collections::BTreeSet;
 
@@ -8,27 +8,28 @@ use super::Stage;
 use crate::index::PartitionId;
 use crate::ring::Ring;
 
-/// In which order partitions move.
+/// The order in which a rollout moves partitions to the new version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
     /// Every partition once.
     pub partitions: Vec<PartitionId>,
-    /// How many of the first are canaries.
+    /// How many of the leading partitions are canaries.
     pub canaries: u16,
-    /// With how many of the first every preference list still has a quorum that has not moved.
+    /// How many of the leading partitions can move while every preference list keeps a quorum on
+    /// the old version.
     pub spared: u16,
 }
 
 impl Order {
-    /// The order for the owners of this ring. A preference list is `n` partitions in a row, `w` of which are spared as long as
-    /// possible; where that is all of them, one may move.
+    /// Computes the order for this ring's owners. A preference list is `n` consecutive partitions,
+    /// `w` of which stay on the old version as long as possible. If `w` is `n`, one may still move.
     #[must_use]
     pub fn new(ring: &Ring, n: u16, w: u16, canaries_max: u16) -> Order {
         let owners = ring.owners();
         let size = owners.len();
         let n = usize::from(n).clamp(1, size.max(1));
         let movable = n.saturating_sub(usize::from(w)).max(1);
-        // Of the list that begins at each partition, how many have moved.
+        // The number of moved partitions in the list that starts at each partition.
         let mut moved_of = vec![0_usize; size];
         let mut chosen = vec![false; size];
         let mut partitions = Vec::with_capacity(size);
@@ -84,7 +85,7 @@ impl Order {
     }
 }
 
-/// So much of a ring, rounded up.
+/// `percent` of `partitions`, rounded up.
 fn percent_of(partitions: u16, percent: u8) -> u16 {
     let part = (u32::from(partitions) * u32::from(percent)).div_ceil(100);
     u16::try_from(part).unwrap_or(partitions)

@@ -1,31 +1,31 @@
-//! Why something does not happen to a rollout.
+//! Why a rollout event is rejected.
 
 use serde::{Deserialize, Serialize};
 
 use crate::ring::NodeName;
 
-/// Why something does not happen to a rollout. The words are for operators.
+/// Why a rollout event is rejected. The messages are shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RolloutError {
-    /// One at a time.
+    /// The service already has a rollout in progress.
     #[error(
         "a rollout of {service} to {version} is under way ({stage}); wait for it, or `host guest rollback`"
     )]
     UnderWay {
         /// The service.
         service: String,
-        /// What it goes to.
+        /// The target version of that rollout.
         version: String,
-        /// How far it is, in words.
+        /// That rollout's stage, as text.
         stage: String,
     },
-    /// There is none, or another one by now.
-    #[error("{service} has no such rollout under way; `host guest show` tells what it runs")]
+    /// The service has no rollout in progress, or one with another id.
+    #[error("{service} has no such rollout under way; `host guest show` shows its current version")]
     None {
         /// The service.
         service: String,
     },
-    /// It is what runs already.
+    /// The service already runs this version.
     #[error("{service} runs {digest} already")]
     Same {
         /// The service.
@@ -33,91 +33,91 @@ pub enum RolloutError {
         /// The version.
         digest: String,
     },
-    /// What is served now is something else.
+    /// The version being served is not the one that the rollout starts from.
     #[error(
-        "{node} serves {found} of {service}, not {wanted}; a rollout begins where all nodes serve one version"
+        "{node} serves {found} of {service}, not {wanted}; all nodes must serve the same version before a rollout"
     )]
     OtherVersion {
         /// The service.
         service: String,
-        /// Who serves something else; the cluster, if it has agreed on a version before.
+        /// The node that serves another version, or "the cluster" if the map records one.
         node: String,
-        /// What it serves.
+        /// The digest being served.
         found: String,
-        /// What was expected.
+        /// The expected digest.
         wanted: String,
     },
     /// The new version cannot read what is stored.
     #[error(
-        "{version} reads schemas from {reads_from} on, and {written} is stored; values would be lost to it. --force says that this is known"
+        "{version} reads schemas from {reads_from} on, and {written} is stored; it could not read these values. Pass --force to proceed anyway"
     )]
     Unreadable {
         /// The new version.
         version: String,
-        /// Oldest schema that it reads.
+        /// The oldest schema that the new version reads.
         reads_from: u32,
-        /// What the old version writes.
+        /// The schema that the old version writes.
         written: u32,
     },
-    /// The new version is older than what is stored.
+    /// The new version does not read the newer schema that is already stored.
     #[error(
-        "{version} reads schemas up to {reads}, and {stored} is stored; it would be refused these values. Let a version that stores schema {reads} come first, or say --force"
+        "{version} reads schemas up to {reads}, and {stored} is stored; it could not read these values. First roll out a version that stores schema {reads}, or pass --force"
     )]
     Older {
         /// The new version.
         version: String,
-        /// The newest schema that it reads.
+        /// The newest schema that the new version reads.
         reads: u32,
-        /// What the old version stores.
+        /// The schema that the old version stores.
         stored: u32,
     },
     /// The old version cannot read what the new one stores.
     #[error(
-        "{version} stores schema {writes}, which the version before reads only up to {read}: there would be no way back, and replicas of both versions could not read each other. Let a version that reads both come first, one that migrates back, or say --force"
+        "{version} stores schema {writes}, but the previous version reads only up to {read}: there would be no way back, and replicas of both versions could not read each other. First roll out a version that reads both schemas, use one that migrates back, or pass --force"
     )]
     OneWay {
         /// The new version.
         version: String,
-        /// The oldest schema that it stores.
+        /// The oldest schema that the new version stores.
         writes: u32,
-        /// The newest that the old version reads.
+        /// The newest schema that the old version reads.
         read: u32,
     },
-    /// Another step has begun.
+    /// The event refers to a step other than the current one.
     #[error("the rollout is at step {current}, not {found}")]
     Stale {
-        /// What was said.
+        /// The step in the event.
         found: u32,
-        /// Where it is.
+        /// The rollout's current step.
         current: u32,
     },
-    /// A node has not done what the step asks.
-    #[error("{node} has not done yet what this step asks")]
+    /// A node has not completed the current step.
+    #[error("{node} has not completed the current rollout step")]
     NotReady {
         /// The node.
         node: NodeName,
     },
-    /// It stays where it is.
-    #[error("the rollout is paused: {why}; `host guest advance` goes on")]
+    /// The rollout is paused.
+    #[error("the rollout is paused: {why}; resume it with `host guest advance`")]
     Paused {
-        /// Why.
+        /// The reason for the pause.
         why: String,
     },
-    /// Not everything runs the new version.
-    #[error("the rollout is not done ({stage}): only what runs everywhere can be final")]
+    /// The rollout cannot be finalized before it is done.
+    #[error("the rollout is not done ({stage}): it can be finalized only when all partitions run the new version")]
     NotDone {
-        /// How far it is, in words.
+        /// The current stage, as text.
         stage: String,
     },
-    /// There is nothing after it.
-    #[error("everything runs the new version; `host guest finalize` or `host guest rollback`")]
+    /// The rollout has no further stage to advance to.
+    #[error("everything runs the new version; run `host guest finalize` or `host guest rollback`")]
     AtTheEnd,
-    /// Partitions are on their way.
+    /// Transfers are in progress, so the rollout cannot be finalized.
     #[error(
-        "{count} partitions are on their way to other owners; a rollout is made final when they have arrived"
+        "{count} partitions are moving to other owners; finalize the rollout when these transfers are done"
     )]
     Transfers {
-        /// How many.
+        /// The number of transfers.
         count: usize,
     },
 }

@@ -1,7 +1,7 @@
-//! One version of a guest beside another: how often both did the same, when that is too seldom, and what may be spent on finding out.
+//! Shadow runs: counts how often two guest versions agree, judges the counts, and limits the cost.
 //!
-//! The *running* version answers clients. Its *shadow* gets the same commands over the same rows, and what it does is thrown away.
-//! Here it is only counted and judged; nothing is run.
+//! The *running* version answers clients. Its *shadow* gets the same commands on the same rows, and
+//! its results are discarded. No guest is executed here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::times::Times;
 
-/// Differences of one command that mean something, whatever their part: fewer may be a whim of the machine.
+/// The fewest differences of one command that can be a breach, whatever their rate; fewer may be
+/// noise.
 const DIFFERENCES_MIN: u64 = 3;
 /// The percentiles at which two versions are compared, each with the extra time that always passes.
 /// Cold caches and a busy machine add a few microseconds even to the fastest calls, and more to the
@@ -19,34 +20,34 @@ const COMPARED_AT: [(u64, Duration); 2] = [
     (5, Duration::from_micros(20)),
     (50, Duration::from_micros(100)),
 ];
-/// Commands of one name before their times mean anything.
+/// The fewest calls of a command before its durations are compared.
 const TIMED_MIN: u64 = 500;
-/// Failures of a shadow at which it is given up.
+/// The number of failures after which a shadow is disabled.
 const FAILURES_MAX: u8 = 3;
-/// Good commands that make one failure forgotten.
-const GOOD_FOR_ONE: u32 = 1000;
+/// The number of successful commands that cancel one failure.
+const SUCCESSES_PER_FAILURE: u32 = 1000;
 
-/// What became of the commands of one name that both versions were given. Grows only.
+/// Cumulative outcome counts for one command that both versions ran.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
     /// Commands that both versions finished.
     pub compared: u64,
-    /// Those that did not end alike: another reply, other effects, or both.
+    /// Commands whose reply, effects or both differed.
     pub differ: u64,
-    /// Those with another reply.
+    /// Commands whose replies differed.
     pub replies: u64,
-    /// Those with other effects.
+    /// Commands whose effects differed.
     pub effects: u64,
-    /// Those that the shadow refused.
+    /// Commands that the shadow rejected.
     pub errors: u64,
-    /// Times that the shadow trapped or broke the contract. Nothing was compared then.
+    /// Calls in which the shadow trapped or violated its contract. These are not compared.
     pub traps: u64,
-    /// Times that the shadow ran out of the time that it is given. Nothing was compared then.
+    /// Calls in which the shadow exceeded its time budget. These are not compared.
     pub overruns: u64,
 }
 
 impl Tally {
-    /// Both together.
+    /// Adds two tallies.
     #[must_use]
     pub fn and(self, other: &Tally) -> Tally {
         Tally {
@@ -61,46 +62,46 @@ impl Tally {
     }
 }
 
-/// A command that did not end alike, for people: what is foreign in it is escaped and cut.
+/// An example of differing results, for display. Untrusted text in it is escaped and truncated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
     /// Name of the command.
     pub command: String,
-    /// Its first key.
+    /// The command's first key.
     pub key: String,
-    /// Whether it is the reply that differs, or what was written.
+    /// Whether the replies or the writes differ.
     pub what: Side,
-    /// What the running version did.
+    /// The running version's result.
     pub running: String,
-    /// What its shadow did.
+    /// The shadow's result.
     pub shadow: String,
 }
 
-/// What of a command differs.
+/// The part of a command's result that differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Side {
-    /// Its reply.
+    /// The reply.
     Reply,
-    /// What it writes.
+    /// The writes.
     Effects,
 }
 
-/// The commands of one name, and one that differed.
+/// Comparison results for one command name, with an example of a difference.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compared {
-    /// What became of them.
+    /// The outcome counts.
     pub tally: Tally,
-    /// Time in the running version of those that both finished.
+    /// Durations in the running version, for calls that both versions finished.
     pub running: Times,
-    /// Time in the shadow of the same.
+    /// Durations of the same calls in the shadow.
     pub shadow: Times,
-    /// The first that did not end alike.
+    /// The first call whose results differed.
     pub example: Option<Difference>,
 }
 
 impl Compared {
-    /// Both together.
+    /// Merges two sets of comparison results.
     #[must_use]
     pub fn and(self, other: Compared) -> Compared {
         Compared {
@@ -112,20 +113,20 @@ impl Compared {
     }
 }
 
-/// Commands of which another version may answer something else.
+/// The commands whose results are allowed to differ between versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expected {
-    /// None.
+    /// No command may differ.
     #[default]
     Nothing,
-    /// All.
+    /// Any command may differ.
     Anything,
-    /// These, by their names.
+    /// The named commands may differ.
     Of(BTreeSet<String>),
 }
 
 impl Expected {
-    /// Whether the command is one of them.
+    /// Whether this command may differ.
     #[must_use]
     pub fn has(&self, command: &str) -> bool {
         match self {
@@ -138,8 +139,9 @@ impl Expected {
     }
 }
 
-/// Why a new version that runs beside the old one as its shadow has to go back, if it has: of some command, too many of a thousand
-/// did not end alike. Each command is judged by itself, so that one which is seldom asked for is not lost among the others.
+/// Returns the reason to roll back, if any: some command differs between the new version and its
+/// shadow, the old version, more than `differ_per_mille` allows. Commands are judged separately, so
+/// that frequent ones cannot mask a rare one.
 #[must_use]
 pub fn breach(
     compared: &BTreeMap<String, Compared>,
@@ -155,7 +157,7 @@ pub fn breach(
     Some(describe(command, found))
 }
 
-/// Says how often a command differed, with an example.
+/// Describes how often a command differed, with an example.
 pub(super) fn describe(command: &str, found: &Compared) -> String {
     let Tally {
         compared, differ, ..
@@ -174,14 +176,13 @@ pub(super) fn describe(command: &str, found: &Compared) -> String {
         format!(" ({command} {key}: {what} {running}, the old version {shadow})")
     });
     format!(
-        "{differ} of {compared} {command} did not end as with the old version{}",
+        "{differ} of {compared} {command} results differed from the old version{}",
         example.unwrap_or_default()
     )
 }
 
-/// Why a new version is too slow, if it is: nearly all calls of some command, or half of them, take
-/// more than `percent` of the old version's time in the guest, and longer by a margin that matters
-/// to a client.
+/// Returns the reason if the new version is too slow: some command's 5th or 50th percentile time in
+/// the guest exceeds `percent` of the old version's, by a margin that a client would notice.
 #[must_use]
 pub fn slower(compared: &BTreeMap<String, Compared>, percent: u64) -> Option<String> {
     let timed = compared
@@ -199,11 +200,12 @@ pub fn slower(compared: &BTreeMap<String, Compared>, percent: u64) -> Option<Str
     })?;
     let [new, old] = [new, old].map(|time| time.as_nanos() as f64 / 1e3);
     Some(format!(
-        "{of} of 100 {command} within {new:.1} us in the guest, and of the same in the old version within {old:.1} us"
+        "{of} of 100 {command} calls ran within {new:.1} us in the guest, but in the old version within {old:.1} us"
     ))
 }
 
-/// How many failures of a shadow are still put up with. Each costs a call that a client waits for, and a new instance.
+/// A shadow's remaining failure budget. Each failure costs a call that a client waits for, and a
+/// new instance.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
     left: u8,
@@ -220,39 +222,39 @@ impl Default for Patience {
 }
 
 impl Patience {
-    /// The shadow failed.
+    /// Records a failure of the shadow.
     pub fn fail(&mut self) {
         self.left = self.left.saturating_sub(1);
         self.good = 0;
     }
 
-    /// The shadow did so many commands.
+    /// Records that the shadow completed this many commands.
     pub fn succeed(&mut self, commands: u32) {
         self.good = self.good.saturating_add(commands);
-        if self.good >= GOOD_FOR_ONE && !self.is_over() {
+        if self.good >= SUCCESSES_PER_FAILURE && !self.is_over() {
             self.good = 0;
             self.left = (self.left + 1).min(FAILURES_MAX);
         }
     }
 
-    /// Whether it has failed too often. It stays so.
+    /// Whether the failure budget is exhausted. That is permanent.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.left == 0
     }
 }
 
-/// At most so many commands in each second.
+/// A throttle that admits a fixed number of commands per second.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
     per_second: u32,
-    /// The second that is counted.
+    /// The second that `left` applies to.
     second: u64,
     left: u32,
 }
 
 impl Pace {
-    /// So many in a second.
+    /// Creates a throttle that admits `per_second` commands each second.
     #[must_use]
     pub fn new(per_second: u32) -> Pace {
         Pace {
@@ -262,7 +264,7 @@ impl Pace {
         }
     }
 
-    /// How many of so many commands may go on in the second that is given. The others are left out.
+    /// Returns how many of `wanted` commands are admitted in this `second`. The others are skipped.
     pub fn take(&mut self, second: u64, wanted: usize) -> usize {
         if self.second != second {
             (self.second, self.left) = (second, self.per_second);

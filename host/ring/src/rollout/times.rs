@@ -1,4 +1,4 @@
-//! How long many calls took: counts by buckets, so that the sums of several nodes have percentiles too.
+//! A histogram of call durations, so that percentiles can be computed across nodes.
 //!
 //! Buckets are as in an HDR histogram: each power of two is cut into sixteen, so a percentile is at most a sixteenth too high.
 
@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Binary digits of a time that are kept below its first.
+/// The bits of a duration that are kept below its leading bit.
 const DIGITS: u32 = 4;
 
-/// Times of calls. Grows only; at most a thousand buckets.
+/// A cumulative histogram of call durations, with at most a thousand buckets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Times {
-    /// Calls by the nanoseconds at which their bucket begins.
+    /// Call counts by the bucket's lower bound, in nanoseconds.
     counts: BTreeMap<u64, u64>,
     total_ns: u64,
 }
@@ -26,7 +26,7 @@ impl Times {
         self.total_ns = self.total_ns.saturating_add(ns);
     }
 
-    /// Both together.
+    /// Merges two histograms.
     #[must_use]
     pub fn and(mut self, other: &Times) -> Times {
         for (bucket, count) in &other.counts {
@@ -36,20 +36,20 @@ impl Times {
         self
     }
 
-    /// Calls that were counted.
+    /// The number of recorded calls.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.counts.values().sum()
     }
 
-    /// Their mean; none if there was no call.
+    /// The mean duration; `None` without calls.
     #[must_use]
     pub fn mean(&self) -> Option<Duration> {
         let mean = self.total_ns.checked_div(self.count())?;
         Some(Duration::from_nanos(mean))
     }
 
-    /// What so many percent of them stayed within; none if there was no call.
+    /// The duration at the given percentile; `None` without calls.
     #[must_use]
     pub fn within(&self, percent: u64) -> Option<Duration> {
         let wanted = u128::from(self.count()) * u128::from(percent);
@@ -62,12 +62,12 @@ impl Times {
     }
 }
 
-/// Where the bucket of a time begins, nanoseconds.
+/// The lower bound of a duration's bucket, in nanoseconds.
 fn begin(ns: u64) -> u64 {
     ns & !(width(ns) - 1)
 }
 
-/// The longest time in the bucket that begins there.
+/// The largest duration in the bucket with this lower bound.
 fn end(begin: u64) -> u64 {
     begin | (width(begin) - 1)
 }

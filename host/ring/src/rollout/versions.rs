@@ -1,4 +1,4 @@
-//! Which versions of a service the cluster runs, and what events of a rollout do to that.
+//! The guest versions that the cluster runs for a service, and how rollout events change them.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::{Release, Rollout, RolloutError, RolloutEvent, Stage};
 use crate::index::PartitionId;
 use crate::ring::{NodeName, Ring};
 
-/// Most versions that are kept after they were replaced.
+/// The most replaced versions that are remembered.
 const PAST_MAX: usize = 3;
 
 /// Which versions of one service the cluster runs.
@@ -16,7 +16,7 @@ const PAST_MAX: usize = 3;
 pub struct Versions {
     current: Release,
     rollout: Option<Rollout>,
-    /// Latest first.
+    /// Replaced versions, latest first.
     past: Vec<Release>,
 }
 
@@ -30,31 +30,32 @@ impl Versions {
         }
     }
 
-    /// The version that was agreed on last; while a rollout is not over, the one that it comes from.
+    /// The last finalized version. During a rollout this is the old version.
     #[must_use]
     pub fn current(&self) -> &Release {
         &self.current
     }
 
-    /// The rollout under way, or the last one.
+    /// The rollout in progress, or else the last one.
     #[must_use]
     pub fn rollout(&self) -> Option<&Rollout> {
         self.rollout.as_ref()
     }
 
-    /// The rollout that is not over.
+    /// The rollout in progress, if any.
     #[must_use]
     pub fn under_way(&self) -> Option<&Rollout> {
         self.rollout.as_ref().filter(|one| !one.stage.is_over())
     }
 
-    /// What was replaced, latest first.
+    /// The replaced versions, latest first.
     #[must_use]
     pub fn past(&self) -> &[Release] {
         &self.past
     }
 
-    /// Every version that a node has to have at hand: what partitions run, and what they may run next or go back to.
+    /// The versions that every node must have available: the current one, and the target of a
+    /// rollout.
     #[must_use]
     pub fn at_hand(&self) -> Vec<&Release> {
         let next = self.under_way().map(|rollout| &rollout.to);
@@ -79,24 +80,24 @@ impl Versions {
     }
 }
 
-/// The cluster as far as rollouts depend on it.
-pub(crate) struct Surroundings<'a> {
+/// The cluster state that rollouts depend on.
+pub(crate) struct ClusterState<'a> {
     /// The epoch after the event.
     pub(crate) epoch: u64,
-    /// Who owns what.
+    /// The current partition owners.
     pub(crate) ring: &'a Ring,
-    /// What each member that may be waited for serves of the service.
+    /// The guest digest served by each member that a rollout waits for.
     pub(crate) serving: BTreeMap<&'a NodeName, &'a str>,
-    /// Partitions on their way.
+    /// The number of transfers in progress.
     pub(crate) transfers: usize,
 }
 
-/// Lets an event happen to a service of which `versions` are known, if any.
-pub(crate) fn happen(
+/// Applies a rollout event to a service's `versions`, which is `None` before its first rollout.
+pub(crate) fn apply_event(
     service: &str,
     versions: Option<Versions>,
     event: &RolloutEvent,
-    around: &Surroundings<'_>,
+    cluster: &ClusterState<'_>,
 ) -> Result<Versions, RolloutError> {
     let none = || RolloutError::None {
         service: service.to_owned(),
@@ -108,14 +109,14 @@ pub(crate) fn happen(
         by,
     } = event
     {
-        let versions = begin(service, versions, (from, to), around)?;
+        let versions = begin(service, versions, (from, to), cluster)?;
         check_schemas(from, to, terms.forced)?;
         let pair = (from.clone(), to.clone());
         let rollout = Rollout::new(
-            around.epoch,
+            cluster.epoch,
             pair,
             terms.clone(),
-            around.ring,
+            cluster.ring,
             BTreeMap::from([(by.clone(), 0)]),
         );
         return Ok(Versions {
@@ -140,7 +141,7 @@ pub(crate) fn happen(
             of(id)?;
             rollout.report(node, *step, outcome)?;
         }
-        // What follows happens to a rollout that is not over.
+        // The remaining events are valid only for a rollout in progress.
         RolloutEvent::Advanced { id, .. }
         | RolloutEvent::Paused { id, .. }
         | RolloutEvent::Resumed { id }
@@ -153,7 +154,7 @@ pub(crate) fn happen(
         RolloutEvent::Advanced {
             step, unreachable, ..
         } => {
-            let serving = around.serving.keys().copied();
+            let serving = cluster.serving.keys().copied();
             let waits_for = serving
                 .filter(|node| !unreachable.contains(*node))
                 .collect();
@@ -161,22 +162,22 @@ pub(crate) fn happen(
         }
         RolloutEvent::Paused { why, .. } => rollout.paused = Some(why.clone()),
         RolloutEvent::Resumed { .. } => rollout.paused = None,
-        RolloutEvent::RolledBack { why, .. } => rollout.go_back(why),
-        RolloutEvent::Finalized { .. } => versions = finalize(versions, around)?,
+        RolloutEvent::RolledBack { why, .. } => rollout.roll_back(why),
+        RolloutEvent::Finalized { .. } => versions = finalize(versions, cluster)?,
     }
     Ok(versions)
 }
 
-/// What the cluster runs when a rollout begins, if one may.
+/// Checks that a rollout may begin, and returns the versions that it starts from.
 fn begin(
     service: &str,
     versions: Option<Versions>,
     (from, to): (&Release, &Release),
-    around: &Surroundings<'_>,
+    cluster: &ClusterState<'_>,
 ) -> Result<Versions, RolloutError> {
     let versions = match versions {
         Some(versions) => match versions.under_way() {
-            Some(rollout) if rollout.stage == Stage::Done => finalize(versions, around)?,
+            Some(rollout) if rollout.stage == Stage::Done => finalize(versions, cluster)?,
             Some(rollout) => {
                 return Err(RolloutError::UnderWay {
                     service: service.to_owned(),
@@ -187,7 +188,7 @@ fn begin(
             None => versions,
         },
         None => {
-            let mut others = around.serving.iter();
+            let mut others = cluster.serving.iter();
             if let Some((node, found)) = others.find(|(_, digest)| **digest != from.digest) {
                 return Err(RolloutError::OtherVersion {
                     service: service.to_owned(),
@@ -244,7 +245,7 @@ fn check_schemas(from: &Release, to: &Release, forced: bool) -> Result<(), Rollo
     Ok(())
 }
 
-fn finalize(mut versions: Versions, around: &Surroundings<'_>) -> Result<Versions, RolloutError> {
+fn finalize(mut versions: Versions, cluster: &ClusterState<'_>) -> Result<Versions, RolloutError> {
     let Some(rollout) = &mut versions.rollout else {
         return Ok(versions);
     };
@@ -253,9 +254,9 @@ fn finalize(mut versions: Versions, around: &Surroundings<'_>) -> Result<Version
             stage: rollout.stage.to_string(),
         });
     }
-    if around.transfers > 0 {
+    if cluster.transfers > 0 {
         return Err(RolloutError::Transfers {
-            count: around.transfers,
+            count: cluster.transfers,
         });
     }
     rollout.enter(Stage::Finalized);
@@ -269,7 +270,7 @@ fn finalize(mut versions: Versions, around: &Surroundings<'_>) -> Result<Version
     Ok(versions)
 }
 
-/// As much of a digest as people compare.
+/// Abbreviates a digest for display.
 fn short(digest: &str) -> String {
     digest.chars().take(12).collect()
 }

@@ -13,10 +13,10 @@ const PREFIX_BYTES_MAX: usize = 512;
 pub struct Endpoints(BTreeSet<String>);
 
 impl Endpoints {
-    /// Allows the URLs under a prefix, or no longer.
+    /// Allows or disallows the URLs under a prefix.
     ///
     /// # Errors
-    /// Says what is wrong with the prefix.
+    /// Describes why the prefix is invalid.
     pub fn set(&mut self, prefix: &str, is_allowed: bool) -> Result<(), String> {
         let prefix = prefix.trim_end_matches('/');
         if !is_allowed {
@@ -56,7 +56,8 @@ impl Endpoints {
     }
 }
 
-/// Whether a URL has nothing by which a server could leave the path that it appears to name.
+/// Whether a URL is free of characters and escapes that could let it reach outside its apparent
+/// path.
 fn is_plain(url: &str) -> bool {
     let path = url.split('?').next().unwrap_or(url).to_ascii_lowercase();
     let escapes = ["/..", "%2e", "%2f", "%5c", "%25"];
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_prefix_is_refused() {
+    fn invalid_prefixes_are_rejected() {
         for prefix in [
             "",
             "http://",

@@ -13,7 +13,7 @@ pub enum ServiceError {
          change it with `host service set`, or deploy under another name with --as"
     )]
     Exists(String),
-    /// The cluster does not have it.
+    /// The cluster has no service of this name.
     #[error("the cluster has no service named {0}; `host service list` shows those it has")]
     Unknown(String),
     /// The full name of a new command would hide a short one.
@@ -24,7 +24,7 @@ pub enum ServiceError {
     Hides {
         /// The short name.
         command: String,
-        /// The service that has it.
+        /// The service that owns the short name.
         owner: String,
     },
     /// The new guest cannot read the rows that a removed service left.
@@ -36,26 +36,26 @@ pub enum ServiceError {
     Unreadable {
         /// The service.
         service: String,
-        /// The oldest schema that its last version read.
+        /// The oldest schema that the service's last version read.
         oldest: u32,
-        /// The schema that its last version wrote.
+        /// The schema that the service's last version wrote.
         newest: u32,
     },
     /// A setting is out of range.
     #[error("{0}")]
     Setting(String),
-    /// The service has two versions at the moment.
+    /// The service has a rollout in progress.
     #[error(
         "{0} has an unfinished rollout; run `host guest finalize` or `host guest rollback` first"
     )]
     RollingOut(String),
-    /// The map is full.
+    /// The cluster has reached its limit of services or names.
     #[error(
         "a cluster has at most {SERVICES_MAX} services, removed ones included, and remembers at \
          most {NAMES_MAX} names; purge a service or reuse a name"
     )]
     TooMany,
-    /// A restore is loading its rows, or was interrupted doing so.
+    /// A restore is loading the service's rows, or was interrupted doing so.
     #[error(
         "the restore of {0} has not finished; wait for it, or run `host backup restore` again if \
          it was interrupted"

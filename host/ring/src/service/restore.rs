@@ -12,17 +12,17 @@ use crate::rollout::Versions;
 /// A service of a backup, before its rows are loaded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restoration {
-    /// Names the restore.
+    /// The restore's id.
     pub id: u64,
     /// The service.
     pub deployment: Deployment,
-    /// Its [`Entry::sender_generation`] in the backup.
+    /// The service's [`Entry::sender_generation`] in the backup.
     pub sender_generation: u32,
-    /// Its [`Entry::has_tasks`] in the backup.
+    /// The service's [`Entry::has_tasks`] in the backup.
     pub has_tasks: bool,
 }
 
-/// What a service keeps of the restore that added it.
+/// A service's record of the restore that added it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Restored {
     id: u64,
@@ -30,9 +30,9 @@ pub(super) struct Restored {
 }
 
 impl Entry {
-    /// Tells its messages from those of other services that have had its name, in any cluster:
-    /// a backup brings the receipts of those along. A restored service keeps the number that it had,
-    /// so that receivers recognise the messages that they have had.
+    /// Distinguishes this service's messages from those of other services that had its name, in any
+    /// cluster; a backup can contain receipts for those. A restored service keeps its old number,
+    /// so that receivers still recognise messages that they have already received.
     #[must_use]
     pub fn sender_generation(&self, cluster: ClusterId) -> u32 {
         let own = cluster.sender_generation(self.generation);

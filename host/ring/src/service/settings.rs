@@ -24,9 +24,9 @@ pub struct Settings {
     pub r: u32,
     /// Replicas that a write waits for.
     pub w: u32,
-    /// Primaries among the replicas of a read.
+    /// How many replicas of a read must be owners rather than fallbacks.
     pub pr: u32,
-    /// Primaries among the replicas of a write.
+    /// How many replicas of a write must be owners rather than fallbacks.
     pub pw: u32,
     /// Replicas that must have a write on disk.
     pub dw: u32,
@@ -36,28 +36,28 @@ pub struct Settings {
     pub last_write_wins: bool,
     /// Limits below those of the nodes.
     pub limits: Limits,
-    /// What the guest reads through `wasi:config`.
+    /// The values that the guest reads through `wasi:config`.
     pub config: BTreeMap<String, String>,
-    /// How it is replicated. A strong service ignores the quorums.
+    /// The replication mode. A strong service ignores the quorums.
     pub mode: Mode,
-    /// What its guest may call by HTTP.
+    /// The HTTP endpoints that the guest may call.
     pub endpoints: Endpoints,
-    /// How its keys are spread. It is fixed until the service is purged.
+    /// How keys are spread over the ring. Fixed until the service is purged.
     pub placement: Placement,
 }
 
 /// How the keys of a service are spread over the ring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Placement {
-    /// Over all ranges, by their tags.
+    /// Keys are spread over all ranges by their tags.
     #[default]
     Sharded,
-    /// In one range, where any keys change atomically. Only for strong services.
+    /// All keys are in one range, so any of them can change atomically. Only for strong services.
     Single,
 }
 
 impl Placement {
-    /// How such a service hashes its keys on a ring with the hash `ring`.
+    /// The hash function of a service with this placement, on a ring that uses `ring`.
     #[must_use]
     pub fn hash(self, ring: HashId) -> HashId {
         match self {
@@ -105,7 +105,7 @@ pub struct Change {
     pub pw: Option<u32>,
     pub dw: Option<u32>,
     pub node_confirms: Option<u32>,
-    /// A limit of 0 returns to that of the nodes.
+    /// A limit of 0 reverts to the node's limit.
     pub limits: Limits,
     /// `None` removes a key.
     pub config: BTreeMap<String, Option<String>>,
@@ -169,8 +169,8 @@ impl Settings {
         Ok(changed)
     }
 
-    /// These settings for a service that has rows under the settings `before`: causal rows must be
-    /// converted before they are strong.
+    /// Adapts these settings for a service that has rows under the settings `before`: causal rows
+    /// must be converted before they are strong.
     ///
     /// # Errors
     /// When a strong service would become causal, or the placement would change.

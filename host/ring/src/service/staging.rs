@@ -43,7 +43,8 @@ impl Services {
         entries.map(|entry| entry.generation).max().unwrap_or(0)
     }
 
-    /// Adds the staged service of a restore. `members` are to delete the rows of earlier ones.
+    /// Adds the staged service of a restore. `members` must delete the rows of earlier staged
+    /// services.
     pub(crate) fn stage(
         &mut self,
         restoration: &Restoration,
@@ -63,15 +64,15 @@ impl Services {
         Ok(())
     }
 
-    /// Has `members` delete the staged rows of a service. Returns the name that they had.
+    /// Purges a staged service, whose rows `members` must delete. Returns its staged name.
     pub(crate) fn abandon(&mut self, name: &str, members: BTreeSet<u64>) -> Option<String> {
         let key = self.staged(name)?.0.to_owned();
         self.delete(&key, members).ok()?;
         Some(key)
     }
 
-    /// Puts a staged service in the place of `name`, whose rows `members` are to delete. It stays
-    /// removed. Returns the name that it had.
+    /// Replaces the service `name` by its staged service, which stays removed. `members` must
+    /// delete the old rows. Returns the staged name.
     pub(crate) fn promote(
         &mut self,
         name: &str,

@@ -1,24 +1,25 @@
-//! What a primary knows of one other copy, and what it sends there next.
+//! The primary's state for one other copy, and the next request to send to it.
 
 use super::window::Window;
 use super::{Answer, Body, Position, Report, Rows, Rule, Span, applies};
 
-/// A backup, or a copy that is catching up to become one.
+/// A follower in the in-sync set, or a copy that is catching up to join the set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Follower {
     stage: Stage,
-    /// The number of its last request.
+    /// The sequence number of the last request to this follower.
     seq: u64,
     in_flight: Option<InFlight>,
-    /// Its last report in this term.
+    /// The follower's last report in this term.
     pub(super) report: Option<Report>,
-    /// Replies up to this ticket need not wait for it any longer.
+    /// The follower has confirmed all replies up to this ticket.
     pub(super) confirmed: u64,
-    /// It is not in the set, but replies wait for it because it may be added (rule 7).
+    /// The follower is not in the in-sync set, but replies wait for it because it may be added
+    /// (rule 7).
     pub(super) is_newcomer: bool,
-    /// Ticks for which it has kept the primary waiting.
+    /// Ticks for which the follower has kept the primary waiting.
     waited: u16,
-    /// Its last request failed, and the next one waits for a tick.
+    /// The last request failed, and the next one waits for a tick.
     is_paused: bool,
 }
 
@@ -28,12 +29,12 @@ enum Stage {
     Unknown,
     Reported,
     Comparing,
-    /// Outside of `spans` it has the rows of position `at`.
+    /// Outside of `spans`, the follower has the rows of position `at`.
     Overwriting {
         at: Position,
         spans: Vec<Span>,
     },
-    /// It is at `at`, and gets the batches from there on.
+    /// The follower is at `at`, and receives the log entries from there on.
     Streaming {
         at: Position,
         in_sync: bool,
@@ -47,18 +48,18 @@ struct InFlight {
     position: Option<Position>,
 }
 
-/// The primary's side of the next request.
+/// The primary's state from which the next request is built.
 pub(super) struct Source<'a> {
     pub(super) window: &'a Window,
-    /// Its rows are known to include every acknowledged write.
+    /// The primary's rows are known to include every acknowledged write.
     pub(super) is_complete: bool,
     pub(super) ticket: u64,
     pub(super) settled: u64,
 }
 
 impl Follower {
-    /// The nth follower of a term. Its numbers are above those of any earlier one for the same
-    /// node.
+    /// Creates the nth follower of a term. Its sequence numbers exceed those of any earlier
+    /// follower for the same node.
     pub(super) fn new(nth: u32) -> Follower {
         Follower {
             seq: u64::from(nth) << 40,
@@ -66,12 +67,12 @@ impl Follower {
         }
     }
 
-    /// Whether it has followed the primary's batches in this term.
+    /// Whether the follower has caught up with the primary's log in this term.
     pub(super) fn is_in_sync(&self) -> bool {
         matches!(self.stage, Stage::Streaming { in_sync: true, .. })
     }
 
-    /// Whether it has everything and owes no answer.
+    /// Whether the follower is in sync and has no request in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.is_in_sync() && self.in_flight.is_none()
     }
@@ -80,7 +81,7 @@ impl Follower {
         self.waited >= patience
     }
 
-    /// The position after which it needs the window's batches.
+    /// The position after which the follower needs the window's log entries.
     pub(super) fn at(&self) -> Option<Position> {
         match self.stage {
             Stage::Overwriting { at, .. } | Stage::Streaming { at, .. } => Some(at),

@@ -29,7 +29,7 @@ pub struct Group {
 /// A node's proposal for the next term.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Reconfiguration {
-    /// The term that it ends. It is ignored in any other.
+    /// The term that the proposal ends. It is ignored in any other term.
     pub term: u64,
     /// See [`Group::members`].
     pub members: Vec<MemberId>,
@@ -55,7 +55,7 @@ impl Group {
             }
     }
 
-    /// Whether the in-sync set has all of these.
+    /// Whether the in-sync set contains all `wanted` members.
     #[must_use]
     pub fn has_all(&self, wanted: &[MemberId]) -> bool {
         wanted.iter().all(|id| self.members.contains(id))
@@ -93,7 +93,7 @@ impl Group {
         }
     }
 
-    /// What [`min`](Self::min) should be where there is room for `copies` of the range. It rises
+    /// The target [`min`](Self::min) when the cluster has room for `copies` of the range. It rises
     /// only once the copies exist, so that a cluster of one keeps serving while it grows.
     pub(super) fn due_min(&self, copies: usize) -> usize {
         self.min

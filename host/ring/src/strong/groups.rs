@@ -1,4 +1,4 @@
-//! The groups of one strong service, and how they follow the members and the ring.
+//! The replication groups of one strong service, and their updates on membership and ring changes.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ pub struct Groups {
 pub struct Proposal {
     /// The storage name of the service.
     pub service: String,
-    /// By range.
+    /// The proposed change for each range.
     pub changes: Vec<(PartitionId, Reconfiguration)>,
 }
 
@@ -64,8 +64,8 @@ impl Groups {
         self.ranges.get(usize::from(range.number()))
     }
 
-    /// The position of a new range whose sources, before the last resize, are at these positions on
-    /// one node. `None` unless each is where it was sealed.
+    /// The position of a new range, given the positions of its source ranges on one node before the
+    /// last resize. `None` unless each source is at the position where it was sealed.
     #[must_use]
     pub fn inherited(&self, sources: &[(PartitionId, Option<Position>)]) -> Option<Position> {
         let (term, sealed) = self.resized.as_ref()?;
@@ -85,7 +85,7 @@ impl Groups {
         }
     }
 
-    /// These groups without former members and with the minimum for `copies`, if that differs.
+    /// Removes former members and adjusts the minimum size for `copies`. `None` if nothing changes.
     pub(crate) fn fitted(
         &self,
         members: &BTreeSet<MemberId>,
@@ -138,7 +138,7 @@ impl Groups {
         }
     }
 
-    /// These groups without the record of a resize, if they have one.
+    /// Drops the record of the last resize. `None` if there is no such record.
     pub(crate) fn after_resize(&self) -> Option<Groups> {
         let ranges = self.resized.as_ref().map(|_| self.ranges.clone())?;
         Some(Groups {

@@ -1,4 +1,4 @@
-//! One node's copy of one range, as primary, backup or outsider.
+//! One node's copy of one range, as primary, follower or non-member.
 
 use std::collections::VecDeque;
 
@@ -10,7 +10,7 @@ use super::{
     Request, Rows, Rule, applies,
 };
 
-/// What a node knows about a range. Safety depends only on `me`, `group` and `started`.
+/// A node's knowledge about a range. Safety depends only on `me`, `group` and `started`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Context {
     /// This node.
@@ -22,9 +22,9 @@ pub struct Context {
     pub started: u64,
     /// The nodes that should hold the range, the preferred primary first.
     pub wanted: Vec<MemberId>,
-    /// Those of the members and wanted nodes that seem to be down.
+    /// The members and wanted nodes that seem to be down.
     pub down: Vec<MemberId>,
-    /// The map seems to have a leader.
+    /// Raft appears to have a leader, so proposals can be committed.
     pub can_reconfigure: bool,
     /// The node should leave the set: it is stopping, or its disk is failing.
     pub is_resigning: bool,
@@ -50,25 +50,25 @@ impl Context {
     }
 }
 
-/// What to do with a command.
+/// The decision on how to handle a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// Run it, write in this term, and [hold](Machine::hold) its reply.
+    /// Run the command, write in this term, and [hold](Machine::hold) its reply.
     Run(u64),
-    /// Keep it: this node is the primary, but does not serve now.
+    /// Queue the command: this node is the primary, but is not serving now.
     Wait,
-    /// Send it to the primary.
+    /// Send the command to the primary.
     Redirect,
 }
 
-/// What the node must do for the machine. Each ends in one call of [`Machine::on_answer`].
+/// I/O that the node must perform for the machine. Each results in one [`Machine::on_answer`] call.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
     /// Send a request to another node.
     Send(MemberId, Request),
-    /// Answer [`Answer::Installed`] in this node's name once its rows are durable.
+    /// Sync the rows to disk, then answer [`Answer::Installed`] as this node.
     Sync {
-        /// For the answer, whose number does not matter.
+        /// The term to pass with the answer, whose sequence number is ignored.
         term: u64,
     },
 }
@@ -89,7 +89,7 @@ pub struct Machine<R> {
     /// Replies by rising ticket. A request confirms all tickets that were issued before it was
     /// sent.
     held: VecDeque<(u64, R)>,
-    /// The last ticket issued, and the last whose reply has left.
+    /// The last ticket issued, and the last whose reply was released.
     issued: u64,
     released: u64,
     proposal: Option<Reconfiguration>,
@@ -131,14 +131,14 @@ impl<R> Machine<R> {
         self.is_restored = true;
     }
 
-    /// What the machine knows about its range.
+    /// The machine's current knowledge about its range.
     #[must_use]
     pub fn context(&self) -> &Context {
         &self.context
     }
 
-    /// Adopts newer knowledge. Returns the held replies if another node leads now: their commands
-    /// may or may not take effect (rule 9).
+    /// Adopts a newer context. Returns the held replies if another node is now the primary: their
+    /// commands may or may not take effect (rule 9).
     #[must_use]
     pub fn configure(&mut self, context: Context) -> VecDeque<(u64, R)> {
         if context.group.term != self.context.group.term {
@@ -154,13 +154,14 @@ impl<R> Machine<R> {
         }
     }
 
-    /// What to do with the next command.
+    /// Decides how to handle the next command.
     #[must_use]
     pub fn admission(&self) -> Admission {
         let Context {
             me, group, down, ..
         } = &self.context;
-        // A command that does not run can be refused, where one that runs could only time out.
+        // A command that has not run can be rejected cleanly, whereas one that has run could only
+        // time out.
         let is_cut_off = down.iter().any(|id| group.members.contains(id));
         let is_blocked = is_cut_off || self.is_draining || self.window.is_full();
         match &self.primary {
@@ -172,7 +173,7 @@ impl<R> Machine<R> {
         }
     }
 
-    /// Records a batch that an admitted command has committed here.
+    /// Records a log entry that an admitted command has committed on this node.
     pub fn wrote(&mut self, batch: Batch) {
         self.window.push(batch);
     }
@@ -184,7 +185,7 @@ impl<R> Machine<R> {
         self.held.push_back((self.issued, reply));
     }
 
-    /// The next reply that may leave.
+    /// Takes the next reply that may be sent to its client.
     pub fn release(&mut self) -> Option<R> {
         let primary = self.primary.as_ref()?;
         let confirmed = match !applies(Rule::ConfirmReads) && self.window.is_empty() {
@@ -196,7 +197,8 @@ impl<R> Machine<R> {
         Some(reply)
     }
 
-    /// Gives up the replies that `is_late` picks. Their batches stay in the stream (rule 9).
+    /// Removes the held replies for which `is_late` is true. Their log entries are still replicated
+    /// (rule 9).
     pub fn expire(&mut self, is_late: impl Fn(&R) -> bool) -> VecDeque<(u64, R)> {
         let held = std::mem::take(&mut self.held).into_iter();
         let late;
@@ -204,7 +206,8 @@ impl<R> Machine<R> {
         late
     }
 
-    /// Lets time pass: failed requests are retried, and silent members become too slow.
+    /// Advances time: failed requests are retried, and unresponsive members eventually count as too
+    /// slow.
     pub fn tick(&mut self) {
         if let Some(primary) = &mut self.primary {
             primary.tick(self.context.patience);
@@ -271,7 +274,7 @@ impl<R> Machine<R> {
         Answer::Installed
     }
 
-    /// Takes the answer to an [`Effect`].
+    /// Handles the answer to an [`Effect`].
     pub fn on_answer(
         &mut self,
         from: MemberId,
@@ -288,7 +291,7 @@ impl<R> Machine<R> {
         }
     }
 
-    /// Does what has become due.
+    /// Advances the protocol: appends the effects that are due, and updates the proposal.
     pub fn advance(&mut self, rows: &mut impl Rows, effects: &mut Vec<Effect>) {
         let (own, context) = (self.report(), &self.context);
         let Context { me, group, .. } = context;
@@ -360,7 +363,7 @@ impl<R> Machine<R> {
         self.proposal.as_ref()
     }
 
-    /// Whether nothing is under way, so that the machine needs no ticks.
+    /// Whether no work is pending, so that the machine needs no ticks.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let is_idle = |primary: &Primary| {

@@ -1,7 +1,7 @@
-//! What a primary and its followers send each other. Field and variant order is wire format.
+//! Messages between a primary and its followers. Field and variant order is wire format.
 //!
-//! A primary has at most one request in flight to each follower. What is written meanwhile goes
-//! into the next one, so commands share round trips and disk syncs.
+//! A primary has at most one request in flight to each follower. Writes made meanwhile go into the
+//! next request, so commands share round trips and disk syncs.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use bincode::{Decode, Encode};
 
 use super::Position;
 
-/// Far above any message; a length in damaged bytes must not allocate more.
+/// Decoding limit, far above any real message, so that a damaged length cannot allocate more.
 const BYTES_MAX: usize = 1 << 30;
-/// The same for a message of up to [`SHORT_BYTES`]. bincode's limit has to be a constant.
+/// The decoding limit for messages of up to [`SHORT_BYTES`]. bincode's limit has to be a constant.
 const SHORT_BYTES_MAX: usize = 16 << 20;
 const SHORT_BYTES: usize = 64 << 10;
 
-/// A message as it is sent.
+/// Encodes a message for the wire.
 #[must_use]
 pub fn encode(message: &impl Encode) -> Vec<u8> {
     bincode::encode_to_vec(message, bincode::config::standard()).unwrap_or_default()
@@ -37,12 +37,12 @@ fn decode_prefix<T: Decode<()>>(bytes: &[u8]) -> Result<(T, usize), DecodeError>
     }
 }
 
-/// The rows that one commit changed.
+/// A log entry: the rows that one commit changed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Batch {
-    /// The position after it.
+    /// The position after this entry.
     pub position: Position,
-    /// In the store's encoding.
+    /// The rows, in the store's encoding.
     pub rows: Arc<[u8]>,
 }
 
@@ -51,7 +51,7 @@ pub struct Batch {
 pub struct Span {
     /// The first possible row.
     pub from: Vec<u8>,
-    /// The first row after it; `None` at the end of the ring.
+    /// The first row after the span; `None` at the end of the ring.
     pub until: Option<Vec<u8>>,
 }
 
@@ -60,40 +60,40 @@ pub struct Span {
 pub struct Page {
     /// The spans.
     pub spans: Vec<Span>,
-    /// In the store's encoding.
+    /// The rows, in the store's encoding.
     pub rows: Vec<u8>,
 }
 
-/// From a primary to a follower.
+/// A request from a primary to a follower.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Request {
-    /// The primary's term. A follower that knows another one refuses.
+    /// The primary's term. A follower in another term rejects the request.
     pub term: u64,
-    /// Rises within a term, so that a request which was given up cannot overtake a later one.
+    /// Increases within a term, so that an abandoned request cannot overtake a later one.
     pub seq: u64,
-    /// What to do.
+    /// The requested operation.
     pub body: Body,
 }
 
-/// What a follower is asked to do.
+/// The operation that a primary requests from a follower.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Body {
     /// Answer with a [`Report`].
     Probe,
     /// Answer with [`Rows::summarize`](super::Rows::summarize).
     Summarize,
-    /// Install batches. Without any, this only confirms the term.
+    /// Install log entries. Without any, this only confirms the term.
     Append {
         /// The position that the follower must be at.
         from: Position,
-        /// All batches after it.
+        /// All log entries after `from`.
         batches: Vec<Batch>,
-        /// Every member has the batches up to this number.
+        /// Every member has the log entries up to this number.
         settled: u64,
     },
     /// Replace rows that may differ (rule 8).
     Overwrite {
-        /// What was written since the last page.
+        /// The log entries written since the last page.
         batches: Vec<Batch>,
         /// The next page.
         page: Page,
@@ -107,18 +107,18 @@ pub enum Body {
 pub struct Report {
     /// `None` if the copy is new or partly overwritten.
     pub position: Option<Position>,
-    /// It has been in sync since its node started, so its disk has not gone back in time.
+    /// The copy has been in sync since its node started, so its disk was not rolled back.
     pub trusted: bool,
 }
 
-/// From a follower to a primary. It may be sent only when the follower's rows are durable.
+/// A follower's response to a primary. It may be sent only when the follower's rows are durable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Answer {
     /// The request failed, or no answer will come.
     Failed,
-    /// To [`Body::Probe`].
+    /// The response to [`Body::Probe`].
     Report(Report),
-    /// To [`Body::Summarize`].
+    /// The response to [`Body::Summarize`].
     Summary(Vec<u8>),
     /// The follower has made progress, and needs another [`Body::Summarize`].
     Again,

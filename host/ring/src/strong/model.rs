@@ -78,7 +78,7 @@ impl Rows for Store {
     }
 }
 
-/// What a command saw, and what had been acknowledged when it ran.
+/// The writes that a command saw, and those that had been acknowledged when it ran.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Reply {
     saw: Writes,
@@ -90,7 +90,7 @@ struct Node {
     machine: Machine<Reply>,
     store: Store,
     disk: Store,
-    /// What the machine has asked for, and not had an answer to.
+    /// The effects that the machine has requested and that are still unanswered.
     effects: Vec<Effect>,
 }
 
@@ -98,9 +98,9 @@ struct Node {
 struct State {
     group: Group,
     nodes: Vec<Node>,
-    /// The set before the first fault, which a restored node believes in.
+    /// The group and store before the first fault, to which a restored node reverts.
     first: (Group, Store),
-    /// What faults have left in the network.
+    /// Delayed messages that faults have left in the network.
     late_requests: Vec<(MemberId, Request)>,
     late_answers: Vec<(MemberId, MemberId, (u64, u64), Answer)>,
     late_proposals: Vec<Reconfiguration>,
@@ -110,7 +110,7 @@ struct State {
     faults: u8,
     /// The nodes whose disks were restored or emptied, one bit each.
     forgetful: u8,
-    /// Those of them that know it.
+    /// The restored nodes that know they were restored, one bit each.
     aware: u8,
     is_violated: bool,
     has_failed_over: bool,
@@ -136,9 +136,9 @@ enum Fault {
     TimeOut(usize),
     DelayAnswer(usize),
     DelayProposal,
-    /// Whoever owes the node an answer is too slow.
+    /// A tick passes, so every copy that owes the node an answer counts as too slow.
     Tick,
-    /// The node starts or stops to believe that another is down.
+    /// Toggles whether the node suspects another node of being down.
     Suspect(MemberId),
     Resign,
     Crash,
@@ -371,18 +371,18 @@ impl State {
             }
             Action::Fault(id, fault) => {
                 self.faults += 1;
-                self.suffer(id, fault);
+                self.inject_fault(id, fault);
             }
         }
     }
 
-    fn suffer(&mut self, id: MemberId, fault: Fault) {
+    fn inject_fault(&mut self, id: MemberId, fault: Fault) {
         match fault {
             Fault::TimeOut(nth) => {
                 if let Effect::Send(to, request) = self.node(id).effects.remove(nth) {
                     self.answer((id, to, (request.term, request.seq), Answer::Failed));
                     self.late_requests.push((to, request));
-                    self.suffer(id, Fault::Tick);
+                    self.inject_fault(id, Fault::Tick);
                 }
             }
             Fault::DelayAnswer(nth) => {

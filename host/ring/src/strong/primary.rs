@@ -11,16 +11,16 @@ pub(super) struct Primary {
     pub(super) followers: BTreeMap<MemberId, Follower>,
     /// All members have been in sync in this term (rule 6).
     pub(super) is_open: bool,
-    /// It has proposed to seal the range, and must not write again in this term.
+    /// The primary has proposed to seal the range, and must not write again in this term.
     pub(super) is_sealing: bool,
-    /// It has proposed another primary, which may be committed until the term ends.
+    /// The primary has proposed a successor; that proposal may be committed until the term ends.
     pub(super) is_handing_over: bool,
-    /// Its own rows are known to come from an older copy of the disk.
+    /// The primary's rows are known to come from an older copy of the disk.
     pub(super) is_restored: bool,
-    /// Ticks since the term began, counted up to the patience.
+    /// Ticks since the term began, capped at `Context::patience`.
     pub(super) age: u16,
     pub(super) disk: Disk,
-    /// The number of followers that it has had.
+    /// The number of followers created in this term.
     followed: u32,
 }
 
@@ -70,12 +70,12 @@ impl Primary {
         }
     }
 
-    pub(super) fn backups<'a>(
+    pub(super) fn member_followers<'a>(
         &'a self,
         context: &'a Context,
     ) -> impl Iterator<Item = (MemberId, &'a Follower)> {
-        let backups = context.group.members.iter().skip(1);
-        backups.filter_map(|id| Some((*id, self.followers.get(id)?)))
+        let member_followers = context.group.members.iter().skip(1);
+        member_followers.filter_map(|id| Some((*id, self.followers.get(id)?)))
     }
 
     /// The followers that replies wait for (rules 4 and 7).
@@ -86,10 +86,10 @@ impl Primary {
         self.followers.iter().filter(is_awaited).map(|(_, one)| one)
     }
 
-    /// The backup with the furthest position, if that is beyond `own` (rule 6).
+    /// The in-sync follower with the furthest position, if that is beyond `own` (rule 6).
     pub(super) fn further(&self, context: &Context, own: Option<Position>) -> Option<MemberId> {
         let positions = self
-            .backups(context)
+            .member_followers(context)
             .filter_map(|(id, one)| Some((one.report?.position, id)));
         let (position, id) = positions.max()?;
         (position > own && applies(Rule::Furthest)).then_some(id)
@@ -97,14 +97,14 @@ impl Primary {
 
     /// Whether the primary's rows are known to include every acknowledged write.
     ///
-    /// Any member's would, but a restarted node may have been restored from an old copy. While
-    /// members are silent it therefore takes a trusted copy, or two restarted ones of which
-    /// its own is not known to be restored.
+    /// Any member's rows should, but a restarted node may have been restored from an old copy.
+    /// While some members have not reported, the primary therefore needs a trusted copy, or two
+    /// restarted copies, provided that its own is not known to be restored.
     pub(super) fn is_complete(&self, context: &Context, own: Report) -> bool {
         if self.is_open {
             return true;
         }
-        let reports = || self.backups(context).map(|(_, one)| one.report);
+        let reports = || self.member_followers(context).map(|(_, one)| one.report);
         let copies = || {
             reports()
                 .flatten()
@@ -117,7 +117,7 @@ impl Primary {
         has_evidence && self.further(context, own.position).is_none()
     }
 
-    /// The last ticket whose reply may leave.
+    /// The last ticket whose reply may be released.
     pub(super) fn confirmed(&self, context: &Context) -> u64 {
         let awaited = self.awaited(context).map(|one| one.confirmed);
         let all = awaited.chain([self.disk.confirmed]);
@@ -169,7 +169,7 @@ impl Primary {
         }
     }
 
-    /// Sends whatever is due. `ticket` is that of the last reply which is held.
+    /// Emits the syncs and requests that are due. `ticket` is that of the last held reply.
     pub(super) fn advance(
         &mut self,
         context: &Context,
@@ -204,12 +204,13 @@ impl Primary {
             }
         }
 
-        let in_sync = self.backups(context).all(|(_, one)| one.is_in_sync());
+        let in_sync = self.member_followers(context).all(|(_, one)| one.is_in_sync());
         self.is_open |=
             is_complete && in_sync && context.group.is_enough(context.group.members.len());
     }
 
-    /// Drops the batches that nobody needs. Returns the last number that every member has.
+    /// Drops the log entries that no copy needs. Returns the last entry number that every member
+    /// has.
     fn trim(&self, context: &Context, window: &mut Window) -> u64 {
         let number = |at: Option<Position>| at.map_or(0, |at| at.number);
         let awaited = self.awaited(context).map(Follower::at);
@@ -218,7 +219,7 @@ impl Primary {
             .map(number)
             .min()
             .unwrap_or(0);
-        // A copy that is not in sync must not hold commands up. It starts over instead.
+        // A copy that is not in sync must not delay commands. It restarts its catch-up instead.
         let others = self.followers.values().filter_map(Follower::at);
         let others = others.filter(|_| !window.is_half_full());
         window.trim(others.fold(settled, |least, at| least.min(at.number)));

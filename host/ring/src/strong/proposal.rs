@@ -6,7 +6,7 @@
 use super::primary::Primary;
 use super::{Context, MemberId, Reconfiguration, Report};
 
-/// What a primary wants of the next term.
+/// The change that a primary wants for the next term.
 pub(super) enum Intent {
     /// No change.
     Stay,
@@ -14,7 +14,7 @@ pub(super) enum Intent {
     Change(Reconfiguration),
     /// These members with another primary, once the running commands are answered.
     HandOver(Reconfiguration),
-    /// The end of the range, once every member has every batch.
+    /// Sealing the range, once every member has every log entry.
     Seal,
 }
 
@@ -24,19 +24,19 @@ fn led_by(primary: MemberId, members: &[MemberId]) -> Vec<MemberId> {
     std::iter::once(primary).chain(others).collect()
 }
 
-/// Removes the members that `goes` picks, except the primary, for as long as enough remain.
-fn shrink(context: &Context, members: &mut Vec<MemberId>, goes: impl Fn(MemberId) -> bool) {
+/// Removes the members for which `should_remove` is true, except the primary, while enough remain.
+fn shrink(context: &Context, members: &mut Vec<MemberId>, should_remove: impl Fn(MemberId) -> bool) {
     while context.group.is_enough(members.len() - 1)
         && let Some(at) = members
             .iter()
-            .rposition(|id| goes(*id))
+            .rposition(|id| should_remove(*id))
             .filter(|at| *at > 0)
     {
         members.remove(at);
     }
 }
 
-/// The proposal of a node that does not lead. `in_sync` says that it has followed this term.
+/// The proposal of a node that is not acting as primary. `in_sync`: it has caught up in this term.
 pub(super) fn of_follower(
     context: &Context,
     own: Report,

@@ -1,4 +1,5 @@
-//! The last batches of a copy, from which another one can catch up without comparing rows.
+//! The most recent log entries of a copy, from which another copy can catch up without comparing
+//! rows.
 
 use std::collections::VecDeque;
 
@@ -6,12 +7,12 @@ use super::{Batch, Position};
 
 /// A primary runs no command while its window is larger than this.
 const BYTES_MAX: usize = 4 << 20;
-/// Counted for each batch besides its rows, which bounds their number.
+/// Bytes charged per log entry in addition to its rows, which bounds the number of entries.
 const BATCH_OVERHEAD: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Window {
-    /// The position before the first batch.
+    /// The position before the first log entry.
     base: Option<Position>,
     batches: VecDeque<Batch>,
     bytes: usize,
@@ -36,7 +37,7 @@ impl Window {
         self.batches.push_back(batch);
     }
 
-    /// The batches after `position`, if this copy has been there and still has them.
+    /// The log entries after `position`, if it is in this copy's history and they are still kept.
     pub(super) fn since(&self, position: Position) -> Option<Vec<Batch>> {
         let seen = self
             .batches
@@ -48,7 +49,7 @@ impl Window {
         (reached == Some(position)).then(|| self.batches.range(seen..).cloned().collect())
     }
 
-    /// Drops the batches up to a number.
+    /// Drops the log entries up to and including `number`.
     pub(super) fn trim(&mut self, number: u64) {
         while let Some(batch) = self
             .batches
@@ -67,7 +68,7 @@ impl Window {
         self.bytes > BYTES_MAX
     }
 
-    /// Whether to stop keeping batches for copies that are not in sync.
+    /// Whether to stop keeping log entries for copies that are not in sync.
     pub(super) fn is_half_full(&self) -> bool {
         self.bytes > BYTES_MAX / 2
     }

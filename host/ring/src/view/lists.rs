@@ -1,7 +1,7 @@
-//! The preference lists of all ranges at once.
+//! The preference lists of all ranges, precomputed.
 //!
-//! Owns nothing but the layout: who holds a range is the rule of [`preflist_from`](crate::preflist_from), here for a whole ring
-//! and by numbers instead of names.
+//! Applies the rule of [`preflist_from`](crate::preflist_from) to a whole ring, with node indices
+//! instead of names.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +15,9 @@ use crate::ring::NodeName;
 #[derive(Clone, Debug)]
 pub(super) struct Lists {
     size: RingSize,
-    /// Those of partition 0, then those of partition 1, and so on.
+    /// The holders of range 0, then those of range 1, and so on.
     holders: Vec<Holder>,
-    /// For each partition, where its holders end.
+    /// For each range, the end of its entries in `holders`.
     ends: Vec<usize>,
 }
 
@@ -38,7 +38,8 @@ impl Lists {
         lists
     }
 
-    /// Adds the list of the next range. `owners` are those that are up.
+    /// Appends the list of the next range. `owners` has each partition's owner, or `None` if it is
+    /// down.
     fn add(
         &mut self,
         map: &ClusterMap,

@@ -134,7 +134,7 @@ fn a_switch_replaces_all_services_and_keeps_the_storage_of_the_staged_ones() {
     assert_eq!(map.services().get("a"), after(&[]).services().get("a"));
     assert!(map.services().is_removed("a#1") && map.services().get("c").is_none());
     let groups = map.groups()["a#1"].clone();
-    assert!(map.apply(&switch(1, &["a"])).is_err(), "not all of them");
+    assert!(map.apply(&switch(1, &["a"])).is_err(), "a switch must list every leased service");
 
     let (before, epoch) = (map.clone(), map.apply(&switch(1, &names)).unwrap());
     assert_eq!(Vec::from_iter(stored(&map)), ["a#1", "b", "c#1"]);
@@ -142,7 +142,7 @@ fn a_switch_replaces_all_services_and_keeps_the_storage_of_the_staged_ones() {
     assert_eq!(map.versions()["a"].current().digest, "new");
     assert_eq!(map.groups()["a"], groups);
     assert!(map.services().purged_on("a").is_some() && map.leases().is_empty());
-    assert_eq!(map.apply(&switch(1, &names)), Ok(epoch), "repeated");
+    assert_eq!(map.apply(&switch(1, &names)), Ok(epoch), "a repeated switch is a no-op");
     assert_eq!(map.apply(&LeaseEvent::End(1).into()), Ok(epoch));
     assert_eq!(map.undone_by(&before).unwrap(), "a restore of a");
 }
@@ -161,7 +161,7 @@ fn a_lease_expires_only_if_it_was_not_renewed_and_then_cannot_switch() {
 }
 
 #[test]
-fn a_restore_that_could_not_switch_does_not_begin() {
+fn a_restore_whose_switch_would_fail_is_rejected_up_front() {
     for refused in [
         restore(1, &["a"], false),
         restore(1, &["A"], true),
@@ -193,7 +193,7 @@ fn operations_on_one_service_exclude_each_other() {
             );
             map.clone().apply(&beside).unwrap();
         }
-        // A purge is the way out of a conversion or a rollout.
+        // A purge is allowed during a conversion or a rollout, as the way to abort it.
         assert_eq!(map.clone().apply(&purge("a")).is_ok(), nth >= 2);
     }
 }
@@ -246,7 +246,7 @@ proptest! {
 }
 
 #[test]
-fn a_restore_keeps_a_pause_or_begins_one_and_a_purge_ends_it() {
+fn restore_keeps_or_sets_paused_effects_and_purge_clears_them() {
     let pause = || MapEvent::from(Extension::EffectsPaused("a".into(), true));
     let paused = |map: &ClusterMap| ["a", "b"].map(|name| map.has_paused_effects(name));
     let begun = || restore(7, &["a", "b"], true);
