@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use vnode_ring::access::{Denied, Grant, SecretHash, User, Users};
 
-/// A user as it was at a login.
+/// A logged-in user, as of the time of the login.
 #[derive(Clone, Debug)]
 pub struct Caller {
     name: Arc<str>,
     user: Arc<User>,
-    /// The token that it logged in with, if not the password.
+    /// The hash of the token used to log in; `None` for a password login.
     token: Option<SecretHash>,
 }
 
@@ -28,7 +28,7 @@ impl Caller {
         &self.name
     }
 
-    /// What it may do.
+    /// The user's permissions.
     #[inline]
     pub fn grant(&self) -> &Grant {
         &self.user.grant

@@ -1,4 +1,4 @@
-//! What a client presents, in the forms of RESP, HTTP and the environment.
+//! Client credentials, as given through RESP, HTTP or environment variables.
 
 use std::fmt;
 
@@ -18,10 +18,11 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// The variables of [`from_environment`](Self::from_environment).
+    /// The environment variables that [`from_environment`](Self::from_environment) reads.
     pub const VARIABLES: [&str; 3] = ["VNODE_USER", "VNODE_PASSWORD", "VNODE_TOKEN"];
 
-    /// A password or a token. Without a user, it is the one that the token names, or `default`.
+    /// Credentials with a password or a token. Without `user`, the user is the one that the token
+    /// names, or `default`.
     pub fn new(user: Option<&[u8]>, secret: &[u8]) -> Credentials {
         let user = user.filter(|user| !user.is_empty());
         let user = match user {
@@ -34,7 +35,7 @@ impl Credentials {
         Credentials { user, secret }
     }
 
-    /// From `VNODE_TOKEN`, or else `VNODE_USER` and `VNODE_PASSWORD`.
+    /// Reads `VNODE_TOKEN`, or else `VNODE_USER` and `VNODE_PASSWORD`.
     pub fn from_environment() -> Option<Credentials> {
         let [user, password, token] = Self::VARIABLES.map(|name| {
             let value = std::env::var_os(name).filter(|value| !value.is_empty());
@@ -47,7 +48,7 @@ impl Credentials {
         }
     }
 
-    /// From the value of an `Authorization` header with the Basic or the Bearer scheme.
+    /// Parses the value of an `Authorization` header with the Basic or the Bearer scheme.
     pub fn from_header(value: &[u8]) -> Option<Credentials> {
         let (scheme, rest) = split_at_first(value, b' ')?;
         if scheme.eq_ignore_ascii_case(b"bearer") {
@@ -65,7 +66,7 @@ impl Credentials {
         format!("Basic {}", STANDARD.encode(pair))
     }
 
-    /// The user that they claim to be.
+    /// The claimed user name.
     pub fn user(&self) -> &str {
         &self.user
     }
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn other_headers_are_no_credentials() {
+    fn malformed_and_unsupported_headers_yield_no_credentials() {
         for header in ["", "Basic", "Basic !", "Basic YWRh", "Digest YTpi"] {
             assert_eq!(
                 Credentials::from_header(header.as_bytes()),

@@ -1,8 +1,9 @@
-//! Access control on one node: turns credentials into a [`Caller`], whom every listener then asks.
+//! Access control on one node: turns credentials into a [`Caller`], against which every listener
+//! checks permissions.
 //!
-//! The users and the permission rules are [`vnode_ring::access`]. This crate adds what is not pure:
-//! hashing and drawing secrets (`secret`), limiting failed logins (`throttle`), the dashboard's
-//! sessions (`sessions`), and telling open connections that the users have changed.
+//! The users and the permission rules are in [`vnode_ring::access`]. This crate adds the impure
+//! parts: hashing and generating secrets (`secret`), limiting failed logins (`throttle`), the
+//! dashboard's sessions (`sessions`), and notifying open connections when the users change.
 
 mod caller;
 mod credentials;
@@ -23,7 +24,7 @@ pub use self::login::LoginError;
 use self::login::Logins;
 pub use self::sessions::Sessions;
 
-/// The target of the log lines that record who did what.
+/// The tracing target of audit log lines.
 pub const AUDIT: &str = "audit";
 
 /// The users as this node knows them, and its logins.
@@ -31,27 +32,27 @@ pub struct AccessControl {
     users: watch::Sender<Users>,
     version: AtomicU64,
     logins: Logins,
-    /// The logins of the dashboard.
+    /// The dashboard's login sessions.
     pub sessions: Sessions,
-    /// For the metrics.
+    /// Login and authorization counters, for metrics.
     pub counts: Counts,
 }
 
 /// Totals since the node started.
 #[derive(Default)]
 pub struct Counts {
-    /// Credentials that were right.
+    /// Successful logins.
     pub accepted: AtomicU64,
-    /// Credentials that were wrong.
+    /// Logins with wrong credentials.
     pub failed: AtomicU64,
-    /// Credentials that were not checked, after too many failures.
+    /// Logins rejected unchecked, after too many failures.
     pub throttled: AtomicU64,
     /// Requests that a user's grant did not allow.
     pub denied: AtomicU64,
 }
 
 impl AccessControl {
-    /// Starts with these users.
+    /// Creates the access control for these users.
     pub fn new(users: Users) -> AccessControl {
         AccessControl {
             users: watch::Sender::new(users),
@@ -62,7 +63,7 @@ impl AccessControl {
         }
     }
 
-    /// Takes the users of a new cluster map. Returns whether they have changed.
+    /// Adopts the users of a new cluster map. Returns whether they have changed.
     pub fn follow(&self, users: &Users) -> bool {
         if *self.users.borrow() == *users {
             return false;
@@ -72,13 +73,14 @@ impl AccessControl {
         true
     }
 
-    /// Grows after each change to the users. It is cheap enough to read for every command.
+    /// A counter that increases after each change to the users. It is cheap enough to read for
+    /// every command.
     #[inline]
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// The users now.
+    /// The current users.
     pub fn users(&self) -> Users {
         self.users.borrow().clone()
     }
@@ -88,12 +90,13 @@ impl AccessControl {
         !self.users.borrow().is_empty()
     }
 
-    /// Subscribes to the users.
+    /// Subscribes to changes of the users.
     pub fn watch(&self) -> watch::Receiver<Users> {
         self.users.subscribe()
     }
 
-    /// Returns once a caller's login has ended. `None` is a client of a cluster without users.
+    /// Completes once a caller's login is no longer valid. `None` stands for a client of a cluster
+    /// without users, whose access ends when a user is added.
     pub async fn revoked(&self, caller: Option<&Caller>) {
         let is_revoked = |users: &Users| match caller {
             Some(caller) => !caller.is_current(users),
@@ -106,7 +109,7 @@ impl AccessControl {
     /// Checks that a caller may act as `role` on a resource.
     ///
     /// # Errors
-    /// Says what the caller lacks.
+    /// The error names the permission that the caller lacks.
     #[inline]
     pub fn authorize(
         &self,

@@ -13,19 +13,19 @@ use vnode_ring::access::{SecretHash, User};
 use crate::throttle::Throttle;
 use crate::{AUDIT, AccessControl, Caller, Credentials, secret};
 
-/// A failure takes at least this long, which hides whether the user exists.
+/// A failed login takes at least this long, which hides whether the user exists.
 const FAILURE_TAKES: Duration = Duration::from_millis(200);
 
-/// Why a client is not logged in.
+/// Why a login failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
     /// The user, the password or the token is wrong. The text is that of Redis.
     #[error("invalid username-password pair or user is disabled.")]
     Wrong,
-    /// The credentials were not checked.
+    /// The credentials were not checked, after too many failed logins.
     #[error("too many failed logins; retry in {seconds} s")]
     Throttled {
-        /// Until the next attempt is checked.
+        /// Seconds until the next attempt will be checked.
         seconds: u64,
     },
 }
@@ -48,7 +48,8 @@ struct State {
 /// One attempt to log in.
 struct Attempt<'a> {
     address: IpAddr,
-    /// Empty if there is no such user. What the client sent may be a misplaced secret then.
+    /// Empty if there is no such user, because the name that the client sent may be a misplaced
+    /// secret.
     name: &'a str,
     user: Option<&'a Arc<User>>,
     secret: &'a [u8],
@@ -100,7 +101,8 @@ impl Logins {
             return outcome;
         }
         let turn = Arc::clone(&self.hashing).lock_owned().await;
-        // A pool of connections logs in all at once, and the first has done the work by now.
+        // Check again: a connection pool logs in all at once, and the first login may have cached
+        // the result.
         if let Some(outcome) = judge(None) {
             return outcome;
         }
@@ -110,7 +112,8 @@ impl Logins {
 }
 
 impl State {
-    /// Decides an attempt; `None` if that takes Argon2, whose result is `is_right`.
+    /// Decides an attempt. Returns `None` if Argon2 must run first; its result is then passed as
+    /// `is_right`.
     fn judge(
         &mut self,
         attempt: &Attempt<'_>,
@@ -139,7 +142,7 @@ impl State {
     }
 
     fn remember(&mut self, name: &str, hashes: (SecretHash, SecretHash)) {
-        // Only removed users can make it larger than this.
+        // The cache can exceed this size only through entries of removed users.
         if self.verified.len() > vnode_ring::access::USERS_MAX {
             self.verified.clear();
         }
@@ -160,7 +163,8 @@ impl Attempt<'_> {
             && secret::user_of_token(self.secret).is_none()
     }
 
-    /// Runs Argon2 on another thread, which holds the `turn` even if the client leaves.
+    /// Runs Argon2 on the blocking pool, which holds the `turn` lock even if the client
+    /// disconnects.
     #[allow(clippy::disallowed_methods, reason = "not simulated")]
     async fn verify<T: Send + 'static>(&self, turn: T) -> (bool, Option<T>) {
         let (user, password) = (self.user.cloned(), self.secret.to_vec());
@@ -216,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn throttling_refuses_the_right_password_and_no_token() {
+    async fn throttling_refuses_a_correct_password_but_accepts_a_token() {
         let access = with_ada();
         let (token, hash) = secret::new_token("ada").unwrap();
         change(&access, &UserEvent::TokenIssued(hash));

@@ -1,4 +1,4 @@
-//! Hashes passwords with Argon2id, and draws tokens.
+//! Hashes passwords with Argon2id, and generates tokens.
 //!
 //! A token has 256 random bits and cannot be guessed, so SHA-256 is enough to store it.
 
@@ -11,22 +11,23 @@ use vnode_ring::access::SecretHash;
 /// The longest password, in bytes.
 pub const PASSWORD_BYTES_MAX: usize = 1024;
 
-/// A token is this, its user's name, `_` and the random part. Secret scanners can look for it.
+/// A token is this prefix, its user's name, `_` and the random part. Secret scanners can search for
+/// it.
 const TOKEN_PREFIX: &str = "vnode_";
 const RANDOM_BYTES: usize = 32;
 const SALT_BYTES: usize = 16;
 
-/// Why there is no secret or hash.
+/// Why a secret could not be generated or hashed.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
     /// The password is empty or too long.
     #[error("a password has 1 to {PASSWORD_BYTES_MAX} bytes")]
     Length,
-    /// The password would be taken for a token.
+    /// The password has the form of a token.
     #[error("a password must not have the form of a token")]
     LikeToken,
-    /// The system has no random numbers or no memory.
-    #[error("cannot make a secret: {0}")]
+    /// The system could not provide random numbers or memory.
+    #[error("cannot generate a secret: {0}")]
     System(String),
 }
 
@@ -63,14 +64,14 @@ pub fn new_token(user: &str) -> Result<(String, SecretHash), SecretError> {
     Ok((token, hash))
 }
 
-/// The user that a token names; `None` if `secret` is no token.
+/// The user that a token names; `None` if `secret` is not a token.
 pub(crate) fn user_of_token(secret: &[u8]) -> Option<&str> {
     let rest = str::from_utf8(secret).ok()?.strip_prefix(TOKEN_PREFIX)?;
     let (user, random) = rest.rsplit_once('_')?;
     (random.len() == 2 * RANDOM_BYTES).then_some(user)
 }
 
-/// A fast hash. Comparing two of them tells nothing about their inputs, whatever the timing.
+/// A fast hash. The time taken to compare two of them reveals nothing about their inputs.
 pub(crate) fn digest(parts: &[&[u8]]) -> SecretHash {
     let hasher = parts.iter().fold(Sha256::new(), Sha256::chain_update);
     SecretHash(URL_SAFE_NO_PAD.encode(hasher.finalize()))

@@ -1,4 +1,4 @@
-//! The logins of the dashboard. They live in this node's memory, so a restart ends them.
+//! The dashboard's login sessions. They live in this node's memory, so a restart ends them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::Caller;
 use crate::secret::{self, SecretError};
 
-/// The most sessions of one user. A new one ends the oldest.
+/// Maximum sessions per user. A new session beyond it evicts the oldest.
 const PER_USER_MAX: usize = 32;
 
 /// The open sessions, by the hashes of their ids, each with its deadline.

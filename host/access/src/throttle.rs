@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How many failures are free, and how long it takes for one to be forgotten.
+/// The burst of failures allowed, and the time after which one failure is forgotten.
 const PER_USER: (u32, Duration) = (10, Duration::from_secs(3));
 const PER_ADDRESS: (u32, Duration) = (100, Duration::from_millis(300));
-/// The most entries. The one that would expire first makes room.
+/// Maximum entries. The entry that would expire first is evicted.
 const ENTRIES_MAX: usize = 4096;
 
-/// An address, with a user or as a whole.
+/// A client address, with a user name for the per-user limit.
 type Key = (IpAddr, Option<String>);
 
-/// When each key's failures are all forgotten.
+/// For each key, the time at which all its failures are forgotten.
 #[derive(Default)]
 pub(crate) struct Throttle(BTreeMap<Key, Instant>);
 
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_hold_back_one_user_at_one_address_for_a_while() {
+    fn failures_temporarily_throttle_one_user_at_one_address() {
         let (mut throttle, now) = (Throttle::default(), Instant::now());
         for _ in 0..10 {
             assert_eq!(throttle.wait(ip("fd00::1"), "ada", now), None);
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn trying_many_users_holds_back_the_address() {
+    fn trying_many_users_throttles_the_address() {
         let (mut throttle, now) = (Throttle::default(), Instant::now());
         for user in 0..100 {
             throttle.fail(ip("10.0.0.1"), &user.to_string(), now);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn many_addresses_neither_fill_the_memory_nor_free_a_client() {
+    fn many_addresses_neither_exhaust_memory_nor_evict_a_throttled_client() {
         let (mut throttle, now) = (Throttle::default(), Instant::now());
         for _ in 0..10 {
             throttle.fail(ip("10.0.0.1"), "ada", now);

@@ -1,41 +1,42 @@
-//! What a backup needs from its caller.
+//! The interface to the cluster that the caller of a backup or restore provides.
 
 use std::ops::ControlFlow;
 
 use vnode_api::backup::{Catalog, HoldRequest, LeaseRequest, LoadQuery, ReadQuery, RestoreRequest};
 
-/// Why a request to the cluster has failed for good.
+/// Why a request to the cluster failed, after any retries.
 pub type ClusterError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Hears the service in hand and the bytes of rows so far, and may stop the work.
+/// A progress callback. It receives the current service and the bytes of rows so far, and may
+/// cancel the operation.
 pub type Progress<'a> = dyn FnMut(&str, u64) -> ControlFlow<()> + 'a;
 
 /// The routes under `/v1/backups`. The implementation retries where that is safe.
 pub trait Cluster: Sync {
-    /// The services.
+    /// Lists the cluster's services.
     fn catalog(&self) -> Result<Catalog, ClusterError>;
-    /// The component of a service.
+    /// Downloads the component of a service.
     fn component(&self, service: &str) -> Result<Vec<u8>, ClusterError>;
-    /// An encoded [`Page`](crate::format::Page), or `None` if the walk has to start again.
+    /// Reads an encoded [`Page`](crate::format::Page). Returns `None` if the scan must restart.
     fn read(
         &self,
         service: &str,
         query: &ReadQuery,
         position: &[u8],
     ) -> Result<Option<Vec<u8>>, ClusterError>;
-    /// Takes a step of a hold.
+    /// Begins, renews or ends a hold, which pauses the delivery of messages.
     fn hold(&self, request: &HoldRequest) -> Result<(), ClusterError>;
     /// Uploads a component for a restore.
     fn offer(&self, component: &[u8]) -> Result<(), ClusterError>;
-    /// Takes a step of a lease. Without it, a restore's lease is renewed only by its loads, and
-    /// ends by expiring.
+    /// Renews or ends a lease. With the default implementation, a restore's lease is renewed only
+    /// by its loads, and ends by expiring.
     fn lease(&self, _request: &LeaseRequest) -> Result<(), ClusterError> {
         Ok(())
     }
-    /// Adds the services of a restore, beside those that they will replace.
+    /// Stages the services of a restore, beside those that they will replace.
     fn begin_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError>;
-    /// Stores rows in one of them.
+    /// Stores rows in a staged service.
     fn load(&self, service: &str, query: &LoadQuery, rows: &[u8]) -> Result<(), ClusterError>;
-    /// Puts them in place.
+    /// Replaces the old services with the staged ones.
     fn finish_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError>;
 }

@@ -13,16 +13,16 @@ use crate::pace::Pacer;
 use crate::segments::{SegmentWriter, Stored};
 use crate::{Cluster, Error, Progress, Repository};
 
-/// How often a service is read before its backup is given up.
+/// Maximum attempts to read a service before the backup fails.
 const ATTEMPTS_MAX: usize = 5;
 const AGAIN: &str = "start the backup again";
 
-/// How a backup is taken.
+/// Options for taking a backup.
 #[derive(Clone, Copy, Debug)]
 pub struct CreateOptions {
-    /// The limit on the rows that are read; 0 is none.
+    /// The rate limit for reading rows; 0 means unlimited.
     pub bytes_per_second: u64,
-    /// Go on even if acknowledged writes may be only on nodes that are down.
+    /// Continue even if some acknowledged writes may exist only on nodes that are down.
     pub allow_incomplete: bool,
 }
 
@@ -86,7 +86,7 @@ pub fn create(
     Ok(manifest)
 }
 
-/// The catalog without the services that a restore is loading beside them.
+/// The catalog, without the staged services that a restore is loading.
 fn serving_catalog(cluster: &dyn Cluster) -> Result<Catalog, Error> {
     let mut catalog = cluster.catalog()?;
     catalog
@@ -95,7 +95,8 @@ fn serving_catalog(cluster: &dyn Cluster) -> Result<Catalog, Error> {
     Ok(catalog)
 }
 
-/// Refuses a cluster that cannot be backed up now. Returns the shortfalls that are allowed.
+/// Fails if the cluster cannot be backed up now. Returns the possible gaps that `allow_incomplete`
+/// tolerates.
 fn check(catalog: &Catalog, options: CreateOptions) -> Result<BTreeSet<String>, Error> {
     let mut shortfalls = BTreeSet::new();
     for entry in &catalog.services {
@@ -117,7 +118,8 @@ fn check(catalog: &Catalog, options: CreateOptions) -> Result<BTreeSet<String>, 
     Ok(shortfalls)
 }
 
-/// Checks that the rows that were read fit the definitions, and that every sender was held.
+/// Checks that no service's definition changed during the backup, and that every service that sends
+/// messages was held.
 fn check_unchanged(before: &Catalog, after: &Catalog) -> Result<(), Error> {
     let essentials = |catalog: &Catalog, name: &str| {
         let mut all = catalog.services.iter();
@@ -197,7 +199,7 @@ impl Copier<'_, '_> {
         Ok(chunk)
     }
 
-    /// `None` if the walk was interrupted.
+    /// Reads and stores a service's rows. Returns `None` if the scan was interrupted.
     fn rows(&mut self, name: &str) -> Result<Option<Stored>, Error> {
         let earlier = self.earlier.iter().find(|one| one.definition.name == name);
         let earlier = earlier.map_or(&[][..], |one| &one.segments);
@@ -215,7 +217,7 @@ impl Copier<'_, '_> {
             for change in format::decode_rows(page.corrections)? {
                 writer.correct(change)?;
             }
-            // A pause for corrections would only bring more of them.
+            // Do not throttle corrections: pausing would only produce more of them.
             self.pacer.pass(name, page.rows.len())?;
             if page.next.is_empty() {
                 return writer.finish().map(Some);

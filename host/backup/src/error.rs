@@ -1,17 +1,17 @@
-//! Why a backup was not taken, read or restored.
+//! The errors of taking, reading and restoring a backup.
 
 use crate::ClusterError;
 use crate::format::FormatError;
 
-/// See the module. A message may end in the CLI's `in:` and `next:` lines.
+/// Why a backup operation failed. A message may end in the CLI's `in:` and `next:` lines.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The destination is not usable as it was given.
+    /// The destination or its settings are invalid.
     #[error("{why}\n  next: {next}")]
     Destination {
         /// What is wrong.
         why: String,
-        /// What to do.
+        /// How to fix the problem.
         next: &'static str,
     },
     /// The directory or the object store has failed.
@@ -19,10 +19,10 @@ pub enum Error {
     Storage {
         /// The file or object.
         place: String,
-        /// What the store said.
+        /// The store's error message.
         why: String,
     },
-    /// A file of a backup is missing or not as it was written.
+    /// A file of a backup is missing or corrupt.
     #[error(
         "the backup is damaged: {why}\n  in: {place}\n  next: take a new backup, which \
          replaces damaged files, or choose another one with --id"
@@ -30,7 +30,7 @@ pub enum Error {
     Damaged {
         /// The file or object.
         place: String,
-        /// What is wrong with it.
+        /// What is wrong with the file.
         why: FormatError,
     },
     /// There is no such backup, or it was not finished.
@@ -38,35 +38,35 @@ pub enum Error {
     Absent {
         /// The destination.
         place: String,
-        /// Which of the two.
+        /// Whether the backup is missing or unfinished.
         why: String,
     },
-    /// The state of the cluster does not allow it.
+    /// The cluster's state does not allow the operation.
     #[error("{why}\n  next: {next}")]
     Refused {
-        /// What is in the way.
+        /// What blocks the operation.
         why: String,
-        /// What to do.
+        /// How to proceed.
         next: &'static str,
     },
-    /// A node has sent something that does not decode.
+    /// A node's response could not be decoded.
     #[error("the node's answer is invalid: {0}\n  next: use a CLI of the nodes' version")]
     Answer(#[from] FormatError),
     /// A restore has failed while it loaded rows. The old services are unchanged.
     #[error(transparent)]
     HalfRestored(Box<Error>),
-    /// The operator has stopped it.
+    /// The operator interrupted the operation.
     #[error("interrupted\n  next: run the command again")]
     Interrupted,
     /// A request to the cluster has failed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// The system has refused a thread or random numbers.
+    /// The system could not provide a thread or random numbers.
     #[error(transparent)]
     System(#[from] std::io::Error),
 }
 
-/// A random id that JSON and JavaScript keep exact.
+/// A random id of 53 bits, which JSON and JavaScript represent exactly.
 pub(crate) fn random_id() -> Result<u64, Error> {
     Ok(getrandom::u64().map_err(std::io::Error::other)? >> 11)
 }

@@ -1,4 +1,4 @@
-//! The bytes of a backup. Everything here is pure, and takes any input.
+//! The backup file format. All functions are pure, and safe on untrusted input.
 //!
 //! ```text
 //! manifest  "vnode-backup 1 " SHA-256 of the JSON in hex "\n" JSON
@@ -25,23 +25,23 @@ pub const VERSION: u8 = 1;
 pub const CHUNK_BYTES_MAX: usize = OBJECT_BYTES_MAX + 8 * 1024 * 1024;
 /// The limit on a manifest, which is enough for about a terabyte of rows.
 pub const MANIFEST_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// The most chunks of one segment.
+/// The maximum number of chunks in one segment.
 pub const CHAIN_MAX: usize = 8;
 
 const MANIFEST_MAGIC: &str = "vnode-backup";
 const CHUNK_MAGIC: &[u8] = b"VNBK";
 const ZSTD_LEVEL: i32 = 1;
 
-/// Why bytes are not what they should be.
+/// Why data could not be encoded or decoded.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
-    /// They are of a later release.
+    /// The data has an unsupported format version.
     #[error("its format is {0}, and this host reads {VERSION}; use a newer host")]
     Version(u8),
-    /// They have changed.
+    /// The checksum does not match.
     #[error("its checksum does not match")]
     Checksum,
-    /// Anything else.
+    /// The data is invalid in another way.
     #[error("{0}")]
     Malformed(String),
 }
@@ -50,21 +50,21 @@ fn malformed(why: impl ToString) -> FormatError {
     FormatError::Malformed(format!("{:.200}", why.to_string()))
 }
 
-/// One finished backup. It is written last.
+/// The description of one finished backup. It is written last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
-    /// Sorts by the time at which it began.
+    /// The backup's id, which sorts by start time.
     pub id: String,
-    /// When it began, in RFC 3339.
+    /// When the backup began, in RFC 3339.
     pub started_at: String,
     /// The id of the cluster.
     pub cluster: String,
-    /// How the ring hashed keys.
+    /// The ring's hash function.
     pub hash: HashId,
-    /// The bytes that it added to its repository.
+    /// The bytes that the backup added to its repository.
     pub written_bytes: u64,
-    /// Why it may lack acknowledged writes, if that was allowed.
+    /// Why the backup may lack acknowledged writes, if that was allowed.
     pub shortfalls: Vec<String>,
     /// The services, in the order in which they were deployed.
     pub services: Vec<ServiceBackup>,
@@ -74,27 +74,27 @@ pub struct Manifest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceBackup {
-    /// Everything but its rows.
+    /// The service's definition, without its rows.
     pub definition: ServiceDefinition,
-    /// Its guest.
+    /// The service's guest component.
     pub component: Chunk,
-    /// The rows in the segments, the host's own included.
+    /// The number of rows in the segments, including the host's internal rows.
     pub rows: u64,
     /// Consecutive runs of rows. In each, a chunk overrides the ones before it.
     pub segments: Vec<Vec<Chunk>>,
-    /// What changed in large tags while they were read. It is loaded last, in order.
+    /// Changes made to large tags while they were read. They are loaded last, in order.
     pub corrections: Vec<Chunk>,
 }
 
-/// Names a chunk.
+/// A reference to a chunk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Chunk {
-    /// The SHA-256 of its content, in hexadecimal.
+    /// The SHA-256 of the chunk's content, in hexadecimal.
     pub digest: String,
-    /// The size of its content.
+    /// The size of the chunk's content.
     pub bytes: u64,
-    /// The size of its file.
+    /// The size of the chunk's compressed file.
     pub stored_bytes: u64,
 }
 
@@ -104,12 +104,12 @@ impl ServiceBackup {
         self.segments.iter().flatten().chain(&self.corrections)
     }
 
-    /// All its chunks.
+    /// All chunks of the service, including its component.
     pub fn chunks(&self) -> impl Iterator<Item = &Chunk> {
         self.row_chunks().chain([&self.component])
     }
 
-    /// The size of their files.
+    /// The total size of the service's chunk files.
     pub fn stored_bytes(&self) -> u64 {
         self.chunks()
             .fold(0, |sum, chunk| chunk.stored_bytes.saturating_add(sum))
@@ -127,7 +127,7 @@ pub fn digest(bytes: &[u8]) -> String {
         })
 }
 
-/// The file of a manifest.
+/// Encodes a manifest as a file.
 pub fn encode_manifest(manifest: &Manifest) -> Result<Vec<u8>, FormatError> {
     let json = serde_json::to_string(manifest).map_err(malformed)? + "\n";
     let file = format!(
@@ -161,19 +161,19 @@ fn check_service(service: &ServiceBackup) -> Result<(), FormatError> {
     // A digest becomes part of a path.
     let is_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     let is_valid = |chunk: &Chunk| chunk.digest.len() == 64 && chunk.digest.bytes().all(is_hex);
-    let is_sound = service.chunks().all(is_valid)
+    let is_well_formed = service.chunks().all(is_valid)
         && service
             .segments
             .iter()
             .all(|chain| chain.len() <= CHAIN_MAX)
         && service.component.digest == service.definition.release.digest
         && vnode_protocol::descriptor::check_service_name(&service.definition.name).is_ok();
-    is_sound
+    is_well_formed
         .then_some(())
         .ok_or_else(|| malformed("the entry of a service is invalid"))
 }
 
-/// The name and the file of a chunk with this content.
+/// Compresses `content` into a chunk. Returns the chunk's reference and its file.
 pub fn encode_chunk(content: &[u8]) -> Result<(Chunk, Vec<u8>), FormatError> {
     if content.len() > CHUNK_BYTES_MAX {
         return Err(malformed("a chunk is too large"));
@@ -188,7 +188,7 @@ pub fn encode_chunk(content: &[u8]) -> Result<(Chunk, Vec<u8>), FormatError> {
     Ok((chunk, file))
 }
 
-/// The content of a chunk's file, if it is what the manifest says.
+/// Decompresses a chunk's file, and verifies it against the manifest's reference.
 pub fn decode_chunk(file: &[u8], chunk: &Chunk) -> Result<Vec<u8>, FormatError> {
     let packed = match file.strip_prefix(CHUNK_MAGIC).and_then(<[u8]>::split_first) {
         Some((&VERSION, packed)) => packed,
@@ -208,7 +208,7 @@ pub fn decode_chunk(file: &[u8], chunk: &Chunk) -> Result<Vec<u8>, FormatError> 
     }
 }
 
-/// The rows of a chunk or a page. One without an object is a removal.
+/// Decodes the rows of a chunk or a page. A row without an object is a removal.
 pub fn decode_rows(bytes: &[u8]) -> Result<Vec<Change<'_>>, FormatError> {
     let (mut changes, mut rows) = (Changes::new(bytes), Vec::new());
     for change in changes.by_ref() {
@@ -230,7 +230,7 @@ pub fn decode_rows(bytes: &[u8]) -> Result<Vec<Change<'_>>, FormatError> {
     }
 }
 
-/// What a node answers to a read.
+/// A node's response to a read of rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Page<'a> {
     /// The position of the next page; empty after the last.
@@ -242,14 +242,14 @@ pub struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
-    /// As it is sent.
+    /// Encodes the page for sending.
     pub fn encode(&self) -> Vec<u8> {
         let [next, corrections] = [self.next, self.corrections]
             .map(|part| u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes());
         [&next, self.next, &corrections, self.corrections, self.rows].concat()
     }
 
-    /// The inverse. It does not look at the rows.
+    /// Decodes a page, without validating its rows.
     pub fn decode(bytes: &'a [u8]) -> Result<Page<'a>, FormatError> {
         let part = |bytes: &'a [u8]| {
             let (length, rest) = bytes.split_first_chunk()?;

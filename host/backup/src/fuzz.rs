@@ -40,7 +40,7 @@ fn check_manifest(json: &[u8]) {
     }
 }
 
-/// A file yields the content that the manifest names, or nothing.
+/// Decoding a chunk must yield exactly the content that the manifest names, or fail.
 fn check_chunk(file: &[u8]) {
     let rows = rows();
     let chunk = Chunk {
@@ -66,7 +66,7 @@ fn check_page(bytes: &[u8]) {
     }
 }
 
-/// What is exported of an imported line is imported and exported again unchanged.
+/// Importing and exporting an exported line must reproduce it.
 fn check_line(line: &[u8]) {
     let export = |line: &[u8]| match lines::decode_line(line) {
         Ok(Line::Row(key, object)) => {

@@ -1,4 +1,4 @@
-//! Keeps the messages of services back while some work runs.
+//! Holds: pause the delivery of services' messages while a backup reads them.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::error::random_id;
 use crate::lease::renewing;
 use crate::{Cluster, Error};
 
-/// A sixth of the time for which a hold lasts.
+/// The renewal interval: a sixth of a hold's lifetime.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 
 /// Runs `work`, and fails unless no message of these services has left an outbox meanwhile.
@@ -32,11 +32,11 @@ pub(crate) fn while_held(
             .map_err(Error::from)
     };
     let outcome = take(HoldAction::Begin).and_then(|()| {
-        // The last renewal finds out whether a failure here has mattered.
+        // Ignore failed renewals here: the final renewal detects whether the hold lapsed.
         renewing(RENEW_EVERY, || drop(take(HoldAction::Renew)), work)??;
         take(HoldAction::Renew)
     });
-    // If this fails, the hold lapses.
+    // If ending the hold fails, it expires by itself.
     drop(take(HoldAction::End));
     outcome
 }

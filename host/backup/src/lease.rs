@@ -1,4 +1,4 @@
-//! Keeps the lease of a restore or an import while it runs.
+//! Renews the lease of a restore or an import while it runs.
 
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use vnode_api::backup::{LeaseRequest, LeaseStep};
 use crate::error::random_id;
 use crate::{Cluster, Error};
 
-/// A third of the time after which another operation may take the lease.
+/// The renewal interval: a third of the time after which another operation may take the lease.
 const RENEW_EVERY: Duration = Duration::from_secs(2);
 
 /// Runs `work` with the id of a lease that it may take. The lease is renewed meanwhile, and ended
@@ -16,8 +16,8 @@ const RENEW_EVERY: Duration = Duration::from_secs(2);
 #[doc(hidden)]
 pub fn with_lease<T>(cluster: &dyn Cluster, work: impl FnOnce(u64) -> T) -> Result<T, Error> {
     let id = random_id()?;
-    // If a renewal fails, the work's next request finds out whether that has mattered. If the end
-    // fails, the lease expires.
+    // Ignore failures. After a failed renewal, the next request detects whether the lease was lost;
+    // after a failed end, the lease expires.
     let take = |step| drop(cluster.lease(&LeaseRequest { id, step }));
     let outcome = renewing(RENEW_EVERY, || take(LeaseStep::Renew), || work(id))?;
     take(LeaseStep::End);

@@ -2,9 +2,9 @@
 //! only stream rows. See `docs/design/backup.md`.
 //!
 //! - [`mod@format`] encodes and decodes manifests, chunks and pages, without I/O.
-//! - [`Repository`] keeps them in a directory or in S3.
-//! - [`create()`] takes a backup, with `segments` storing only what has changed and `hold` keeping
-//!   messages back.
+//! - [`Repository`] stores them in a directory or in S3.
+//! - [`create()`] takes a backup; `segments` stores only changed rows, and `hold` pauses the
+//!   delivery of messages.
 //! - [`verify`] reads a backup, and [`restore()`] loads it under a `lease`.
 //! - [`lines`] is the JSON Lines format of exports.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]

@@ -1,4 +1,4 @@
-//! A service as JSON Lines: a header, one line for each key, and an end mark. Pure.
+//! The JSON Lines export of a service: a header, one line per key, and an end marker. Does no I/O.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,20 +16,21 @@ const INTERNAL: u32 = u32::MAX;
 pub struct Header {
     /// The version of the format.
     pub vnode_export: u32,
-    /// The service.
+    /// The exported service.
     pub service: String,
-    /// How it hashes its keys. The keys of private rows depend on this and on its name.
+    /// The service's hash function. The keys of private rows depend on this and on the service's
+    /// name.
     pub hash: HashId,
 }
 
-/// One line.
+/// One decoded line of an export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Line {
-    /// The first.
+    /// The first line.
     Header(Header),
     /// A key, and an encoded object with its values.
     Row(Vec<u8>, Vec<u8>),
-    /// The last.
+    /// The last line.
     End,
 }
 
@@ -74,8 +75,9 @@ fn from_fields(name: &str, fields: (Option<String>, Option<String>)) -> Result<V
     }
 }
 
-/// The line of a row, without its line break. `None` for a row of the host, and for one that a
-/// client would not see at `now_ms`. `merges` says whether older siblings count.
+/// Encodes a row as a line, without the line break. Returns `None` for the host's internal rows,
+/// and for rows that a client would not see at `now_ms`. Older siblings are included only if
+/// `merges`.
 pub fn encode_row(key: &[u8], object: &Object, now_ms: u64, merges: bool) -> Option<String> {
     let mut versions = Vec::from_iter(object.versions().iter().filter(|one| one.value.is_some()));
     versions.sort_by_key(|one| std::cmp::Reverse((one.hlc, one.dot)));
@@ -100,7 +102,7 @@ pub fn encode_row(key: &[u8], object: &Object, now_ms: u64, merges: bool) -> Opt
     serde_json::to_string(&row).ok()
 }
 
-/// Reads one line, or says what is wrong with it.
+/// Decodes one line. The error describes what is wrong with it.
 pub fn decode_line(line: &[u8]) -> Result<Line, String> {
     let error = match serde_json::from_slice::<Row>(line) {
         Ok(row) => return decode_row(row),
@@ -129,7 +131,7 @@ pub fn decode_line(line: &[u8]) -> Result<Line, String> {
 fn decode_row(mut row: Row) -> Result<Line, String> {
     let key = from_fields("key", (row.key.take(), row.key_base64.take()))?;
     let (siblings, mut object) = (std::mem::take(&mut row.siblings), Object::default());
-    // Oldest first. A node gives the versions dots and timestamps of its own.
+    // Add the versions oldest first. The importing node assigns its own dots and timestamps.
     for (seq, row) in (1..).zip(siblings.into_iter().rev().chain([row])) {
         if row.key.is_some() || row.key_base64.is_some() || !row.siblings.is_empty() {
             return Err("a sibling has neither a key nor siblings".into());
@@ -173,7 +175,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_row_is_written_as_it_was_read() {
+    fn row_round_trips_through_import_and_export() {
         for line in [
             r#"{"key":"a\n\"b\"","value":""}"#,
             r#"{"key_base64":"/w==","value_base64":"/gA=","schema":2,"expires_at_ms":9}"#,

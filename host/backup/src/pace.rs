@@ -4,15 +4,15 @@ use std::time::{Duration, Instant};
 
 use crate::{Error, Progress};
 
-/// The longest sleep without a report.
+/// The longest sleep between progress reports.
 const SLEEP_MAX: Duration = Duration::from_millis(200);
 
 pub(crate) struct Pacer<'a, 'b> {
-    /// 0 is no limit.
+    /// The rate limit; 0 means unlimited.
     bytes_per_second: u64,
     progress: &'a mut Progress<'b>,
     bytes: u64,
-    /// When the last pause ended. Time that a stall has lost is not made up.
+    /// When the last pause ended. Time lost in a stall is not made up with a burst.
     resumed: Instant,
 }
 
@@ -31,7 +31,7 @@ impl<'a, 'b> Pacer<'a, 'b> {
         (self.bytes_per_second > 0).then_some(self.bytes_per_second / 16)
     }
 
-    /// Counts bytes, and waits until they have had their time.
+    /// Counts transferred bytes, and sleeps as long as the rate limit requires.
     pub(crate) fn pass(&mut self, service: &str, bytes: usize) -> Result<(), Error> {
         self.bytes += bytes as u64;
         let micros = (bytes as u64 * 1_000_000).checked_div(self.bytes_per_second);

@@ -22,7 +22,7 @@ use crate::format::{self, CHUNK_BYTES_MAX, Chunk, FormatError, MANIFEST_BYTES_MA
 const MANIFEST: &str = "manifest";
 const UNFINISHED: &str = "unfinished";
 
-/// A directory or a prefix in a bucket.
+/// A backup repository: a directory, or a prefix in an S3 bucket.
 pub struct Repository {
     runtime: tokio::runtime::Runtime,
     store: Box<dyn ObjectStore>,
@@ -30,16 +30,16 @@ pub struct Repository {
     probe: Option<AmazonS3>,
     prefix: Path,
     name: String,
-    /// S3 quotes parts of a request in some errors.
+    /// Secrets to redact from errors, since S3 quotes parts of a request in some of them.
     secrets: Vec<String>,
 }
 
-/// A backup that has been begun.
+/// A backup in a repository's listing, finished or not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Its id.
+    /// The backup's id.
     pub id: String,
-    /// Whether it has a manifest.
+    /// Whether the backup has a manifest.
     pub is_finished: bool,
 }
 
@@ -81,7 +81,7 @@ impl Repository {
             self.runtime
                 .block_on(store.list_with_delimiter(Some(&folder)))
         };
-        // Every command begins with a listing.
+        // Every command begins with a listing, so this is where a wrong address should fail fast.
         let probed = self.probe.as_ref().map(|probe| list(probe));
         let listed = probed.filter(|listed| {
             listed
@@ -130,7 +130,7 @@ impl Repository {
         let manifest = format::decode_manifest(&self.get(&file, MANIFEST_BYTES_MAX)?);
         let manifest = manifest.and_then(|manifest| match manifest.id == id {
             true => Ok(manifest),
-            false => Err(FormatError::Malformed("it is of another backup".into())),
+            false => Err(FormatError::Malformed("it belongs to another backup".into())),
         });
         manifest.map_err(|why| self.damaged(&file, why))
     }
@@ -143,13 +143,14 @@ impl Repository {
         let file = format!("backups/{}.{MANIFEST}", manifest.id);
         let bytes = format::encode_manifest(manifest).map_err(|why| self.failed(&file, &why))?;
         self.put(&file, bytes)?;
-        // The manifest decides, so keys that may not delete are enough.
+        // The manifest alone marks a backup as finished, so credentials without delete permission
+        // suffice.
         let marker = self.path(&format!("backups/{}.{UNFINISHED}", manifest.id));
         drop(self.runtime.block_on(self.store.delete(&marker)));
         Ok(())
     }
 
-    /// Stores a chunk. That replaces a damaged file of the same name.
+    /// Stores a chunk, replacing any damaged file of the same name.
     pub(crate) fn put_chunk(&self, content: &[u8]) -> Result<Chunk, Error> {
         let (chunk, file) =
             format::encode_chunk(content).map_err(|why| self.failed("chunks", &why))?;
@@ -164,7 +165,7 @@ impl Repository {
         format::decode_chunk(&bytes, chunk).map_err(|why| self.damaged(&file, why))
     }
 
-    /// The same, for a chunk that must hold rows.
+    /// Like `chunk`, but also checks that the content is valid rows.
     pub(crate) fn rows(&self, chunk: &Chunk) -> Result<Vec<u8>, Error> {
         let content = self.chunk(chunk)?;
         format::decode_rows(&content).map_err(|why| self.damaged(&file_of(chunk), why))?;
@@ -243,12 +244,13 @@ fn open_directory(path: &str, create: bool) -> Result<Box<dyn ObjectStore>, Erro
         return Err(unusable("the destination is empty"));
     }
     if create {
-        // A backup has every value and the services' configuration.
+        // Restrict access to the owner: a backup contains every value and the services'
+        // configuration.
         let made = std::fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(path);
-        // If a file has that name, reading it says so more clearly.
+        // If the path is a file, the `read_dir` below gives a clearer error.
         if let Err(error) = made
             && error.kind() != std::io::ErrorKind::AlreadyExists
         {
@@ -264,7 +266,7 @@ fn open_directory(path: &str, create: bool) -> Result<Box<dyn ObjectStore>, Erro
 mod tests {
     use super::*;
 
-    /// Opening sends nothing.
+    /// The error from opening `destination`. Opening makes no network request.
     fn refusal(destination: &str, settings: &[(&str, &str)]) -> String {
         let env = |name: &str| {
             settings

@@ -7,12 +7,12 @@ use crate::pace::Pacer;
 use crate::segments::fold;
 use crate::{Cluster, Error, Progress, Repository, with_lease};
 
-/// How a backup is restored.
+/// Options for restoring a backup.
 #[derive(Clone, Copy, Debug)]
 pub struct RestoreOptions {
-    /// The limit on the rows that are loaded; 0 is none.
+    /// The rate limit for loading rows; 0 means unlimited.
     pub bytes_per_second: u64,
-    /// Replace the services that have the names of those in the backup.
+    /// Whether to replace existing services that have the same names as those in the backup.
     pub replace: bool,
 }
 
@@ -32,8 +32,8 @@ pub fn verify(
     Ok(())
 }
 
-/// Replaces the services of a backup. The old ones serve until all rows are loaded, and stay if that
-/// fails. `progress` hears of the verification and of the loading.
+/// Restores the services of a backup. The old services keep serving until all rows are loaded, and
+/// remain if that fails. `progress` has one callback for verifying and one for loading.
 pub fn restore(
     cluster: &dyn Cluster,
     (repository, manifest): (&Repository, &Manifest),

@@ -1,7 +1,7 @@
-//! Cuts the rows of a service into segments, and stores only what differs from the last backup.
+//! Splits the rows of a service into segments, and stores only what differs from the last backup.
 //!
-//! Rows come in order, so each segment is compared with one segment of that backup. An unchanged
-//! one keeps its chunks, and a slightly changed one gets a chunk with the difference.
+//! Rows arrive in order, so each segment is compared with one segment of that backup. An unchanged
+//! segment keeps its chunks, and a slightly changed one gets an extra chunk with the difference.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ fn append(batch: &mut Batch, row: RowKey<'_>, object: Option<&[u8]>) {
 struct Earlier<'a> {
     chain: &'a [Chunk],
     rows: Batch,
-    /// The hash and key of its last row.
+    /// The hash and key of the segment's last row.
     last: (u64, Vec<u8>),
 }
 
@@ -123,7 +123,8 @@ impl<'a> SegmentWriter<'a> {
         Ok(self.stored)
     }
 
-    /// `None` for a damaged segment, which no new backup may rely on.
+    /// Loads a segment of the last backup. Returns `None` if it is damaged, so that no new backup
+    /// relies on it.
     fn load(&self, chain: &'a [Chunk]) -> Result<Option<Earlier<'a>>, Error> {
         let contents = chain.iter().map(|chunk| self.repository.rows(chunk));
         let rows = match contents.collect::<Result<Vec<_>, _>>() {
@@ -201,7 +202,7 @@ mod tests {
         for generation in 0..16 {
             match generation {
                 0 | 1 => {}
-                // A whole segment goes, and then one grows beyond its limit.
+                // Remove a whole segment, then grow one beyond its limit.
                 12 => rows.retain(|hash, _| !(90_000..220_000).contains(hash)),
                 13 => rows.extend((1..3000).map(|hash| (hash, 1))),
                 14 => rows.clear(),

@@ -1,4 +1,4 @@
-//! The cluster as one node takes part in it: proposing changes, asking other nodes, answering them.
+//! One node's handle to its cluster: proposes changes, and sends and serves control RPCs.
 
 mod incarnations;
 mod proposing;
@@ -21,7 +21,7 @@ use vnode_ring::{
 };
 
 use self::proposing::{JOIN_BYTES_MAX, too_long};
-use crate::ask::{Answer, Ask};
+use crate::rpc::{Answer, ControlRequest};
 use crate::events::Feed;
 use crate::features::FeatureStore;
 use crate::hello::{self, DialError, Me};
@@ -43,73 +43,74 @@ pub use self::proposing::ProposeError;
 /// Why a node cannot take part in a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// The consensus cannot start.
+    /// Raft cannot start.
     #[error(transparent)]
     Consensus(#[from] ConsensusError),
-    /// What the node is to its cluster cannot be read or written.
+    /// The membership state cannot be read or written.
     #[error(transparent)]
     Standing(#[from] StandingError),
-    /// The directory cannot be made.
-    #[error("cannot make the directory {}: {source}", path.display())]
+    /// The cluster directory cannot be created.
+    #[error("cannot create the directory {}: {source}", path.display())]
     Directory {
-        /// Which.
+        /// The directory.
         path: PathBuf,
-        /// Why not.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The node has asked to join and nobody has let it in.
-    #[error("this node was joining a cluster, and none of its members answers: {}\n  next: start one of them, or give the join up with `host recover --force`", contacts.join(", "))]
+    /// The node was joining a cluster, and none of its members responds.
+    #[error("this node was joining a cluster, and none of its members answers: {}\n  next: start one of them, or cancel the join with `host recover --force`", contacts.join(", "))]
     NobodyAnswers {
-        /// Whom it asked.
+        /// The addresses that were tried.
         contacts: Vec<String>,
     },
-    /// The member runs already.
+    /// The data directory is a copy of a running member's.
     #[error(
-        "{node} is running at {address}, and this data directory is a copy of its own\n  next: for one more node, use another --name and an empty directory; to move that one, end it and copy again"
+        "{node} is running at {address}, and this data directory is a copy of its own\n  next: for one more node, use another --name and an empty directory; to move that node, stop it and copy again"
     )]
     Copy {
         /// The member.
         node: NodeName,
-        /// Where it answers.
+        /// The running member's address.
         address: String,
     },
-    /// It would keep keys elsewhere than the other members.
+    /// This node's replica count differs from the other members'.
     #[error(transparent)]
     OtherReplicas(#[from] OtherReplicas),
-    /// The first event was not accepted.
-    #[error("the cluster cannot begin: {0}")]
+    /// The event that founds the cluster was not committed.
+    #[error("cannot found the cluster: {0}")]
     Found(#[from] ProposeError),
 }
 
-/// The map, once it is known.
+/// Watches the cluster map, which is `None` until it is known.
 pub(crate) type MapReader = watch::Receiver<Option<Arc<ClusterMap>>>;
 
-/// What the control plane asks of the vnodes of its node.
+/// The interface through which the control plane drives this node's vnodes.
 pub trait Vnodes: Send + Sync + 'static {
-    /// The cluster as the vnodes and their clients know it.
+    /// The view by which the vnodes and their clients currently route.
     fn view(&self) -> Arc<View>;
-    /// The cluster looks like this from now on.
+    /// Installs a new view.
     fn publish(&self, view: View);
-    /// Has the commands for a partition wait.
+    /// Freezes a partition: its commands wait.
     fn freeze(&self, partition: PartitionId);
-    /// Lets them run again.
+    /// Unfreezes a partition: its commands run again.
     fn thaw(&self, partition: PartitionId);
-    /// Whether it is worth freezing a partition: all that its vnodes held a moment ago is on that node.
+    /// Whether a partition is ready to be frozen: its rows have been copied to `to`, except for
+    /// recent writes.
     fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool;
-    /// Returns when another partition has been carried.
+    /// Completes when another partition has been copied to its next owner.
     fn carried(&self) -> impl Future<Output = ()> + Send;
-    /// Brings the rest of what the vnodes of a frozen partition hold to that node. Waits until what runs in them has ended. True
-    /// when everything is there.
+    /// Waits for a frozen partition's running commands, then sends its last changes to `to`.
+    /// Returns true if `to` has all rows.
     fn carry_rest(
         &self,
         partition: PartitionId,
         to: &NodeName,
     ) -> impl Future<Output = bool> + Send;
-    /// Whether the vnodes here hold something for other nodes, which have to have it before this one may go.
+    /// Whether the vnodes hold hints, which must be delivered before this node may leave.
     fn holds_hints(&self) -> bool;
 
-    /// Stops writing rows that could not follow a lone node into another cluster, until the result
-    /// is dropped.
+    /// Stops writing rows that a standalone node could not bring into another cluster, until the
+    /// result is dropped.
     fn suspend_for_join(&self) -> impl Future<Output = impl Send> + Send {
         async {}
     }
@@ -123,17 +124,17 @@ pub trait Vnodes: Send + Sync + 'static {
         async { Err(NotAdmitted::Denied("this node cannot check them".into())) }
     }
 
-    /// Answers what another node asks of the vnodes here.
+    /// Serves another node's request to the local vnodes.
     fn answer(&self, request: Vec<u8>) -> impl Future<Output = Vec<u8>> + Send;
 }
 
-/// This node in its cluster.
+/// This node's handle to its cluster.
 pub struct Cluster {
     pub(crate) name: NodeName,
     pub(crate) me: Arc<Me>,
     pub(crate) peers: Arc<Peers>,
     consensus: Mutex<Arc<Consensus>>,
-    /// The map of the present consensus.
+    /// The cluster map, from the current Raft instance.
     pub(crate) maps: watch::Sender<Option<Arc<ClusterMap>>>,
     pub(crate) directory: PathBuf,
     standing: Mutex<StandingFile>,
@@ -142,50 +143,50 @@ pub struct Cluster {
     pub(crate) replicas: BTreeMap<String, u16>,
     pub(crate) feed: Feed,
     pub(crate) features: Arc<FeatureStore>,
-    /// Written while this node asks to join, read while another one is let in.
+    /// Write-locked while this node joins a cluster; read-locked while it admits another node.
     pub(crate) joining: RwLock<()>,
     pub(crate) join_credentials: Mutex<Option<JoinCredentials>>,
     pub(crate) rng: Mutex<SmallRng>,
-    /// It does not want to join any more.
+    /// Set when the node's pending join has been cancelled.
     pub(crate) gives_up: AtomicBool,
     /// See [`Cluster::is_orphaned`].
     pub(crate) orphaned: AtomicBool,
-    /// The cluster whose call made it one.
+    /// The cluster whose connection attempt revealed that this node is an orphan.
     pub(crate) orphaned_by: watch::Sender<Option<ClusterId>>,
-    /// The same, according to the [`MemberFile`](crate::join::MemberFile).
+    /// Set if the [`MemberFile`](crate::join::MemberFile) shows that this node is an orphan.
     pub(crate) lost_membership: AtomicBool,
     memory: Arc<Mutex<Memory>>,
     /// See [`Cluster::is_restored_and_alone`].
     restored_and_alone: AtomicBool,
     pub(crate) relocations: Arc<Relocations>,
     pub(crate) lost_voter: LostVoter,
-    /// When the claimant last said something to this node.
+    /// When this node last received a Raft request from the claimant.
     heard: Mutex<Instant>,
 }
 
-/// What is to be known of a node before it takes part in a cluster.
+/// The settings with which a node opens its cluster.
 pub struct Founding {
-    /// Its name.
+    /// The node's name.
     pub name: NodeName,
-    /// Where it is and what it serves; the number is drawn here.
+    /// The node's advertised addresses. Its member number is generated at random.
     pub addresses: vnode_ring::Addresses,
-    /// The guests, by the names of their services.
+    /// The node's guests, by service name.
     pub guests: BTreeMap<String, GuestCard>,
-    /// Its location.
+    /// The node's location.
     pub location: Option<String>,
-    /// Replicas of a key, for a new cluster.
+    /// The replica count, for a new cluster.
     pub n: u16,
-    /// Replicas of a key on this node, by the names of the services.
+    /// This node's replica count, by service name.
     pub replicas: BTreeMap<String, u16>,
-    /// The ring, for a new cluster.
+    /// The ring's size and hash function, for a new cluster.
     pub ring: (vnode_ring::RingSize, vnode_ring::HashId),
-    /// Its certificates, if it talks TLS with other nodes.
+    /// The node's certificates, if it uses TLS between nodes.
     pub tls: Option<Arc<Tls>>,
 }
 
 impl Cluster {
-    /// Takes up what the directory says: the node's cluster, or a new one of which it is the only member. Returns when the map is
-    /// known. Also returns what [`liveness`](crate::liveness) needs.
+    /// Resumes the cluster recorded in `directory`, or founds a one-node cluster. Returns once the
+    /// map is known. The returned receiver is for [`liveness`](crate::liveness).
     ///
     /// # Errors
     /// When the directory cannot be used.
@@ -248,14 +249,14 @@ impl Cluster {
         if now.contacts.is_empty() {
             this.found(cluster, founding.n, founding.ring).await?;
         } else {
-            this.ask_for_map(&now.contacts).await?;
+            this.fetch_map(&now.contacts).await?;
         }
-        this.check_is_no_copy().await?;
+        this.check_is_not_a_copy().await?;
         this.update_memory(|_| ());
         Ok((this, gone))
     }
 
-    /// Makes this node the first of a cluster, unless it is in one already.
+    /// Founds a cluster with this node as its first member, unless it already has one.
     async fn found(
         &self,
         cluster: ClusterId,
@@ -271,18 +272,19 @@ impl Cluster {
             let location = self.location.clone();
             let map = ClusterMap::new(cluster, n, size, hash, name, card, location);
             match self.propose(MapEvent::Founded(Box::new(map))).await {
-                // It was there already, and only came to light now.
+                // `NotTheBeginning`: the log already had a founding event, which was applied only
+                // now.
                 Ok(_) | Err(ProposeError::Refused(MapError::NotTheBeginning)) => {}
                 Err(error) => return Err(error.into()),
             }
         }
         let mut maps = self.maps.subscribe();
-        // The sender is ours.
+        // This cannot fail, because `self` owns the sender.
         let _ = maps.wait_for(Option::is_some).await;
         Ok(())
     }
 
-    /// Hands the maps of the present consensus on.
+    /// Spawns a task that publishes the maps of the current Raft instance.
     fn follow(self: &Arc<Self>) {
         let consensus = self.consensus();
         let mut maps = consensus.maps();
@@ -303,23 +305,23 @@ impl Cluster {
         }));
     }
 
-    /// Takes a map for the present one. Not one of the time before this node was a member, nor one older than what it knows:
-    /// whoever begins an empty log is told the whole history, in which it may own what it does not own now.
+    /// Adopts a map, unless it predates this node's membership or the current map. A node with an
+    /// empty log replays the whole history, in which it may own partitions that it no longer owns.
     pub(crate) fn learn(&self, map: Arc<ClusterMap>) {
         let since = self.standing().now().since;
         self.maps.send_if_modified(|known| {
             let older = known.as_ref().is_some_and(|known| {
                 known.cluster() == map.cluster() && known.epoch() >= map.epoch()
             });
-            let news = map.epoch() >= since && !older;
-            if news {
+            let is_newer = map.epoch() >= since && !older;
+            if is_newer {
                 *known = Some(map);
             }
-            news
+            is_newer
         });
     }
 
-    /// The map, which is known once the cluster is open.
+    /// Watches the cluster map, which is known once the cluster is open.
     pub fn maps(&self) -> MapReader {
         self.maps.subscribe()
     }
@@ -329,7 +331,7 @@ impl Cluster {
         self.maps.borrow().clone()
     }
 
-    /// Who this node is to others.
+    /// This node's identity, as presented to peers.
     pub fn me(&self) -> &Arc<Me> {
         &self.me
     }
@@ -339,13 +341,13 @@ impl Cluster {
         &self.peers
     }
 
-    /// What this node is to a cluster that it begins.
+    /// The membership state for a new cluster with this node as its only member.
     pub(crate) fn alone(&self) -> Standing {
         let mut rng = self.rng.lock();
         Standing::alone(&mut rng)
     }
 
-    /// What happens, for those who watch.
+    /// The feed of cluster events.
     pub fn feed(&self) -> &Feed {
         &self.feed
     }
@@ -355,30 +357,31 @@ impl Cluster {
         Arc::clone(&consensus)
     }
 
-    /// Starts the consensus again from its disk if it has ended by itself. The map of this node would stand still otherwise, while
-    /// the others take it for one that is up. Returns whether it had ended.
-    pub(crate) async fn mend_consensus(self: &Arc<Self>) -> bool {
-        // While the node asks to join, one ends and another one begins.
-        let Ok(_stays) = self.joining.try_read() else {
+    /// Restarts Raft from disk if it has failed. Otherwise this node's map would stay stale while
+    /// its peers consider it up. Returns whether Raft had failed.
+    pub(crate) async fn restart_failed_raft(self: &Arc<Self>) -> bool {
+        // During a join, the old Raft instance is stopped on purpose and a new one starts.
+        let Ok(_no_join_in_progress) = self.joining.try_read() else {
             return false;
         };
         let old = self.consensus();
         let Some(why) = old.failure() else {
             return false;
         };
-        tracing::error!(%why, "the consensus of this node has ended; it is started again");
-        let text = format!("the consensus of {} failed and restarts: {why}", self.name);
+        tracing::error!(%why, "Raft failed on this node; restarting it");
+        let text = format!("Raft failed on {} and is restarting: {why}", self.name);
         self.feed
             .add("member", Some(self.name.as_str()), old.epoch(), text);
-        // Only one of its tasks may have failed, and the others still use the log.
+        // Stop it explicitly: only one of its tasks may have failed, and the others still use the
+        // log.
         old.stop().await;
         if let Err(error) = self.start_consensus().await {
-            tracing::error!(%error, "the consensus does not start; it is tried again");
+            tracing::error!(%error, "cannot start Raft; retrying");
         }
         true
     }
 
-    /// Starts the consensus that the standing names, in the place of the one before.
+    /// Starts a Raft instance for the current membership state, replacing the previous instance.
     pub(crate) async fn start_consensus(self: &Arc<Self>) -> Result<(), ConsensusError> {
         let standing = self.standing().now().clone();
         let address = &self.card.addresses.peer;
@@ -395,12 +398,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// What this node is to its cluster, to read or to change. Never held for long.
+    /// Locks the membership state. Do not hold the guard for long.
     pub(crate) fn standing(&self) -> MutexGuard<'_, StandingFile> {
         self.standing.lock()
     }
 
-    /// Removes the logs of the memberships before this one.
+    /// Removes the Raft logs of earlier memberships.
     pub(crate) fn forget_others(&self, standing: &Standing) {
         let keep = standing.log_in(&self.directory);
         let Ok(entries) = std::fs::read_dir(&self.directory) else {
@@ -408,13 +411,13 @@ impl Cluster {
         };
         for path in entries.flatten().map(|entry| entry.path()) {
             if path != keep && path.is_dir() {
-                // What is left over costs room and nothing else.
+                // A failed removal only wastes disk space.
                 drop(std::fs::remove_dir_all(path));
             }
         }
     }
 
-    /// The member that decides on changes, if it is known.
+    /// The Raft leader, if it is known.
     pub fn claimant(&self) -> Option<NodeName> {
         let number = self.consensus().leader()?;
         let map = self.map()?;
@@ -423,7 +426,7 @@ impl Cluster {
         leader.next().map(|(node, _)| node.clone())
     }
 
-    /// The members that vote on changes, as is agreed on.
+    /// The voters of the committed Raft membership.
     pub fn voters(&self) -> BTreeSet<NodeName> {
         let voters = self.consensus().agreed_voters();
         let map = self.map();
@@ -434,101 +437,103 @@ impl Cluster {
             .collect()
     }
 
-    /// For how long the claimant has said nothing. It never says anything to itself.
+    /// The time since the claimant's last Raft request. On the claimant itself it keeps growing.
     pub(crate) fn silence(&self) -> Duration {
         let heard = self.heard.lock();
         heard.elapsed()
     }
 
-    /// Asks another node something, and waits for the answer until `deadline`.
-    pub(crate) async fn ask(
+    /// Sends an RPC to another node, and waits for the response until `deadline`.
+    pub(crate) async fn rpc(
         &self,
         node: &NodeName,
-        ask: &Ask,
+        rpc: &ControlRequest,
         deadline: Instant,
     ) -> Result<Answer, PeerError> {
-        let answer = self.peers.call(node, ask.encode(), deadline).await?;
+        let answer = self.peers.call(node, rpc.encode(), deadline).await?;
         Ok(Answer::decode(&answer))
     }
 
-    /// Asks the vnodes of another node something, in words that this crate does not know.
+    /// Sends an opaque request to another node's vnodes.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// When there is no response.
     pub async fn ask_vnodes(
         &self,
         node: &NodeName,
         request: Vec<u8>,
         deadline: Instant,
     ) -> Result<Vec<u8>, PeerError> {
-        match self.ask(node, &Ask::Vnodes(request), deadline).await? {
+        match self.rpc(node, &ControlRequest::Vnodes(request), deadline).await? {
             Answer::Vnodes(answer) => Ok(answer),
-            // It is of another version, and has done nothing.
+            // The peer runs another version and has not executed the request.
             _ => Err(PeerError::Unreachable {
                 node: node.clone(),
-                why: "it does not understand what it was asked".into(),
+                why: "it does not support this request".into(),
             }),
         }
     }
 
-    /// Answers what another node asks.
+    /// Serves a control RPC from another node.
     pub async fn answer(&self, from: &NodeName, request: &[u8], vnodes: &impl Vnodes) -> Vec<u8> {
         self.answer_to(from, request, vnodes).await.encode()
     }
 
     async fn answer_to(&self, from: &NodeName, request: &[u8], vnodes: &impl Vnodes) -> Answer {
-        let ask = match self.admit(from, request, vnodes).await {
-            Ok(ask) => ask,
+        let rpc = match self.admit(from, request, vnodes).await {
+            Ok(rpc) => rpc,
             Err(refusal) => return refusal,
         };
         let consensus = self.consensus();
-        match ask {
-            Ask::Vnodes(request) => Answer::Vnodes(vnodes.answer(request).await),
-            // What a membership before has promised does not bind this one, which began with an empty log.
-            Ask::Raft { to, .. } if to != consensus.number() => {
-                Answer::Failed(format!("{} begins another membership", self.name))
+        match rpc {
+            ControlRequest::Vnodes(request) => Answer::Vnodes(vnodes.answer(request).await),
+            // Promises made under an earlier member number do not bind this membership, which began
+            // with an empty log.
+            ControlRequest::Raft { to, .. } if to != consensus.number() => {
+                Answer::Failed(format!("{} now has a different member number", self.name))
             }
-            Ask::Raft { era, .. } if era.epoch != consensus.fence().own.epoch => {
+            ControlRequest::Raft { era, .. } if era.epoch != consensus.fence().own.epoch => {
                 consensus.fence().hear_of(era);
                 Answer::OtherEra(consensus.fence().own.clone())
             }
-            Ask::Raft { .. } if !self.may_answer_raft(from).await => {
+            ControlRequest::Raft { .. } if !self.may_answer_raft(from).await => {
                 Answer::Failed(MAY_BE_RESTORED.into())
             }
-            Ask::Raft { request, .. } => {
+            ControlRequest::Raft { request, .. } => {
                 if self.claimant().as_ref() == Some(from) && !self.awaits_voters() {
                     *self.heard.lock() = Instant::now();
                 }
                 Answer::Raft(consensus.answer(&request).await)
             }
-            Ask::Propose(proposal) => self.answer_proposal(from, &proposal, request.len()).await,
-            Ask::PassOn(proposal) => self.pass_on(from, &proposal).await,
-            Ask::About => self.about(),
-            Ask::Introduce(caller) => self.answer_probe(from, &caller),
-            Ask::Replace(_) if request.len() > JOIN_BYTES_MAX => too_long(from),
-            Ask::Replace(replacement) => {
+            ControlRequest::Propose(proposal) => self.answer_proposal(from, &proposal, request.len()).await,
+            ControlRequest::PassOn(proposal) => self.pass_on(from, &proposal).await,
+            ControlRequest::About => self.about(),
+            ControlRequest::Introduce(caller) => self.answer_probe(from, &caller),
+            ControlRequest::Replace(_) if request.len() > JOIN_BYTES_MAX => too_long(from),
+            ControlRequest::Replace(replacement) => {
                 let view = vnodes.view();
                 self.answer_replacement(from, replacement, &view).await
             }
-            Ask::Version => Answer::Version(self.version_report()),
-            Ask::Marks(report) => self.answer_marks(from, *report),
-            Ask::WithCredentials(..) => Answer::Failed("credentials cannot be nested".into()),
+            ControlRequest::Version => Answer::Version(self.version_report()),
+            ControlRequest::Marks(report) => self.answer_marks(from, *report),
+            ControlRequest::WithCredentials(..) => Answer::Failed("credentials cannot be nested".into()),
         }
     }
 
-    /// How the cluster looks from here, unless the map is not known yet. `unheard` count as up, too.
+    /// This node's view of the cluster; `None` until the map is known. The `unheard` members are
+    /// presumed to be up.
     pub fn view(&self, up: &BTreeSet<NodeName>, unheard: BTreeSet<NodeName>) -> Option<View> {
         let view = View::new(self.name.clone(), self.map()?, up, self.claimant());
         Some(view.presuming(unheard))
     }
 
-    /// How it looks to a node that has heard of nobody yet.
+    /// The view at startup, before any peer has been heard from.
     pub fn first_view(&self) -> Option<View> {
-        let everybody = self.may_be_up(&*self.map()?).cloned().collect();
-        self.view(&BTreeSet::new(), everybody)
+        let members = self.may_be_up(&*self.map()?).cloned().collect();
+        self.view(&BTreeSet::new(), members)
     }
 
-    /// The other members that no operator has called down.
+    /// The other members that no operator has marked as down.
     pub(crate) fn may_be_up<'a>(
         &'a self,
         map: &'a ClusterMap,
@@ -541,7 +546,7 @@ impl Cluster {
     }
 }
 
-/// Opens links for commands to other nodes, for executors.
+/// Opens data links to other nodes, for executors.
 pub struct Greeter {
     me: Arc<Me>,
     maps: MapReader,
@@ -549,7 +554,7 @@ pub struct Greeter {
 }
 
 impl Greeter {
-    /// One that finds nodes by the map.
+    /// Creates a dialler that looks addresses up in the cluster map.
     pub fn new(cluster: &Cluster) -> Greeter {
         Greeter {
             me: Arc::clone(&cluster.me),
@@ -558,10 +563,10 @@ impl Greeter {
         }
     }
 
-    /// Opens a link for commands to a member.
+    /// Opens a data link to a member.
     ///
     /// # Errors
-    /// When it cannot be reached, or is not who it should be.
+    /// When the member cannot be reached, or another node answers at its address.
     pub async fn open_requests(&self, node: &NodeName) -> Result<PeerStream, DialError> {
         let map = self.maps.borrow().clone();
         let address = map

@@ -1,7 +1,8 @@
-//! Keeps the set of nodes that are up calm. Pure: the time is handed in.
+//! Flap damping: delays marking an unstable node as up. Pure: callers pass in the time.
 //!
-//! That a node is down is shown at once, so that fallbacks stand in for it. That it is up again is shown at once the first time;
-//! a node that keeps going down must stay up for longer and longer before it is shown.
+//! A node that goes down is reported at once, so that fallbacks take over. Its first recovery is
+//! also reported at once, but a node that keeps going down must stay up for increasingly long
+//! before it is reported as up.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -11,34 +12,37 @@ use vnode_ring::NodeName;
 
 use super::peers::Verdict;
 
-/// Downs that are older do not count.
+/// Only failures within this window count as flapping.
 pub const FLAP_WINDOW: Duration = Duration::from_secs(30);
 
-/// How long a node must stay up after its second down within the window. Each further down doubles it.
+/// How long a node must stay up after its second failure within the window. Each further failure
+/// doubles the time.
 pub const STAY_UP_FIRST: Duration = Duration::from_millis(500);
 
 /// The longest time that a node must stay up.
 pub const STAY_UP_MAX: Duration = Duration::from_secs(8);
 
-/// Downs that are remembered of one node; more would change nothing.
+/// Failures remembered per node. More would not lengthen the delay.
 const DOWNS_MAX: usize = 8;
 
-/// For how long a member counts as up that has become known and was not heard of yet. A live one is heard of in less unless its
-/// machine is very busy, and a dead one is known to be dead by its link long before. Without this a node that starts again would
-/// take itself for the only one, and answer from nothing for all the others.
+/// How long a newly known member is presumed up before it has been heard from. A live member is
+/// heard from sooner unless its machine is very busy, and a dead one is detected much sooner by its
+/// link. Without this, a restarted node would consider itself alone and answer for all the others
+/// from empty fallbacks.
 pub const UNHEARD_UP_FOR: Duration = Duration::from_secs(2);
 
-/// Who is up as seen here.
+/// This node's view of which nodes are up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sight {
-    /// The nodes that are up, with the one that looks.
+    /// The nodes that are up, including this one.
     pub up: BTreeSet<NodeName>,
-    /// Since when each node is what it is, up or down. A node that was never seen up is missing.
+    /// When each node's current state, up or down, began. Nodes never seen up are absent.
     pub since: BTreeMap<NodeName, Instant>,
 }
 
 impl Sight {
-    /// The same to one who has looked since `begun`: members that he never saw up have been missing since then.
+    /// Records the `members` that were never seen up as down since `begun`, when observation
+    /// started.
     #[must_use]
     pub fn with_missing<'a>(
         mut self,
@@ -52,14 +56,15 @@ impl Sight {
     }
 }
 
-/// The members of which nothing was heard yet, and since when they are known.
+/// Tracks when each member became known, to presume it up until it is first heard from.
 #[derive(Debug, Default)]
 pub struct Unheard {
     known: BTreeMap<NodeName, Instant>,
 }
 
 impl Unheard {
-    /// Those of these members that count as up without having been heard of: known for less than [`UNHEARD_UP_FOR`].
+    /// The `members` that are presumed up: not heard from yet, and known for less than
+    /// [`UNHEARD_UP_FOR`].
     pub fn among<'a>(
         &mut self,
         members: impl IntoIterator<Item = &'a NodeName>,
@@ -79,7 +84,7 @@ impl Unheard {
     }
 }
 
-/// What was seen of each node, and what is shown.
+/// The observed and the reported state of each node.
 #[derive(Debug, Default)]
 pub struct Damping {
     nodes: BTreeMap<NodeName, Track>,
@@ -90,13 +95,13 @@ struct Track {
     seen: Verdict,
     shown: Verdict,
     shown_since: Instant,
-    /// When it will be shown up, if it stays up.
+    /// When the node will be reported as up, if it stays up.
     up_at: Option<Instant>,
     downs: VecDeque<Instant>,
 }
 
 impl Damping {
-    /// Takes in what was seen of a node. The same verdict again changes nothing.
+    /// Records an observation of a node. Repeating the same verdict has no effect.
     pub fn saw(&mut self, node: &NodeName, verdict: Verdict, now: Instant) {
         let track = self.nodes.entry(node.clone()).or_insert_with(|| Track {
             seen: Verdict::Down,
@@ -116,14 +121,14 @@ impl Damping {
         self.settle(now);
     }
 
-    /// Takes in that a node which was up has started anew, so fast that nobody saw it down.
+    /// Records that a node restarted too quickly to be seen as down.
     pub fn restarted(&mut self, node: &NodeName, now: Instant) {
         if let Some(track) = self.nodes.get_mut(node) {
             track.shown_since = now;
         }
     }
 
-    /// Shows what has become due.
+    /// Reports as up every node whose delay has elapsed.
     pub fn settle(&mut self, now: Instant) {
         for track in self.nodes.values_mut() {
             if track.up_at.is_some_and(|at| at <= now) {
@@ -134,19 +139,19 @@ impl Damping {
         }
     }
 
-    /// When something becomes due next.
+    /// When the next delay elapses.
     #[must_use]
     pub fn due(&self) -> Option<Instant> {
         self.nodes.values().filter_map(|track| track.up_at).min()
     }
 
-    /// What was seen of a node last, without damping. None: it was never seen.
+    /// The latest observation of a node, without damping; `None` if there is none.
     #[must_use]
     pub fn seen(&self, node: &NodeName) -> Option<Verdict> {
         self.nodes.get(node).map(|track| track.seen)
     }
 
-    /// What is shown of those nodes.
+    /// The damped state of the nodes in `of`.
     #[must_use]
     pub fn sight(&self, of: &BTreeSet<NodeName>) -> Sight {
         let mut sight = Sight {
@@ -206,7 +211,7 @@ mod tests {
             .contains(&node())
     }
 
-    /// For how long the node is not shown after it came up at `now`.
+    /// Marks the node as up at `now`, and returns how long damping delays reporting it.
     fn hidden_for(damping: &mut Damping, now: Instant) -> Duration {
         damping.saw(&node(), Verdict::Up, now);
         let due = damping.due().unwrap_or(now);
@@ -217,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_shown_at_once_until_it_flaps() {
+    fn node_is_reported_up_at_once_unless_it_flaps() {
         let mut damping = Damping::default();
         let mut now = Instant::now();
         let mut hidden = Vec::new();
@@ -233,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_goes_down_while_hidden_stays_down_since_then() {
+    fn failure_during_the_damping_delay_keeps_the_original_down_time() {
         let mut damping = Damping::default();
         let start = Instant::now();
         for verdict in [
@@ -255,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_counts_as_up_until_it_is_heard_of_or_should_have_been() {
+    fn new_member_is_presumed_up_until_observed_or_the_grace_period_ends() {
         let (start, mut unheard) = (Instant::now(), Unheard::default());
         let mut damping = Damping::default();
         let members = BTreeSet::from([node(), "c".parse().unwrap()]);
@@ -268,13 +273,13 @@ mod tests {
         damping.saw(&node(), Verdict::Down, start);
         assert_eq!(among(&damping, &members, short), "c");
         assert_eq!(among(&damping, &members, UNHEARD_UP_FOR), "");
-        // Whoever leaves and comes back is new again.
+        // A member that leaves and rejoins is presumed up again.
         among(&damping, &BTreeSet::from([node()]), UNHEARD_UP_FOR);
         assert_eq!(among(&damping, &members, UNHEARD_UP_FOR + short), "c");
     }
 
     #[test]
-    fn a_member_that_was_down_before_anybody_looked_is_missing_since_then() {
+    fn member_never_seen_up_is_down_since_observation_began() {
         let (begun, mut damping) = (Instant::now(), Damping::default());
         let seen = begun + Duration::from_secs(1);
         damping.saw(&node(), Verdict::Up, seen);
@@ -286,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_nodes_asked_for_are_shown() {
+    fn sight_includes_only_the_requested_nodes() {
         let mut damping = Damping::default();
         damping.saw(&node(), Verdict::Up, Instant::now());
         assert!(damping.sight(&BTreeSet::new()).since.is_empty());

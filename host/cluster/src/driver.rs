@@ -1,7 +1,8 @@
-//! What follows from the map: the view that executors route by, who votes, and what this node itself has to do.
+//! Reacts to the cluster map: publishes the view that executors route by, adjusts the voters, and
+//! performs this node's own duties.
 //!
-//! Two tasks. One publishes views and never waits; the other proposes what has become due, one thing after another, and looks
-//! again whenever the map, the up nodes or the claimant changed.
+//! One task publishes views and never blocks. The others propose pending changes one at a time, and
+//! check again whenever the map, the set of up nodes or the claimant changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,21 +14,23 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use vnode_ring::{ClusterMap, MapEvent, MemberStatus, NodeName, View};
 
-use crate::ask::About;
+use crate::rpc::About;
 use crate::cluster::{Cluster, ClusterError, Vnodes};
 use crate::damping::{Sight, Unheard};
 use crate::raft::Peer;
 use crate::raft::voters::{self, Contact, Member as Voter, Seats};
 
-/// How often it is looked whether something has become due, besides at each change.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Pause between two starts of a consensus that ends by itself: its disk may refuse writes for long.
-const MEND_PAUSE: Duration = Duration::from_secs(5);
-/// Time for a change of the voters, before it is looked anew what is due.
+/// Interval between checks for pending work, in addition to the check at each change.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Minimum time between restarts of a failed Raft instance, whose disk may reject writes for a long
+/// time.
+const RAFT_RESTART_INTERVAL: Duration = Duration::from_secs(5);
+/// Time limit for a voter change, after which the next change is computed afresh.
 const VOTERS_WITHIN: Duration = Duration::from_secs(5);
-/// A member to which the claimant says nothing for that long asks the others whether it is one still, and what has changed.
+/// After this long without a request from the claimant, a member asks its peers whether it is still
+/// a member, and for the latest map.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// A member that lacks fewer entries of the log may vote.
+/// A member may become a voter if it lags by fewer log entries than this.
 const ENTRIES_BEHIND: u64 = 50;
 
 /// Publishes a view at each change, until the cluster is dropped.
@@ -37,7 +40,7 @@ pub async fn publish(
     mut sight: watch::Receiver<Sight>,
 ) {
     let mut maps = cluster.maps();
-    let mut look = tokio::time::interval(LOOK_EVERY);
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
     let mut known: Option<Arc<ClusterMap>> = None;
     let mut shown = None;
     let mut unheard = Unheard::default();
@@ -46,12 +49,12 @@ pub async fn publish(
         let map = maps.borrow_and_update().clone();
         let claimant = cluster.claimant();
         if let Some(map) = map {
-            keep_addresses(&cluster, &map);
+            update_peer_addresses(&cluster, &map);
             let unheard = unheard.among(cluster.may_be_up(&map), &seen, Instant::now());
             let now = (map.epoch(), seen.up.clone(), unheard, claimant.clone());
             if shown.as_ref() != Some(&now) {
                 if let Some(view) = cluster.view(&seen.up, now.2.clone()) {
-                    tell(&cluster, known.as_deref(), &map, &*vnodes, &view);
+                    log_changes(&cluster, known.as_deref(), &map, &*vnodes, &view);
                     vnodes.publish(view);
                 }
                 known = Some(map);
@@ -61,15 +64,16 @@ pub async fn publish(
         tokio::select! {
             changed = maps.changed() => if changed.is_err() { return },
             changed = sight.changed() => if changed.is_err() { return },
-            _ = look.tick() => {}
+            _ = ticker.tick() => {}
         }
     }
 }
 
-/// Lets the links know where the members are, and those who are none any more while they still vote or learn.
-fn keep_addresses(cluster: &Cluster, map: &ClusterMap) {
+/// Updates the peer links with the addresses of all members, and of former members that are still
+/// Raft voters or learners.
+fn update_peer_addresses(cluster: &Cluster, map: &ClusterMap) {
     if cluster.me().cluster() != Some(map.cluster()) {
-        // The node is leaving that cluster for another, whose map has not come yet.
+        // The node is switching to another cluster, whose map has not arrived yet.
         return;
     }
     let members = map.members().iter();
@@ -91,8 +95,8 @@ fn keep_addresses(cluster: &Cluster, map: &ClusterMap) {
     }
 }
 
-/// Tells those who watch what has changed.
-fn tell(
+/// Adds the differences between two maps and views to the event feed.
+fn log_changes(
     cluster: &Cluster,
     old: Option<&ClusterMap>,
     new: &ClusterMap,
@@ -140,7 +144,7 @@ fn tell(
     }
     for node in old.members().keys() {
         if !new.members().contains_key(node) {
-            let text = format!("{node} is no member any more");
+            let text = format!("{node} is no longer a member");
             feed.add("member", Some(node.as_str()), epoch, text);
         }
     }
@@ -153,7 +157,7 @@ fn tell(
             format!("{begun} partitions are to move"),
         );
     }
-    tell_of_resize(cluster, old, new);
+    log_resize(cluster, old, new);
     if old.ring().size() != new.ring().size() {
         return;
     }
@@ -170,8 +174,8 @@ fn tell(
     }
 }
 
-/// The same of a resize.
-fn tell_of_resize(cluster: &Cluster, old: &ClusterMap, new: &ClusterMap) {
+/// Adds a change of the resize stage to the event feed.
+fn log_resize(cluster: &Cluster, old: &ClusterMap, new: &ClusterMap) {
     let stage = |map: &ClusterMap| map.resize().map(|one| (one.id, one.is_filling()));
     let (before, now) = (stage(old), stage(new));
     let (from, to) = (old.ring().size(), new.ring().size());
@@ -183,13 +187,14 @@ fn tell_of_resize(cluster: &Cluster, old: &ClusterMap, new: &ClusterMap) {
         ),
         (_, None) => "every node has cleaned up after the resize".into(),
         _ if from != to => format!("the ring has {to} partitions now, and had {from}"),
-        _ => format!("the resize is given up; the ring keeps its {to} partitions"),
+        _ => format!("the resize was cancelled; the ring keeps its {to} partitions"),
     };
     cluster.feed().add("plan", None, new.epoch(), text);
 }
 
-/// Does what is due, until this node is no member any more; then says so. To be called before commands are let in: what may have
-/// gone to another owner waits from now on, not only once the future runs.
+/// Returns a future that performs this node's membership duties, and completes when the node is no
+/// longer a member. Call it before accepting commands: partitions that may have changed owner are
+/// frozen by the call itself, before the future is polled.
 pub fn tend<V: Vnodes>(
     cluster: Arc<Cluster>,
     vnodes: Arc<V>,
@@ -199,29 +204,29 @@ pub fn tend<V: Vnodes>(
     async move {
         tokio::select! { biased;
             () = cluster.keep_marks() => {}
-            () = tend_on(Arc::clone(&cluster), vnodes, sight) => {}
+            () = run_duties(Arc::clone(&cluster), vnodes, sight) => {}
         }
     }
 }
 
-async fn tend_on(
+async fn run_duties(
     cluster: Arc<Cluster>,
     vnodes: Arc<impl Vnodes>,
     mut sight: watch::Receiver<Sight>,
 ) {
     let mut maps = cluster.maps();
-    let mut look = tokio::time::interval(LOOK_EVERY);
-    let mut mended: Option<Instant> = None;
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
+    let mut restarted_at: Option<Instant> = None;
     loop {
-        if mended.is_none_or(|at| at.elapsed() > MEND_PAUSE) && cluster.mend_consensus().await {
-            mended = Some(Instant::now());
+        if restarted_at.is_none_or(|at| at.elapsed() > RAFT_RESTART_INTERVAL) && cluster.restart_failed_raft().await {
+            restarted_at = Some(Instant::now());
         }
         cluster.resume_join(&*vnodes).await;
         cluster.drop_lost_voter().await;
         let map = maps.borrow_and_update().clone();
         sight.mark_unchanged();
         if let Some(map) = map
-            && cluster.tend_once(&map, &*vnodes).await == Place::Gone
+            && cluster.run_duties_once(&map, &*vnodes).await == Membership::Gone
         {
             return;
         }
@@ -229,15 +234,16 @@ async fn tend_on(
             changed = maps.changed() => if changed.is_err() { return },
             changed = sight.changed() => if changed.is_err() { return },
             () = vnodes.carried() => {}
-            _ = look.tick() => {}
+            _ = ticker.tick() => {}
         }
     }
 }
 
-/// Sees that the right members vote, while this node leads; until the cluster is dropped.
+/// Keeps the right members as voters whenever this node is the leader. Runs until the cluster is
+/// dropped.
 pub async fn tend_voters(cluster: Arc<Cluster>, mut sight: watch::Receiver<Sight>) {
     let mut maps = cluster.maps();
-    let mut look = tokio::time::interval(LOOK_EVERY);
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
     let begun = Instant::now();
     loop {
         let map = maps.borrow_and_update().clone();
@@ -251,29 +257,29 @@ pub async fn tend_voters(cluster: Arc<Cluster>, mut sight: watch::Receiver<Sight
         tokio::select! {
             changed = maps.changed() => if changed.is_err() { return },
             changed = sight.changed() => if changed.is_err() { return },
-            _ = look.tick() => {}
+            _ = ticker.tick() => {}
         }
     }
 }
 
-/// Logs that something could not be taken down. It is tried again.
+/// Logs a failed write of the membership state. The caller's next round retries it.
 fn log_unwritten(noted: Result<(), ClusterError>) {
     if let Err(error) = noted {
-        tracing::error!(%error, "the data directory cannot be written");
+        tracing::error!(%error, "cannot write the membership state to the data directory");
     }
 }
 
-/// What this node is to its cluster.
+/// Whether this node is still a member of its cluster.
 #[derive(PartialEq, Eq)]
-enum Place {
+enum Membership {
     Member,
     Gone,
 }
 
 impl Cluster {
-    async fn tend_once(self: &Arc<Self>, map: &ClusterMap, vnodes: &impl Vnodes) -> Place {
+    async fn run_duties_once(self: &Arc<Self>, map: &ClusterMap, vnodes: &impl Vnodes) -> Membership {
         if self.gives_up.load(Ordering::Relaxed) && self.is_joining() {
-            return self.go("it has given up joining").await;
+            return self.depart("its join was cancelled").await;
         }
         let consensus = self.consensus();
         consensus.note_committed(map);
@@ -284,99 +290,102 @@ impl Cluster {
             return self.follow_recovery(map, about).await;
         }
         if !consensus.leads() && self.silence() > SILENCE_MAX && self.is_forgotten(map).await {
-            return self.go("it was removed from the cluster").await;
+            return self.depart("it was removed from the cluster").await;
         }
         let Some(member) = map.members().get(&self.name) else {
-            // The others may need its vote to go on without it.
+            // Stay while still a voter: the others may need this node's vote to remove it from
+            // Raft.
             return match consensus.votes() {
-                true => Place::Member,
-                false => self.go("it was removed from the cluster").await,
+                true => Membership::Member,
+                false => self.depart("it was removed from the cluster").await,
             };
         };
         if member.card.number != consensus.number() {
-            // The map is that of a membership before.
-            return Place::Member;
+            // The map still describes an earlier membership of this node.
+            return Membership::Member;
         }
         log_unwritten(self.note_arrival(&consensus));
         let mut card = self.card.clone();
         card.number = consensus.number();
         if member.card != card || member.status == MemberStatus::Down {
             let node = self.name.clone();
-            self.try_to(MapEvent::Returned { node, card }).await;
+            self.propose_or_log(MapEvent::Returned { node, card }).await;
         }
         let may_go = !consensus.votes() && !vnodes.holds_hints();
         let goes = member.status == MemberStatus::Exiting && may_go;
-        // One that was not let in yet may be alone again, and join once more with what it has.
+        // A node whose join is not committed may become standalone again, and may later rejoin with
+        // its rows.
         if member.status != MemberStatus::Joining {
             log_unwritten(self.has_rows_from((!goes).then_some(map.cluster())));
         }
         if goes {
             let node = self.name.clone();
             if self.propose(MapEvent::Left(node)).await.is_ok() {
-                return self.go("it has left the cluster").await;
+                return self.depart("it has left the cluster").await;
             }
         }
         self.hand_over(map, vnodes).await;
-        Place::Member
+        Membership::Member
     }
 
-    /// Another node has gone on without the majority: its log counts, and that of this node no longer does.
-    async fn follow_recovery(self: &Arc<Self>, map: &ClusterMap, about: About) -> Place {
+    /// Follows a forced recovery by another node, whose Raft log replaces this node's.
+    async fn follow_recovery(self: &Arc<Self>, map: &ClusterMap, about: About) -> Membership {
         let (number, epoch) = (self.consensus().number(), about.map.epoch());
         if !about.lists(&self.name, number) {
-            return self.go("its cluster was recovered without it").await;
+            return self.depart("its cluster was recovered without it").await;
         }
         if map.cluster() == about.map.cluster()
             && let Some(undone) = map.undone_by(&about.map)
         {
             tracing::error!(
-                "this node ends and leaves its directory as it is: its cluster was recovered from a node that had missed {undone}; \
-                 run `host recover` on this one to go on from what it knows, or `host cluster force-replace` it there"
+                "this node is stopping and leaves its data directory unchanged: its cluster was recovered from a node that had missed {undone}; \
+                 run `host recover` on this node to continue from its state, or `host cluster force-replace` it in the cluster"
             );
-            return Place::Gone;
+            return Membership::Gone;
         }
         if let Err(error) = self.begin_log(&about, number, epoch).await {
-            tracing::error!(%error, "this node cannot follow the recovery of its cluster; it is tried again");
-            return Place::Member;
+            tracing::error!(%error, "cannot rejoin the recovered cluster; retrying");
+            return Membership::Member;
         }
-        self.learn_by_hearsay(about.map);
+        self.learn_from_peer(about.map);
         let text = format!("{} follows the recovery of its cluster", self.name);
         self.feed
             .add("member", Some(self.name.as_str()), epoch, text);
-        Place::Member
+        Membership::Member
     }
 
-    /// Proposes what will be proposed again if it fails.
-    async fn try_to(&self, event: MapEvent) {
+    /// Proposes an event and logs a failure. The caller's next round proposes it again.
+    async fn propose_or_log(&self, event: MapEvent) {
         if let Err(error) = self.propose(event).await {
-            tracing::warn!(%error, "a change of the cluster map was not made; it is tried again");
+            tracing::warn!(%error, "cluster map update failed; retrying");
         }
     }
 
-    async fn go(&self, why: &str) -> Place {
+    async fn depart(&self, why: &str) -> Membership {
         self.forget_cluster().await;
         self.feed.add(
             "member",
             Some(self.name.as_str()),
             0,
-            format!("{} ends: {why}", self.name),
+            format!("{} is stopping: {why}", self.name),
         );
-        Place::Gone
+        Membership::Gone
     }
 
-    /// Makes one change towards the right voters and learners.
+    /// Makes one Raft membership change towards the desired voters and learners.
     async fn change_voters(&self, map: &ClusterMap, sight: &Sight) {
         let consensus = self.consensus();
         let Some(change) = self.next_change(map, sight) else {
             return;
         };
-        // A leader steps down only when it is left out altogether. If it is still to learn, the next one lets it.
+        // A leader steps down only if it is removed entirely. The next leader adds it back as a
+        // learner if needed.
         let steps_down = matches!(&change, ChangeMembers::ReplaceAllVoters(voters) if !voters.contains(&consensus.number()));
         let changed = consensus.change_membership(change, !steps_down);
         match timeout(VOTERS_WITHIN, changed).await {
             Ok(Ok(_)) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "who votes could not be changed"),
-            Err(_) => tracing::debug!("a change of who votes is not agreed on yet"),
+            Ok(Err(error)) => tracing::debug!(%error, "cannot change the Raft voters"),
+            Err(_) => tracing::debug!("the change of Raft voters is not committed yet"),
         }
     }
 
@@ -384,10 +393,11 @@ impl Cluster {
         let consensus = self.consensus();
         let metrics = consensus.metrics();
         let membership = metrics.membership_config.membership();
-        // It is about to step down, and openraft takes no change from it any more.
+        // A leader that is about to step down cannot make membership changes in openraft.
         membership.get_node(&consensus.number())?;
         if let [_, .., last] = membership.get_joint_config().as_slice() {
-            // A change has begun and not ended. It ends first: another one could leave this node out before it is done.
+            // Finish a pending joint configuration first: another change could remove this node
+            // before it completes.
             return Some(ChangeMembers::ReplaceAllVoters(last.clone()));
         }
         let peer = |node: &NodeName, member: &vnode_ring::Member| Peer {

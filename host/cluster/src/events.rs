@@ -1,6 +1,6 @@
-//! The feed of what happens to the cluster as this node sees it: members, plans, transfers.
+//! The feed of cluster events as this node sees them: members, plans and transfers.
 //!
-//! The last events are kept, so that whoever looks a little late sees how things came about.
+//! Recent events are retained, so that a client that subscribes late still sees them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,28 +10,28 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::watch;
 
-/// Events that are kept.
+/// The number of events retained.
 const KEPT_MAX: usize = 1000;
 
-/// Something that happened.
+/// A cluster event.
 #[derive(Clone, Debug, Serialize)]
 pub struct Event {
-    /// Its number; grows by one.
+    /// The event's sequence number, which increases by one.
     pub id: u64,
-    /// When, RFC 3339.
+    /// When the event happened, as RFC 3339.
     pub at: String,
     /// `member`, `claimant`, `plan`, `transfer`, `rollout` or `trap`.
     pub kind: &'static str,
-    /// What, for people.
+    /// A human-readable description.
     pub text: String,
-    /// The node that it is about.
+    /// The node that the event concerns.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// The epoch of the map after it.
+    /// The map's epoch after the event.
     pub epoch: u64,
 }
 
-/// Events, oldest first.
+/// The recent events, oldest first.
 pub struct Feed {
     kept: Mutex<VecDeque<Arc<Event>>>,
     last: watch::Sender<u64>,
@@ -47,7 +47,7 @@ impl Default for Feed {
 }
 
 impl Feed {
-    /// Adds one.
+    /// Appends an event and logs it.
     #[allow(clippy::disallowed_methods, reason = "the time is only shown")]
     pub fn add(&self, kind: &'static str, node: Option<&str>, epoch: u64, text: String) {
         tracing::info!(kind, epoch, "{text}");
@@ -67,13 +67,13 @@ impl Feed {
         self.last.send_replace(id);
     }
 
-    /// Those that are kept and newer than the one of that number.
+    /// The retained events with an id greater than `id`.
     pub fn since(&self, id: u64) -> Vec<Arc<Event>> {
         let kept = self.kept.lock();
         kept.iter().filter(|event| event.id > id).cloned().collect()
     }
 
-    /// Changes with each event, to its number.
+    /// Watches the id of the latest event.
     pub fn last(&self) -> watch::Receiver<u64> {
         self.last.subscribe()
     }

@@ -1,6 +1,8 @@
-//! Places at which a test may have a node end, as `kill -9` would end it there, or have something fail.
+//! Failpoints: named points at which a test can crash the node, like `kill -9`, or inject a
+//! failure.
 //!
-//! Nothing happens there unless [`arm`] was called, which only the program `host-faults` does, or a simulator listens (feature `sim`).
+//! They do nothing unless [`arm`] was called, which only the `host-faults` program does, or a
+//! simulator has registered a callback (feature `sim`).
 
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -8,21 +10,23 @@ use std::sync::OnceLock;
 #[cfg(feature = "sim")]
 pub use self::simulated::tell_this_thread;
 
-/// Where tests say what is to happen.
-static WISHES: OnceLock<PathBuf> = OnceLock::new();
+/// The directory in which tests put the files that trigger failpoints.
+static CONTROL_DIRECTORY: OnceLock<PathBuf> = OnceLock::new();
 
-/// Has this process do at each place what the file of the place's name in that directory says. The first call counts.
+/// Enables failpoints: each is controlled by the file with its name in `directory`. Only the first
+/// call has an effect.
 pub fn arm(directory: PathBuf) {
-    WISHES.get_or_init(|| directory);
+    CONTROL_DIRECTORY.get_or_init(|| directory);
 }
 
-/// Ends the process, or lets the simulator know that a node is here, if a test wants that.
+/// Aborts the process if a test has set this failpoint, and notifies the simulator, if any.
 ///
-/// The file of that name says how often the place is passed before; it is gone when the process is, so that the next one lives.
+/// The failpoint's file holds the number of passes to allow first. It is removed before the abort,
+/// so that the restarted process survives.
 pub fn failpoint(name: &str) {
     #[cfg(feature = "sim")]
-    simulated::tell(name);
-    let Some(path) = WISHES.get().map(|directory| directory.join(name)) else {
+    simulated::notify(name);
+    let Some(path) = CONTROL_DIRECTORY.get().map(|directory| directory.join(name)) else {
         return;
     };
     let Ok(text) = std::fs::read_to_string(&path) else {
@@ -34,15 +38,16 @@ pub fn failpoint(name: &str) {
         }
         _ => {
             drop(std::fs::remove_file(&path));
-            // Nothing is unwound, flushed or said to anybody.
+            // Abort without unwinding, flushing or notifying peers.
             std::process::abort();
         }
     }
 }
 
-/// Whether a test wants what is done here to fail: as often as the file of that name says.
+/// Whether a test has injected a failure here. The failpoint's file holds the number of failures
+/// left.
 pub fn fails(name: &str) -> bool {
-    let Some(path) = WISHES.get().map(|directory| directory.join(name)) else {
+    let Some(path) = CONTROL_DIRECTORY.get().map(|directory| directory.join(name)) else {
         return false;
     };
     let text = std::fs::read_to_string(&path).unwrap_or_default();
@@ -59,22 +64,22 @@ mod simulated {
     use std::cell::RefCell;
     use std::rc::Rc;
 
-    /// Who is told of each place that a node comes to.
-    type Told = Rc<dyn Fn(&str)>;
+    /// A callback that receives the name of each failpoint reached.
+    type Callback = Rc<dyn Fn(&str)>;
 
     thread_local! {
-        static TOLD: RefCell<Option<Told>> = const { RefCell::new(None) };
+        static CALLBACK: RefCell<Option<Callback>> = const { RefCell::new(None) };
     }
 
-    /// Has somebody told of each place that a node on this thread comes to; with `None`, nobody. The node goes on after it: it is
-    /// for the simulator to see that nothing which it does from then on reaches anybody.
-    pub fn tell_this_thread(told: Option<Told>) {
-        TOLD.set(told);
+    /// Sets or clears the callback for failpoints reached on this thread. The node keeps running
+    /// after the callback, so the simulator must suppress its later effects to simulate a crash.
+    pub fn tell_this_thread(callback: Option<Callback>) {
+        CALLBACK.set(callback);
     }
 
-    pub(super) fn tell(name: &str) {
-        if let Some(told) = TOLD.with_borrow(Option::clone) {
-            told(name);
+    pub(super) fn notify(name: &str) {
+        if let Some(callback) = CALLBACK.with_borrow(Option::clone) {
+            callback(name);
         }
     }
 }

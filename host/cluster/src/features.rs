@@ -26,7 +26,7 @@ pub use self::levels::FeatureLevel;
 pub(crate) use self::levels::Levels;
 pub(crate) use self::store::FeatureStore;
 use crate::Cluster;
-use crate::ask::{Answer, Ask};
+use crate::rpc::{Answer, ControlRequest};
 
 /// The version of the host, which all its crates share.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -35,16 +35,16 @@ const FIRST_VERSION: &str = "0.1.0";
 
 /// The interval between polls while the level may rise or a member does not answer.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval otherwise, which only keeps the displayed versions current.
+/// The poll interval at other times, when polling only keeps the displayed versions current.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A node's answer to [`Ask::Version`]. Every later release must keep this layout.
+/// A node's answer to [`ControlRequest::Version`]. Every later release must keep this layout.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Report {
     version: String,
     cluster: Option<ClusterId>,
-    /// The epoch of its cluster map.
+    /// The epoch of the node's cluster map.
     epoch: u64,
     levels: Levels,
 }
@@ -53,8 +53,8 @@ pub(crate) struct Report {
 type Reports = BTreeMap<NodeName, Report>;
 
 impl Cluster {
-    /// The highest level that every member is known to support for good. It never falls while this
-    /// node stays in its cluster. Other members may learn of a rise a moment earlier or later.
+    /// The highest level that every member is known to support permanently. It never falls while
+    /// this node stays in its cluster. Other members may learn of a rise slightly earlier or later.
     pub fn feature_level(&self) -> FeatureLevel {
         self.features.levels(self.me.cluster()).active
     }
@@ -114,14 +114,14 @@ where
     }
 }
 
-/// Asks every other member, whatever its status.
+/// Requests the version of every other member, whatever its status.
 async fn poll(cluster: &Arc<Cluster>, map: &ClusterMap) -> Reports {
     let (id, deadline) = (Some(map.cluster()), Instant::now() + POLL_TIMEOUT);
     let mut calls = JoinSet::new();
     for node in map.members().keys().filter(|node| **node != cluster.name) {
         let (cluster, node) = (Arc::clone(cluster), node.clone());
         calls.spawn(async move {
-            let report = match cluster.ask(&node, &Ask::Version, deadline).await.ok()? {
+            let report = match cluster.rpc(&node, &ControlRequest::Version, deadline).await.ok()? {
                 Answer::Version(report) if report.cluster == id => report,
                 Answer::Failed(_) => Report {
                     version: FIRST_VERSION.to_owned(),
@@ -169,7 +169,8 @@ fn advance<E: Error + 'static>(
     true
 }
 
-/// Whether every member has answered. Only the leader can tell: another node's map may lack one.
+/// Whether every member has answered. Only the leader can know: another node's map may lack a
+/// member.
 fn covers_all_members(cluster: &Cluster, map: &ClusterMap, reports: &Reports) -> bool {
     let consensus = cluster.consensus();
     let log = consensus.metrics();

@@ -1,10 +1,11 @@
-//! Handing over partitions.
+//! Commits the ownership change of partitions whose rows have been copied.
 //!
-//! When all that a partition holds has been carried to its next owner, the present one writes down that it will offer it, has the
-//! commands for it wait, carries the rest over, and offers the partition to the cluster. Once the map says that another node owns
-//! it, the commands go there. If it cannot know whether the offer was taken, they wait until it can: it withdraws the offer, and
-//! whatever of the two comes first in the log holds (`TransfersRenewed` against `HandedOver`).
-//! What is offered is on disk before anybody can take it, so that a restart does not serve a partition that another node may own.
+//! The current owner persists its intent to *offer* the partition, freezes it, sends the last
+//! changes, and proposes the change. Once the map names the new owner, commands are routed there.
+//! If the proposal's outcome is unknown, commands keep waiting while the owner withdraws the offer;
+//! whichever event comes first in the log wins (`TransfersRenewed` or `HandedOver`). An offer is on
+//! disk before it can be committed, so a restarted node never serves a partition that another node
+//! may own.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,15 +17,18 @@ use tokio::time::Instant;
 use crate::cluster::{Cluster, ProposeError, Vnodes};
 use crate::failpoint::failpoint;
 
-/// After so long no more partitions are frozen for one offer: the first ones wait for it.
+/// No more partitions are added to an offer after this time, because those already frozen are
+/// waiting.
 const FROZEN_MAX: Duration = Duration::from_millis(10);
-/// Time for the vnodes to hear of it. They do not while the consensus of this node has ended, which is mended between two looks at what is due.
-const HEARD_WITHIN: Duration = Duration::from_secs(1);
-/// How often it is looked whether the vnodes have heard what became of an offer.
-const HEARD_POLL: Duration = Duration::from_millis(1);
+/// Time limit for the vnodes' view to reflect an offer's outcome. The view stalls while Raft has
+/// failed on this node, and the calling task must return to restart it.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval between checks whether the vnodes' view reflects an offer's outcome.
+const VIEW_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Cluster {
-    /// Has the commands wait for what was offered before this node ended, unless it is known that another node owns it by now.
+    /// Freezes the partitions that were on offer when this node stopped, unless another node is
+    /// known to own them now.
     pub(crate) fn freeze_offered(&self, vnodes: &impl Vnodes) {
         let view = vnodes.view();
         for partition in self.offered().keys() {
@@ -43,12 +47,12 @@ impl Cluster {
             .standing()
             .change(|standing| standing.offered = offered);
         if let Err(error) = &changed {
-            tracing::error!(%error, "offers of partitions cannot be kept");
+            tracing::error!(%error, "cannot store the list of partitions being handed over");
         }
         changed.is_ok()
     }
 
-    /// Hands over what this node owns, is to go elsewhere, and has been carried there.
+    /// Hands over this node's partitions that have a pending transfer and are already copied.
     pub(crate) async fn hand_over(&self, map: &ClusterMap, vnodes: &impl Vnodes) {
         if !self.settle_offers(vnodes).await {
             return;
@@ -59,7 +63,7 @@ impl Cluster {
         }
         let transfers = map.transfers().iter();
         let carried = transfers.filter(|(partition, transfer)| {
-            // The vnodes may hear a little later that it is theirs.
+            // The vnodes' view may lag behind the map, so check both.
             let owns = |ring: &Ring| ring.is_owner(&self.name, **partition);
             owns(map.ring())
                 && owns(view.ring())
@@ -69,7 +73,8 @@ impl Cluster {
         let carried: BTreeMap<PartitionId, u64> = carried
             .map(|(partition, transfer)| (*partition, transfer.attempt))
             .collect();
-        // Before commands wait, since the disk may take its time: what is written down and not offered costs nothing.
+        // Persist the offer before freezing, since the disk may be slow. Recording a partition that
+        // is then not offered is harmless.
         if carried.is_empty() || !self.set_offered(carried.clone()) {
             return;
         }
@@ -103,23 +108,24 @@ impl Cluster {
                 self.end_offer(&offer, epoch, vnodes).await;
             }
             Err(ProposeError::Refused(_) | ProposeError::NoClaimant) => {
-                // Also if the disk is full: an offer that is left there is renewed before the next one.
+                // Unfreeze even if the disk is full: a stale offer on disk is withdrawn before the
+                // next one.
                 thaw();
                 self.set_offered(BTreeMap::new());
             }
-            // The commands wait until it is known.
+            // The partitions stay frozen until the outcome is known.
             Err(ProposeError::Unknown) => {}
         }
     }
 
-    /// Whether an offer can be taken now: else commands would wait for nothing.
+    /// Whether Raft can commit an offer now. If not, freezing would delay commands for nothing.
     fn can_agree(&self, view: &View) -> bool {
         let voters = self.voters();
-        let there = |node: &&NodeName| **node == self.name || view.is_up(node);
-        view.claimant().is_some() && 2 * voters.iter().filter(there).count() > voters.len()
+        let is_up = |node: &&NodeName| **node == self.name || view.is_up(node);
+        view.claimant().is_some() && 2 * voters.iter().filter(is_up).count() > voters.len()
     }
 
-    /// Finds out what became of offers whose outcome is not known. False: it still is not.
+    /// Resolves the offers whose outcome is unknown. Returns false if they are still unresolved.
     async fn settle_offers(&self, vnodes: &impl Vnodes) -> bool {
         let offered = self.offered();
         if offered.is_empty() {
@@ -134,21 +140,23 @@ impl Cluster {
         }
     }
 
-    /// Has the commands go on for what this node still owns, or owns again, of an offer whose outcome is known at that epoch. The rest
-    /// went to its new owner with the view that said so. False: the offer is still on disk.
+    /// Ends an offer whose outcome is known at `epoch`: unfreezes the partitions that this node
+    /// still owns, or owns again. Commands for the others were rerouted when the view changed.
+    /// Returns false if the offer is still on disk.
     async fn end_offer(
         &self,
         offer: &BTreeMap<PartitionId, u64>,
         epoch: u64,
         vnodes: &impl Vnodes,
     ) -> bool {
-        // Not the map: the vnodes may hear of a later one, in which a partition is back of which they never heard that it went.
+        // Wait for the vnodes' view, not the map: the view may skip to a later map in which a
+        // partition has returned, without ever showing that it left.
         let begun = Instant::now();
         while vnodes.view().map().epoch() < epoch {
-            if begun.elapsed() > HEARD_WITHIN {
+            if begun.elapsed() > VIEW_TIMEOUT {
                 return false;
             }
-            tokio::time::sleep(HEARD_POLL).await;
+            tokio::time::sleep(VIEW_POLL_INTERVAL).await;
         }
         let view = vnodes.view();
         for partition in offer.keys() {

@@ -1,9 +1,11 @@
-//! How a connection between nodes begins: the one that dials says who it is and what for, the other answers.
+//! The handshake between nodes: the dialler sends a *hello* with its identity and purpose, and the
+//! listener accepts or refuses it.
 //!
-//! Neither side believes an address: the answer names who answered, and a connection to the wrong node, another cluster,
-//! an incompatible version or oneself ends here, with a text for people on both sides. So does one between a node with certificates and one
-//! without, or one that does not trust the other; with certificates the hello goes over TLS, and each side has to be a node that its
-//! certificate names.
+//! Neither side trusts an address, so the answer names the listener. The handshake fails, with a
+//! readable reason on both sides, if the peer is the wrong node, the node itself, in another
+//! cluster or of an incompatible version. It also fails if only one side uses TLS, or one side does
+//! not trust the other. With TLS, the hello is encrypted, and each side's certificate must name
+//! that node.
 
 mod negotiation;
 
@@ -19,35 +21,36 @@ use vnode_ring::{ClusterId, NodeName};
 use super::wire::{self, Answer, HELLO_BYTES_MAX, Hello, PROTOCOL, Purpose, WireError};
 use crate::features::{FeatureLevel, FeatureStore, Levels};
 use crate::net::TcpStream;
-use crate::stream::{self, HEAD_BYTES, PeerStream, Session, ShakeError};
+use crate::stream::{self, HEAD_BYTES, PeerStream, Session, HandshakeError};
 use crate::tls::{self, Tls};
 
 /// Time for each step of dialling: connecting, the hello, and protocol negotiation. A step takes at
 /// most two round trips.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Time for whoever connects to send its hello.
+/// Time limit for an accepted connection to send its hello.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Time for the other side to read why a connection ends.
-const PARTING: Duration = Duration::from_millis(100);
+/// Time allowed for the peer to read the reason before a refused connection is closed.
+const LINGER: Duration = Duration::from_millis(100);
 
-/// Who this node is to others.
+/// This node's identity, as presented to peers.
 #[derive(Debug)]
 pub struct Me {
     name: NodeName,
     cluster: Mutex<Option<ClusterId>>,
-    /// Another cluster, of which a member has lately asked for this node by its name.
+    /// Another cluster whose member recently dialled this node by name.
     missed_by: Mutex<Option<ClusterId>>,
     /// Whether the node is still looking for its cluster.
     starting: bool,
     tls: Option<Arc<Tls>>,
-    /// Without it the node stays at feature level 1.
+    /// Without a feature store, the node stays at feature level 1.
     features: Option<Arc<FeatureStore>>,
 }
 
 impl Me {
-    /// A node and its cluster; none if it belongs to none yet. With certificates it talks only to nodes that have some, too.
+    /// Creates the identity of a node in `cluster`, or in no cluster yet. With `tls`, the node
+    /// connects only to peers that also use TLS.
     #[must_use]
     pub fn new(name: NodeName, cluster: Option<ClusterId>, tls: Option<Arc<Tls>>) -> Me {
         Me {
@@ -99,17 +102,18 @@ impl Me {
         self.tls.as_deref()
     }
 
-    /// Says that the node has joined a cluster, or left it. Connections that are open stay.
+    /// Records that the node has joined or left a cluster. Open connections are not closed.
     pub fn set_cluster(&self, cluster: Option<ClusterId>) {
         *self.cluster.lock() = cluster;
     }
 
-    /// The other cluster that has last taken this node for a member. Whoever acts on it takes it out.
+    /// The other cluster that most recently treated this node as a member. The code that handles it
+    /// clears the value.
     pub(crate) fn missed_by(&self) -> MutexGuard<'_, Option<ClusterId>> {
         self.missed_by.lock()
     }
 
-    /// What to say to `to`; none asks who answers.
+    /// The hello to send to `to`. With `None`, any node may answer.
     #[must_use]
     pub fn hello(&self, purpose: Purpose, to: Option<NodeName>) -> Hello {
         Hello {
@@ -122,89 +126,89 @@ impl Me {
     }
 }
 
-/// Why a dialled connection was not opened. Nothing was asked of the other node; trying again is safe.
+/// Why dialling a node failed. No request was sent, so it is safe to retry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DialError {
-    /// No connection.
+    /// The TCP connection failed.
     #[error(
         "{address} does not accept connections ({kind}); is the node running, and is this its address?"
     )]
     Connect {
-        /// Where.
+        /// The dialled address.
         address: String,
-        /// What the system said.
+        /// The kind of I/O error.
         kind: io::ErrorKind,
     },
-    /// No answer in time.
+    /// The peer did not answer in time.
     #[error(
         "{address} did not answer a hello within {DIAL_TIMEOUT:?}; it may be stopped or cut off"
     )]
     Timeout {
-        /// Where.
+        /// The dialled address.
         address: String,
     },
-    /// The other side closed, or does not speak the protocol.
+    /// The peer closed the connection, or does not speak the protocol.
     #[error("{address} gave no answer to a hello: {why}")]
     Garbled {
-        /// Where.
+        /// The dialled address.
         address: String,
-        /// What came instead.
+        /// What was wrong with the response.
         why: WireError,
     },
-    /// Whoever answers speaks something else.
+    /// The address belongs to a server of another protocol.
     #[error("{address} {what}; give the address that a member's banner calls peer or http")]
     Stranger {
-        /// Where.
+        /// The dialled address.
         address: String,
-        /// What it is instead.
+        /// A description of that server.
         what: &'static str,
     },
-    /// The other side said no.
+    /// The peer refused the hello.
     #[error("{address} refused this node: {reason}")]
     Refused {
-        /// Where.
+        /// The dialled address.
         address: String,
-        /// What it said.
+        /// The peer's reason.
         reason: String,
     },
-    /// One of both nodes has certificates and the other has none.
+    /// This node uses TLS and the peer does not.
     #[error(
         "{address} does not speak TLS, and this node does; start every node of the cluster with --tls-dir, or none"
     )]
     NoTls {
-        /// Where.
+        /// The dialled address.
         address: String,
     },
-    /// One of both nodes does not trust the other.
+    /// One of the two nodes does not trust the other's certificate.
     #[error("no TLS with {address}: {why}")]
     Untrusted {
-        /// Where.
+        /// The dialled address.
         address: String,
         /// What is wrong, and what to do.
         why: String,
     },
-    /// The certificate is that of another node.
+    /// The peer's certificate names another node.
     #[error(
         "{address} says that it is {node}, and shows a certificate for {names}; give it one for {node}"
     )]
     OtherCertificate {
-        /// Where.
+        /// The dialled address.
         address: String,
-        /// Who answered.
+        /// The name that the peer gave.
         node: NodeName,
-        /// Whom the certificate names.
+        /// The names in the peer's certificate.
         names: String,
     },
-    /// Somebody else lives there.
+    /// A different node listens at the address.
     #[error(
         "{address} is the address of {found}, not of {wanted}; correct the address of {wanted}"
     )]
     OtherNode {
-        /// Where.
+        /// The dialled address.
         address: String,
-        /// Who answered.
+        /// The node that answered.
         found: NodeName,
-        /// Who should have.
+        /// The node that was expected.
         wanted: NodeName,
     },
 }
@@ -225,21 +229,22 @@ impl DialError {
     }
 }
 
-/// A connection whose hello was answered.
+/// A connection that has completed the handshake.
 #[derive(Debug)]
 pub struct Dialled {
-    /// The connection, ready for what the hello said.
+    /// The connection, ready for the purpose given in the hello.
     pub stream: PeerStream,
-    /// Who answered.
+    /// The peer's name.
     pub node: NodeName,
-    /// Its cluster; none if it belongs to none yet.
+    /// The peer's cluster; `None` if it has none yet.
     pub cluster: Option<ClusterId>,
 }
 
-/// Opens a connection to `host:port` and says hello, over TLS if this node has certificates. Each step takes at most [`DIAL_TIMEOUT`].
+/// Connects to `host:port` and performs the handshake, over TLS if this node has certificates. Each
+/// step takes at most [`DIAL_TIMEOUT`].
 ///
 /// # Errors
-/// Says where and what next. Nothing was asked of the other node.
+/// The error names the address and suggests a fix. No request was sent to the peer.
 pub async fn dial(address: &str, hello: &Hello, tls: Option<&Tls>) -> Result<Dialled, DialError> {
     let (stream, answer) = handshake(address, hello, tls).await?;
     let address = || address.to_owned();
@@ -330,7 +335,8 @@ async fn exchange(
         Err(error) => Err(WireError::Broken(error.kind())),
     };
     match (read, tls.zip(stream.fault())) {
-        // The other side judges last: that it does not trust this one is what its answer says.
+        // The peer verifies certificates last, so its rejection arrives as a TLS alert in place of
+        // the answer.
         (Err(_), Some((tls, fault))) => Err(untrusted(address, tls, &fault)),
         (Err(why), None) => Err(no_answer(address, why)),
         (Ok(false), _) => Err(garbled(WireError::FrameCut {
@@ -344,23 +350,23 @@ async fn exchange(
     }
 }
 
-/// Shakes hands with whoever answers at an address.
+/// Performs the client side of the TLS handshake.
 async fn secure(address: &str, socket: &mut TcpStream, tls: &Tls) -> Result<Session, DialError> {
     let error = match tls.connect(socket).await {
         Ok(session) => return Ok(session),
         Err(error) => error,
     };
     Err(match error {
-        ShakeError::Broken(kind) => DialError::Garbled {
+        HandshakeError::Broken(kind) => DialError::Garbled {
             address: address.to_owned(),
             why: WireError::Broken(kind),
         },
-        ShakeError::Tls(error) => {
-            part(socket).await;
+        HandshakeError::Tls(error) => {
+            linger(socket).await;
             untrusted(address, tls, &error)
         }
-        // The length of a frame that may be an answer, or what another program says.
-        ShakeError::Plain(head) => match usize::try_from(u32::from_le_bytes(head)) {
+        // The peer sent plaintext: either the length of an answer frame, or another protocol.
+        HandshakeError::Plain(head) => match usize::try_from(u32::from_le_bytes(head)) {
             Ok(..=HELLO_BYTES_MAX) => DialError::NoTls {
                 address: address.to_owned(),
             },
@@ -382,19 +388,21 @@ fn untrusted(address: &str, tls: &Tls, error: &rustls::Error) -> DialError {
     }
 }
 
-/// Waits a moment for the other side to read why the connection ends: to close it on unread bytes would take that away.
-async fn part(socket: &mut TcpStream) {
+/// Gives the peer time to read why the connection is closing. Closing with unread bytes would reset
+/// the connection and discard the reason.
+async fn linger(socket: &mut TcpStream) {
     let mut unread = [0; 1024];
-    let hear = async {
+    let drain = async {
         if socket.shutdown().await.is_ok() {
             while matches!(socket.read(&mut unread).await, Ok(1..)) {}
         }
     };
-    // Out of patience or out of words: either way it ends here.
-    let _ = timeout(PARTING, hear).await;
+    // Close after either a timeout or end of stream.
+    let _ = timeout(LINGER, drain).await;
 }
 
-/// What came instead of an answer. Other protocols begin with letters, which make a length that no hello has.
+/// Classifies an invalid answer. Other protocols start with letters, which decode as a frame length
+/// too large for a hello.
 fn no_answer(address: &str, why: WireError) -> DialError {
     let address = address.to_owned();
     let WireError::FrameTooLong { found, .. } = why else {
@@ -403,7 +411,7 @@ fn no_answer(address: &str, why: WireError) -> DialError {
     let what = match &head(found) {
         b"HTTP" => SPEAKS_HTTP,
         [b'+' | b'-', ..] => FOR_CLIENTS,
-        _ => "is that of another program than a node",
+        _ => "belongs to a program that is not a node",
     };
     DialError::Stranger { address, what }
 }
@@ -416,8 +424,8 @@ fn head(length: usize) -> [u8; HEAD_BYTES] {
 const SPEAKS_HTTP: &str = "speaks HTTP, and did not say where its node is reached by others";
 const FOR_CLIENTS: &str = "is for Redis clients";
 
-/// Says of a node that gave no answer to a hello whether its address is that for clients: to them a hello is the beginning of a
-/// command, and they wait for the rest.
+/// Refines an unanswered hello by checking whether the address is a RESP listener, which would take
+/// the hello for an incomplete command and wait for the rest.
 pub(crate) async fn explain(error: DialError) -> DialError {
     let (DialError::Timeout { address } | DialError::Garbled { address, .. }) = &error else {
         return error;
@@ -439,19 +447,19 @@ async fn answers_ping(address: &str) -> io::Result<bool> {
     Ok(matches!(sign, [b'+' | b'-']))
 }
 
-/// Why a connection that was accepted was not let in.
+/// Why the handshake of an accepted connection failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GreetError {
-    /// No hello in time.
-    #[error("no hello within {HELLO_TIMEOUT:?}; whoever connected is stopped, cut off or no node")]
+    /// The hello did not arrive in time.
+    #[error("no hello within {HELLO_TIMEOUT:?}; the caller is stalled, cut off or not a node")]
     Timeout,
-    /// No hello at all.
+    /// The peer sent no valid hello.
     #[error("no hello: {0}")]
     Garbled(#[from] WireError),
-    /// One of both sides does not trust the other.
+    /// One side does not trust the other's certificate.
     #[error("no TLS: {0}")]
     Untrusted(String),
-    /// It was told why.
+    /// This node refused the hello and sent this reason.
     #[error("refused: {0}")]
     Refused(String),
 }
@@ -464,7 +472,8 @@ impl GreetError {
     /// Whether this happens in normal operation and deserves no warning.
     pub(crate) fn is_routine(&self) -> bool {
         match self {
-            // Members dial a node just before it learns of its admission. They warn if it lasts.
+            // Members may dial a node just before it learns of its admission. They warn if the
+            // refusals continue.
             GreetError::Refused(reason) => [STARTING, ONE_CLUSTER, NO_ECHO]
                 .iter()
                 .any(|routine| reason.ends_with(routine)),
@@ -479,17 +488,17 @@ impl GreetError {
     }
 }
 
-/// Reads the hello of an accepted connection and answers it, over TLS if this node has certificates.
+/// Reads and answers the hello of an accepted connection, over TLS if this node has certificates.
 ///
 /// # Errors
-/// Says why it was not let in; the connection has ended then.
+/// Why the handshake failed. The connection is then closed.
 pub async fn greet(socket: TcpStream, me: &Me) -> Result<(Hello, PeerStream), GreetError> {
-    timeout(HELLO_TIMEOUT, greet_unhurried(socket, me))
+    timeout(HELLO_TIMEOUT, greet_without_timeout(socket, me))
         .await
         .unwrap_or(Err(GreetError::Timeout))
 }
 
-async fn greet_unhurried(
+async fn greet_without_timeout(
     mut socket: TcpStream,
     me: &Me,
 ) -> Result<(Hello, PeerStream), GreetError> {
@@ -517,14 +526,15 @@ async fn greet_unhurried(
         }
         Err(error) => return Err(error.into()),
     }
-    let mut judged = judge(&frame, me, &stream)?;
-    if let Ok(hello) = &mut judged {
+    let mut validated = validate_hello(&frame, me, &stream)?;
+    if let Ok(hello) = &mut validated {
         let negotiated = negotiation::require_level(&mut stream, me, hello).await;
-        // An old host and a dialler that has timed out both hang up. The former logs the reason.
+        // An old host and a dialler that has timed out both hang up. The old host logs the reason
+        // itself.
         negotiated.map_err(|_| GreetError::Refused(format!("{} {NO_ECHO}", hello.node)))?;
     }
     frame.clear();
-    let answer = match &judged {
+    let answer = match &validated {
         Ok(_) => Answer::Welcome {
             node: me.name.clone(),
             cluster: me.cluster(),
@@ -535,7 +545,7 @@ async fn greet_unhurried(
     };
     wire::put_answer(&answer, &mut frame)?;
     stream.write_all(&frame).await.map_err(broken)?;
-    let hello = judged.map_err(GreetError::Refused)?;
+    let hello = validated.map_err(GreetError::Refused)?;
     Ok((hello, stream))
 }
 
@@ -543,21 +553,21 @@ fn broken(error: io::Error) -> WireError {
     WireError::Broken(error.kind())
 }
 
-/// Shakes hands with whoever has connected, who has to show a certificate.
+/// Performs the server side of the TLS handshake. The peer must present a certificate.
 async fn admit(socket: &mut TcpStream, me: &Me, tls: &Tls) -> Result<Session, GreetError> {
     match tls.accept(socket).await {
         Ok(session) => Ok(session),
-        Err(ShakeError::Broken(kind)) => Err(GreetError::Garbled(WireError::Broken(kind))),
-        Err(ShakeError::Tls(error)) => {
-            part(socket).await;
+        Err(HandshakeError::Broken(kind)) => Err(GreetError::Garbled(WireError::Broken(kind))),
+        Err(HandshakeError::Tls(error)) => {
+            linger(socket).await;
             Err(GreetError::Untrusted(tls.explain(&error)))
         }
-        Err(ShakeError::Plain(head)) if head == *b"GET " => Err(WireError::FrameTooLong {
+        Err(HandshakeError::Plain(head)) if head == *b"GET " => Err(WireError::FrameTooLong {
             found: u32::from_le_bytes(head) as usize,
             max: HELLO_BYTES_MAX,
         }
         .into()),
-        Err(ShakeError::Plain(_)) => {
+        Err(HandshakeError::Plain(_)) => {
             let reason = format!(
                 "{} takes nodes over TLS only; start every node of the cluster with --tls-dir, or none",
                 me.name
@@ -567,20 +577,20 @@ async fn admit(socket: &mut TcpStream, me: &Me, tls: &Tls) -> Result<Session, Gr
     }
 }
 
-/// Answers somebody without TLS in kind: whoever he is, nothing else is said to him.
+/// Sends a plaintext refusal to an unauthenticated peer, and nothing else.
 async fn refuse(socket: &mut TcpStream, reason: String) -> GreetError {
     let mut frame = Vec::new();
     let answer = Answer::Refused {
         reason: reason.clone(),
     };
     if wire::put_answer(&answer, &mut frame).is_ok() && socket.write_all(&frame).await.is_ok() {
-        part(socket).await;
+        linger(socket).await;
     }
     GreetError::Refused(reason)
 }
 
-/// Whether a hello is let in; if not, what to tell the sender.
-fn judge(frame: &[u8], me: &Me, stream: &PeerStream) -> Result<Result<Hello, String>, WireError> {
+/// Validates a hello. The inner error is the reason to send to the peer.
+fn validate_hello(frame: &[u8], me: &Me, stream: &PeerStream) -> Result<Result<Hello, String>, WireError> {
     let name = &me.name;
     let protocol = wire::protocol_of(frame)?;
     let newest = me.levels().supported.protocol();
@@ -621,7 +631,7 @@ fn judge(frame: &[u8], me: &Me, stream: &PeerStream) -> Result<Result<Hello, Str
     Ok(Ok(hello))
 }
 
-/// What a node says to one that has its name, and is of no other cluster.
+/// The refusal for a peer that has this node's name and is not in another cluster.
 pub(crate) fn namesake(name: &NodeName) -> String {
     format!(
         "you and I are both {name}; either this is your own address, or two nodes have one name: rename one of them"

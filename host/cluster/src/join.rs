@@ -1,15 +1,16 @@
-//! Becoming a member of another cluster.
+//! Joins another cluster.
 //!
-//! The node asks a member to be let in under a new number. When that is agreed on, it leaves the consensus of which it was the
-//! only member, and begins an empty log under the new number; the new claimant fills it. Which cluster it belongs to is on disk
-//! before the old log goes, so a crash at any moment leaves it in one of the two.
+//! The node asks a member to admit it under a new member number. Once that is committed, it stops
+//! its one-node Raft group and starts an empty log under the new number, which the new claimant
+//! fills. The new cluster id is on disk before the old log is removed, so a crash leaves the node
+//! in one of the two clusters.
 //!
-//! The answer may be lost, or the node may end before it comes. So whom it asks is on disk first, and when that cluster calls for it, it
-//! goes on by itself.
+//! The response may be lost, or the node may crash before it arrives. The join request is therefore
+//! persisted first, and the node resumes the join when that cluster dials it.
 
 mod admission;
 mod discovery;
-mod door;
+mod remote;
 mod member_file;
 mod orphan;
 mod probe;
@@ -28,14 +29,14 @@ use vnode_ring::{
 
 pub use self::admission::{JoinCredentials, NotAdmitted};
 pub use self::discovery::{Decision, Discovery, Target};
-use self::door::Door;
+use self::remote::RemoteNode;
 #[doc(hidden)]
 pub use self::member_file::MemberFile;
 pub(crate) use self::probe::Introduction;
 pub use self::probe::{Prober, Reply, Survey};
 pub(crate) use self::relocation::Relocations;
 pub(crate) use self::replacement::{LostVoter, Replacement};
-use crate::ask::{About, Answer, Ask};
+use crate::rpc::{About, Answer, ControlRequest};
 use crate::cluster::{Cluster, ClusterError, PROPOSE_WITHIN, Vnodes};
 use crate::failpoint::failpoint;
 use crate::hello::DialError;
@@ -44,19 +45,20 @@ use crate::raft::voters::VOTERS_MAX;
 use crate::standing::{Asked, Standing};
 use crate::tls::Tls;
 
-/// Time for a member to have a join agreed on: a little more than it gives itself.
+/// Timeout of a join request: slightly longer than the member's own proposal timeout.
 const JOIN_WITHIN: Duration = Duration::from_secs(6);
-/// Time for the claimant to bring the map to a node that was let in. It comes by itself, also later.
+/// How long to wait for the claimant to send the map to an admitted node. The map still arrives if
+/// this expires.
 const MAP_WITHIN: Duration = Duration::from_secs(3);
-/// How long a node that restarts while it joins looks for a member that answers.
+/// How long a node that restarts during a join looks for a member that responds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// Time for a node that gives up joining to find a member that takes it off its list.
+/// How long a node that cancels its join tries to reach a member to unstage it.
 const GIVE_UP_WITHIN: Duration = Duration::from_secs(8);
 /// How long `host cluster join` waits for the cluster to notice that this node's previous run has
 /// stopped, and to elect another leader. It is less than the command's default timeout.
 const REPLACE_WITHIN: Duration = Duration::from_secs(8);
-/// Pause between two rounds of asking.
-const ASK_PAUSE: Duration = Duration::from_millis(200);
+/// Delay between rounds of requests.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Why a node did not join.
 #[derive(Debug, thiserror::Error)]
@@ -64,56 +66,56 @@ pub enum JoinError {
     /// The address does not lead to a member.
     #[error(transparent)]
     Dial(#[from] DialError),
-    /// There is no answer.
+    /// The member does not respond.
     #[error("{address} does not answer; it may be stopped or cut off")]
     Silent {
-        /// Where.
+        /// The member's address.
         address: String,
     },
-    /// The cluster does not let it in.
+    /// The cluster map rejected the join.
     #[error("{0}")]
     Refused(MapError),
-    /// The member could not have it agreed on.
+    /// The member could not commit the join.
     #[error("{address} cannot let this node in: {why}")]
     Failed {
-        /// Where.
+        /// The member's address.
         address: String,
-        /// Why.
+        /// The member's reason.
         why: String,
     },
-    /// A node is in one cluster.
+    /// This node is already in a cluster with other members.
     #[error(
         "this node is in a cluster with {others} other members; let it leave first: `host cluster leave`"
     )]
     HasMembers {
-        /// How many others.
+        /// The number of other members.
         others: usize,
     },
-    /// It is in.
+    /// This node is already a member of that cluster.
     #[error("this node is a member of that cluster already")]
     AlreadyMember,
-    /// It was in, and knows nothing of what has happened there since.
+    /// This node was removed from that cluster, and its rows predate later deletions there.
     #[error(
         "this node was removed from that cluster and still has rows, which would bring back what was deleted there since; start it with an empty data directory to let it join"
     )]
     Removed,
-    /// It is about to be in.
+    /// This node is already joining a cluster.
     #[error(
-        "this node is joining a cluster already; wait until `host cluster status` shows it, or give that up with `host cluster leave`"
+        "this node is joining a cluster already; wait until `host cluster status` shows it, or cancel the join with `host cluster leave`"
     )]
     Joining,
-    /// It would join itself.
+    /// The address is this node's own.
     #[error(
         "{address} is this node's own address; give the address of a member of the other cluster"
     )]
     Itself {
-        /// Where.
+        /// The address that was given.
         address: String,
     },
-    /// It would keep keys elsewhere than the members.
+    /// This node's replica count differs from the cluster's.
     #[error(transparent)]
     OtherReplicas(#[from] OtherReplicas),
-    /// Its rows of a service would be left behind.
+    /// This node's rows of a purged service could not be merged.
     #[error(
         "this node has rows, and its service {service} cannot be merged with the cluster's because \
          one of them was purged; run `host service remove {service} --purge --yes` on this node, or \
@@ -138,13 +140,13 @@ pub enum JoinError {
          VNODE_USER and VNODE_PASSWORD"
     )]
     Denied {
-        /// What is wrong with them.
+        /// What is wrong with the credentials.
         why: String,
     },
-    /// Its rows would lose their protection.
+    /// This node has users and the cluster has none, so its rows would lose their access control.
     #[error("this node has users and that cluster has none; add an admin there first")]
     Unprotected,
-    /// This node's disk or consensus fails.
+    /// This node's disk or Raft instance failed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
 }
@@ -162,7 +164,8 @@ impl JoinError {
     }
 }
 
-/// Two nodes disagree on how many replicas a key has, so that one would miss what is written through the other.
+/// Two nodes disagree on a service's replica count, so one would miss writes made through the
+/// other.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{service} has n={theirs} in the cluster and n={ours} on this node; start it with --n {theirs}, or with n = {theirs} in [service.{service}]; to change it, run `host service set {service} --n {ours}`"
@@ -179,38 +182,40 @@ fn follows_flags(map: &ClusterMap, service: &str) -> bool {
     entry.is_none_or(|entry| entry.is_hosted() && !entry.pinned)
 }
 
-/// What the ring of the cluster is to which a member's address belongs.
+/// Fetches the ring size and hash function from the member at `address`.
 ///
 /// # Errors
-/// When nobody answers there.
+/// When no member responds at that address.
 pub async fn ring_at(
     address: &str,
     name: &NodeName,
     tls: Option<&Tls>,
 ) -> Result<(vnode_ring::RingSize, vnode_ring::HashId), JoinError> {
-    let about = Door::find(address, name, tls).await?.about().await?;
+    let about = RemoteNode::find(address, name, tls).await?.about().await?;
     Ok((about.map.ring().size(), about.map.ring().hash()))
 }
 
 impl Cluster {
-    /// Asks to be let into the cluster of the member at `address` (for other nodes), and becomes a member that owns nothing.
-    /// What this node holds stays on its disk, if it `has_rows`. Returns when it knows the map of its cluster, or should have known it.
+    /// Joins the cluster of the member whose peer address is `address`, as a member that owns no
+    /// partitions yet. If this node `has_rows`, it keeps them. Returns once the new cluster's map
+    /// is known, or the wait for it has timed out.
     ///
-    /// If the cluster has a member of this name that is not running, this node takes its place.
+    /// If the cluster has a member of this name that is not running, this node replaces it.
     ///
     /// # Errors
-    /// See [`JoinError`]; the node then is where it was, and joins later if it was let in all the same.
+    /// See [`JoinError`]. The node then stays in its old cluster, and joins later if it was in fact
+    /// admitted.
     pub async fn join(self: &Arc<Self>, address: &str, has_rows: bool) -> Result<(), JoinError> {
-        // One after the other, and nobody is let in meanwhile.
-        let _one = self.joining.write().await;
+        // Serialize joins, and admit no other node meanwhile.
+        let _exclusive = self.joining.write().await;
         failpoint("join-begun");
         let cluster = self.enter(address, has_rows, REPLACE_WITHIN).await?;
-        // Whoever asked for this goes on with the cluster, and would find the one that this node has left.
+        // Wait for the new map, or the caller would go on to read the old cluster's.
         let mut maps = self.maps();
         let here = maps.wait_for(|map| map.as_ref().is_some_and(|map| map.cluster() == cluster));
         let has_arrived = timeout(MAP_WITHIN, here).await.is_ok();
         if !has_arrived && let Some(about) = self.about_at(address).await {
-            self.learn_by_hearsay(about.map);
+            self.learn_from_peer(about.map);
         }
         Ok(())
     }
@@ -225,21 +230,22 @@ impl Cluster {
         address: &str,
         has_rows: bool,
     ) -> Result<(), JoinError> {
-        let _one = self.joining.write().await;
-        // The caller retries, and tells clients what the node is waiting for.
+        let _exclusive = self.joining.write().await;
+        // Do not wait here: the caller retries, and reports to clients what the node is waiting
+        // for.
         self.enter(address, has_rows, Duration::ZERO).await?;
         let mut contacts = vec![address.to_owned()];
         contacts.extend(self.awaits());
-        Ok(self.ask_for_map(&contacts).await?)
+        Ok(self.fetch_map(&contacts).await?)
     }
 
     /// Gets this node admitted and switches to the cluster's log. The caller holds `joining`.
-    /// A replacement that is not possible yet is retried for `patience`.
+    /// A replacement that is not possible yet is retried for `retry_for`.
     async fn enter(
         self: &Arc<Self>,
         address: &str,
         has_rows: bool,
-        patience: Duration,
+        retry_for: Duration,
     ) -> Result<ClusterId, JoinError> {
         let map = self.map();
         let others = self.consensus().others();
@@ -247,8 +253,8 @@ impl Cluster {
             let address = address.to_owned();
             return Err(JoinError::Itself { address });
         }
-        let door = Door::find(address, &self.name, self.me.tls()).await?;
-        let about = door.about().await?;
+        let remote = RemoteNode::find(address, &self.name, self.me.tls()).await?;
+        let about = remote.about().await?;
         if self.me.cluster() == Some(about.map.cluster()) {
             return Err(JoinError::AlreadyMember);
         }
@@ -274,13 +280,13 @@ impl Cluster {
         self.compare_replicas(&about)?;
         let cluster = about.map.cluster();
         let number = self.number_in(cluster);
-        let since = self.ask_to_join(&door, &about, number, patience).await?;
+        let since = self.request_join(&remote, &about, number, retry_for).await?;
         failpoint("let-in");
-        // A replacement may have begun a new era.
-        let about = door.about().await?;
-        // The member may have gone to another cluster itself, and this node with it.
+        // Fetch the state again: a replacement may have started a new recovery epoch.
+        let about = remote.about().await?;
+        // The member may have joined another cluster meanwhile, and admitted this node there.
         if about.map.cluster() != cluster {
-            return Err(door.failed("it has joined another cluster meanwhile; try again".into()));
+            return Err(remote.failed("it has joined another cluster meanwhile; try again".into()));
         }
         self.begin_log(&about, number, since).await?;
         let text = format!("{} asks to join cluster {cluster}", self.name);
@@ -306,7 +312,8 @@ impl Cluster {
             let generation = ours.services().get(service).map_or(0, |one| one.generation);
             match theirs.services().get(service) {
                 Some(entry) => has_rows && (!entry.is_hosted() || entry.generation != generation),
-                // Adopted with this node's generation, it would hide the rows that they have.
+                // Adopting this node's generation of the service would hide the cluster's existing
+                // rows.
                 None => {
                     generation > 0
                         && theirs
@@ -347,7 +354,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Goes on with a join of whose outcome this node has not heard, if that cluster calls for it and has let it in.
+    /// Resumes a join whose outcome this node never learned, if that cluster has dialled this node
+    /// and lists it as a member.
     pub(crate) async fn resume_join(self: &Arc<Self>, vnodes: &impl Vnodes) {
         let Some(missed_by) = self.me.missed_by().take() else {
             return;
@@ -360,35 +368,37 @@ impl Cluster {
             return;
         }
         for address in &asked.contacts {
-            if let Ok(door) = Door::open(address, &self.name, self.me.tls()).await
-                && let Ok(about) = door.about().await
+            if let Ok(remote) = RemoteNode::open(address, &self.name, self.me.tls()).await
+                && let Ok(about) = remote.about().await
                 && about.lists(&self.name, self.number_in(asked.cluster))
             {
-                // Checked first too, so that a node which cannot join is not suspended each time.
+                // Check for hints first, so that a node that cannot join is not suspended on every
+                // attempt.
                 let suspension = match vnodes.holds_hints() {
                     true => None,
                     false => Some(vnodes.suspend_for_join().await),
                 };
-                // On a lone node these are rows that cannot follow it, and that may be newer than
-                // its request. Other rows were no hindrance.
+                // On a standalone node, `holds_hints` reports rows that cannot be brought into the
+                // cluster, which may have been written since the join request. Other rows do not
+                // block the join.
                 if suspension.is_none() || vnodes.holds_hints() {
                     return tracing::warn!(
-                        "an interrupted join does not continue, because this node has rows that \
-                         cannot follow it; `host cluster join {address}` says what to do"
+                        "cannot resume the interrupted join, because this node has rows that cannot \
+                         be merged; run `host cluster join {address}` for details"
                     );
                 }
                 match self.join(address, false).await {
                     Ok(()) => return,
                     Err(error) => {
-                        tracing::warn!(%error, "a join that was interrupted does not go on yet")
+                        tracing::warn!(%error, "cannot resume the interrupted join yet")
                     }
                 }
             }
         }
     }
 
-    /// The number of this node's membership of another cluster. It asks for the same each time: it may have been let in and not have
-    /// heard so. Nobody else has it, since all that it is made of was drawn.
+    /// This node's member number in another cluster. It is the same on every attempt, because an
+    /// earlier attempt may have succeeded unnoticed. It is unique because both inputs are random.
     fn number_in(&self, cluster: ClusterId) -> u64 {
         let own = self.consensus().number();
         let (halves, _) = cluster.0.as_chunks();
@@ -397,17 +407,17 @@ impl Cluster {
             .fold(own, |number, half| number ^ u64::from_le_bytes(*half))
     }
 
-    /// Returns the epoch since which this node is a member.
-    async fn ask_to_join(
+    /// Sends the join request. Returns the epoch at which this node became a member.
+    async fn request_join(
         &self,
-        door: &Door,
+        remote: &RemoteNode,
         about: &About,
         number: u64,
-        patience: Duration,
+        retry_for: Duration,
     ) -> Result<u64, JoinError> {
         let ring = self.maps.borrow().as_ref().map(|map| map.ring().clone());
         let Some(ring) = ring else {
-            return Err(door.failed("this node does not know its own ring yet".into()));
+            return Err(remote.failed("this node does not know its own ring yet".into()));
         };
         let mut card = self.card.clone();
         card.number = number;
@@ -420,7 +430,7 @@ impl Cluster {
         }
         let replaces = namesake.is_some_and(|old| old.status != MemberStatus::Joining);
         let request = if replaces {
-            Ask::Replace(Replacement { card, size, hash })
+            ControlRequest::Replace(Replacement { card, size, hash })
         } else {
             let asked = Asked {
                 cluster: about.map.cluster(),
@@ -430,7 +440,7 @@ impl Cluster {
                 .standing()
                 .change(|standing| standing.asked = Some(asked));
             noted.map_err(ClusterError::from)?;
-            Ask::Propose(Box::new(self.proposal(MapEvent::JoinStaged {
+            ControlRequest::Propose(Box::new(self.proposal(MapEvent::JoinStaged {
                 node: self.name.clone(),
                 card,
                 size,
@@ -439,10 +449,10 @@ impl Cluster {
             })))
         };
         let request = self.with_credentials(request, &about.map);
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + retry_for;
         let answer = loop {
-            match door.ask(&request, JOIN_WITHIN).await? {
-                Answer::NotYet(_) if Instant::now() < deadline => sleep(ASK_PAUSE).await,
+            match remote.rpc(&request, JOIN_WITHIN).await? {
+                Answer::NotYet(_) if Instant::now() < deadline => sleep(RETRY_DELAY).await,
                 answer => break answer,
             }
         };
@@ -450,18 +460,19 @@ impl Cluster {
             Answer::Proposed(Ok(epoch)) => Ok(epoch),
             Answer::Proposed(Err(error)) => Err(JoinError::Refused(error)),
             Answer::Denied(why) => Err(JoinError::Denied { why }),
-            Answer::Failed(why) | Answer::NotYet(why) if replaces => Err(door.failed(format!(
+            Answer::Failed(why) | Answer::NotYet(why) if replaces => Err(remote.failed(format!(
                 "{} is a member already and cannot be replaced now: {why}",
                 self.name
             ))),
-            Answer::Failed(why) => Err(door.failed(why)),
-            _ => Err(door.failed(format!(
-                "it was not confirmed within {PROPOSE_WITHIN:?} and may be staged yet; see `host cluster plan` there before trying again"
+            Answer::Failed(why) => Err(remote.failed(why)),
+            _ => Err(remote.failed(format!(
+                "it was not confirmed within {PROPOSE_WITHIN:?} and may still be staged; see `host cluster plan` there before trying again"
             ))),
         }
     }
 
-    /// Leaves the consensus in which this node is for that of the cluster, with an empty log, under the number it was let in by.
+    /// Replaces this node's Raft instance with an empty log in the cluster of `about`, under the
+    /// member number `number`.
     pub(crate) async fn begin_log(
         self: &Arc<Self>,
         about: &About,
@@ -494,12 +505,13 @@ impl Cluster {
         Ok(self.start_consensus().await?)
     }
 
-    /// The addresses of members of the cluster that this node has asked to join, until its own log has come to that.
+    /// Peer addresses of the cluster that this node is joining. Empty once its Raft log has reached
+    /// the join.
     pub fn awaits(&self) -> Vec<String> {
         self.standing().now().contacts.clone()
     }
 
-    /// Whether this node was let into the cluster in which it is, and did not begin it.
+    /// Whether this node joined its current cluster rather than founding it.
     pub fn has_joined(&self) -> bool {
         self.standing().now().since > 0
     }
@@ -509,8 +521,8 @@ impl Cluster {
         !self.has_joined() && self.consensus().others() == 0
     }
 
-    /// Whether the consensus has absorbed this node's join: the node has the log, it votes if a
-    /// seat is free, and no replaced member still has a vote. Until then the cluster tolerates
+    /// Whether Raft has absorbed this node's join: the node has the log, it votes unless there are
+    /// enough voters, and no replaced member still has a vote. Until then the cluster tolerates
     /// fewer failures than its size suggests.
     pub fn is_established(&self) -> bool {
         let Some(map) = self.map().filter(|_| self.awaits().is_empty()) else {
@@ -530,7 +542,7 @@ impl Cluster {
             && (voters.contains(&self.name) || voters.len() >= VOTERS_MAX)
     }
 
-    /// Whether this node has asked to join a cluster, and nobody has committed that.
+    /// Whether this node's join is staged but not yet committed by an operator.
     pub fn is_joining(&self) -> bool {
         let map = self.map();
         let map = map.filter(|map| Some(map.cluster()) == self.me.cluster());
@@ -540,25 +552,26 @@ impl Cluster {
         }
     }
 
-    /// Takes back that this node asked to join: it ends, and when it is started again it is a cluster of its own that has what it
-    /// had. Whether the other members listen or not; says whether one has agreed. None if they have let it in meanwhile, which it does
-    /// not know yet: then there is nothing to take back.
+    /// Cancels this node's pending join. The node stops, and restarts as a standalone cluster with
+    /// its old rows, whether or not the members are reachable. Returns whether a member confirmed
+    /// the cancellation, or `None` if the join has been committed meanwhile and cannot be
+    /// cancelled.
     pub async fn give_up_joining(&self) -> Option<bool> {
         let addresses = self.addresses_of_others();
-        if timeout(GIVE_UP_WITHIN, self.is_let_in(&addresses)).await == Ok(true) {
+        if timeout(GIVE_UP_WITHIN, self.is_admitted(&addresses)).await == Ok(true) {
             return None;
         }
         let staged = Staged {
             node: self.name.clone(),
             change: Change::Leave,
         };
-        let taken_back = timeout(GIVE_UP_WITHIN, self.tell_one(&addresses, staged)).await;
+        let taken_back = timeout(GIVE_UP_WITHIN, self.stage_through_any(&addresses, staged)).await;
         self.gives_up.store(true, Ordering::Relaxed);
         Some(taken_back.unwrap_or(false))
     }
 
-    /// Whether the first member that answers says that this node is one, too.
-    async fn is_let_in(&self, addresses: &[String]) -> bool {
+    /// Whether the first member that responds lists this node as a committed member.
+    async fn is_admitted(&self, addresses: &[String]) -> bool {
         for address in addresses {
             if let Some(about) = self.about_at(address).await {
                 let me = about.map.members().get(&self.name);
@@ -568,12 +581,12 @@ impl Cluster {
         false
     }
 
-    /// Whether a member at one of these addresses has a change agreed on.
-    async fn tell_one(&self, addresses: &[String], staged: Staged) -> bool {
-        let ask = Ask::PassOn(Box::new(self.proposal(MapEvent::ChangeStaged(staged))));
+    /// Stages a change through the first of `addresses` that accepts it. Returns whether any did.
+    async fn stage_through_any(&self, addresses: &[String], staged: Staged) -> bool {
+        let rpc = ControlRequest::PassOn(Box::new(self.proposal(MapEvent::ChangeStaged(staged))));
         for address in addresses {
-            if let Ok(door) = Door::open(address, &self.name, self.me.tls()).await
-                && let Ok(Answer::Proposed(Ok(_))) = door.ask(&ask, JOIN_WITHIN).await
+            if let Ok(remote) = RemoteNode::open(address, &self.name, self.me.tls()).await
+                && let Ok(Answer::Proposed(Ok(_))) = remote.rpc(&rpc, JOIN_WITHIN).await
             {
                 return true;
             }
@@ -581,34 +594,37 @@ impl Cluster {
         false
     }
 
-    /// Gets the map of the cluster that this node was joining when it ended. The claimant cannot bring it: nobody is let in yet.
-    pub(crate) async fn ask_for_map(&self, contacts: &[String]) -> Result<(), ClusterError> {
+    /// Fetches the map of the cluster that this node was joining when it stopped. The claimant
+    /// cannot send it, because this node does not accept connections yet.
+    pub(crate) async fn fetch_map(&self, contacts: &[String]) -> Result<(), ClusterError> {
         let until = Instant::now() + ANSWER_WITHIN;
         while Instant::now() < until {
             for address in contacts {
                 if let Some(about) = self.about_at(address).await {
-                    self.learn_by_hearsay(about.map);
+                    self.learn_from_peer(about.map);
                     if self.map().map(|map| map.cluster()) == self.me.cluster() {
                         return Ok(());
                     }
                 }
             }
-            sleep(ASK_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
         Err(ClusterError::NobodyAnswers {
             contacts: contacts.to_vec(),
         })
     }
 
-    /// What the node at that address says of this node's cluster.
+    /// Fetches the cluster's state from `address`; `None` if that fails or the node is in another
+    /// cluster.
     pub(crate) async fn about_at(&self, address: &str) -> Option<About> {
-        let door = Door::open(address, &self.name, self.me.tls()).await.ok()?;
-        let about = door.about().await.ok()?;
+        let remote = RemoteNode::open(address, &self.name, self.me.tls()).await.ok()?;
+        let about = remote.about().await.ok()?;
         (Some(about.map.cluster()) == self.me.cluster()).then_some(about)
     }
 
-    /// Once the log has come to where this membership began, nobody need be asked for the map at a start any more, and older logs may go.
-    /// Not when the node has begun another one meanwhile, whose log would go instead.
+    /// Once the Raft log has reached this node's join, clears the contact addresses and removes
+    /// older logs. Does nothing if the node has begun another membership meanwhile, whose log would
+    /// otherwise be removed.
     pub(crate) fn note_arrival(&self, consensus: &Consensus) -> Result<(), ClusterError> {
         let (number, epoch) = (consensus.number(), consensus.epoch());
         let mut standing = self.standing();
@@ -621,14 +637,14 @@ impl Cluster {
         }
         if !standing.now().contacts.is_empty() {
             standing.change(|standing| standing.contacts.clear())?;
-            // While nobody can begin another membership.
+            // Keep the lock, so that no other membership can begin meanwhile.
             self.forget_others(standing.now());
         }
         Ok(())
     }
 
-    /// Takes down that this node may have rows from that cluster, to which it does not bring them back should it be removed; or that
-    /// it has none at all.
+    /// Records that this node may have rows from `cluster`, so that it cannot rejoin with them
+    /// after a removal. `None` records that it has no rows at all.
     pub(crate) fn has_rows_from(&self, cluster: Option<ClusterId>) -> Result<(), ClusterError> {
         let noted = self.standing().change(|standing| match cluster {
             Some(cluster) => standing.rows_from.extend([cluster]),
@@ -637,13 +653,15 @@ impl Cluster {
         Ok(noted?)
     }
 
-    /// This node is no member any more: what it knows of the cluster goes, and the next start begins a new one.
+    /// Discards the cluster's state after this node has ceased to be a member. The next start
+    /// founds a new cluster.
     pub(crate) async fn forget_cluster(&self) {
         self.consensus().stop().await;
         let alone = self.alone();
         let mut standing = self.standing();
         let next = alone.after_leaving(standing.now());
-        // What cannot be forgotten now is when the node starts: it is no member, as the others say.
+        // If this write fails, the node learns from its peers at the next start that it was
+        // removed.
         if standing.change(|standing| *standing = next).is_ok() {
             self.forget_others(standing.now());
         }

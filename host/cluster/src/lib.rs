@@ -1,28 +1,35 @@
-//! The control plane of a vnode host: one map of members and partitions on which all nodes agree, and who of them is up.
+//! The control plane of a vnode host: the cluster map of members and partitions on which all nodes
+//! agree, and failure detection.
 //!
-//! It knows nothing of guests, commands or rows: what it asks of the vnodes of its node is the trait [`Vnodes`]. So the simulator
-//! runs this crate as it is, over a network and a clock of its own (feature `sim`).
+//! It knows nothing of guests, commands or rows, and reaches its node's vnodes only through the
+//! trait [`Vnodes`]. The simulator therefore runs this crate unchanged, on a simulated network and
+//! clock (feature `sim`).
 //!
-//! - [`cluster`] is the node in its cluster: the place to start.
-//! - [`raft`] agrees on the order of the events of the cluster map, and keeps them on disk.
-//! - [`stream`] is a connection between nodes, plain or with TLS; [`tls`] is whom a node trusts for that.
-//! - [`wire`], [`hello`], [`link`], `keeper`, [`peers`] carry requests between nodes; `ask` is what they say.
-//! - [`liveness`] tells who is up as seen here; [`damping`] keeps its answer calm.
-//! - `dead` marks the members that have been down for so long that others take their places.
-//! - [`driver`] does what follows from the map: views, voters, handing partitions over, going.
-//! - [`join`] makes this node a member of another cluster; `returning` is what a member asks that was away; `handover` moves partitions.
-//! - [`recovery`] goes on with one node when the majority of the voters is lost for good.
-//! - `standing` is what the node is to its cluster, on disk; [`events`] is the feed for those who watch.
+//! - [`cluster`] is this node's handle to its cluster. Start here.
+//! - [`raft`] orders the events of the cluster map and stores them on disk.
+//! - [`stream`] is a connection between nodes, plain or TLS; [`tls`] holds the certificates.
+//! - [`wire`], [`hello`], [`link`], `reconnect` and [`peers`] carry RPCs between nodes; `rpc`
+//!   defines the messages.
+//! - [`liveness`] detects which nodes are up; [`damping`] suppresses flapping.
+//! - `dead` marks members that have been down for so long that other nodes replace them.
+//! - [`driver`] reacts to the map: it publishes views, changes voters, hands off partitions and
+//!   leaves the cluster.
+//! - [`join`] joins another cluster; `returning` catches up after an absence; `handover` commits
+//!   ownership changes.
+//! - [`recovery`] restarts the cluster from one node after a majority of voters is permanently
+//!   lost.
+//! - `standing` persists the node's membership state; [`events`] is the event feed for operators.
 //! - [`features`] tracks which formats every member understands, for rolling upgrades.
-//! - [`mod@failpoint`] ends the node where a test wants it to, or has something fail there.
+//! - [`mod@failpoint`] lets tests crash the node or inject a failure at named points.
 //! - [`task`] stops the node when a task that it needs panics.
 //! - [`directory`] creates directories durably.
-//! - [`net`] is the network: the machine's or the simulator's.
+//! - [`net`] selects the real or the simulated network.
 //!
-//! Only the consensus changes the map. Everybody else proposes, and reads snapshots (`vnode_ring::View`).
+//! Only Raft changes the map. All other code proposes events and reads snapshots
+//! (`vnode_ring::View`).
 #![forbid(unsafe_code)]
 
-mod ask;
+mod rpc;
 pub mod cluster;
 pub mod damping;
 #[doc(hidden)]
@@ -35,7 +42,7 @@ pub mod features;
 mod handover;
 pub mod hello;
 pub mod join;
-mod keeper;
+mod reconnect;
 pub mod link;
 pub mod liveness;
 pub mod net;

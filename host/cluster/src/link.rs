@@ -1,8 +1,9 @@
-//! One control connection, in the role of the node that dialled ([`Link`]) and of the one that answers ([`serve`]).
+//! One control connection: the dialling side ([`Link`]) and the serving side ([`serve`]).
 //!
-//! Requests have ids, so that many are in flight and replies come in any order. Everything that has collected is written with
-//! one call of the system. Whatever waits is bounded: past the bound a caller gets `Busy` at once. A heartbeat shows a
-//! connection that is open but dead, which TCP alone does not. Neither role leaves a task behind when it is dropped.
+//! Requests have ids, so many can be in flight and replies may arrive in any order. Queued frames
+//! are written with one system call. Every queue is bounded, and a caller gets `Busy` at once when
+//! one is full. Heartbeats detect a connection that is open but dead, which TCP alone does not.
+//! Neither side leaves a task behind when it is dropped.
 
 mod round_trip;
 
@@ -23,46 +24,47 @@ use super::wire::{self, BODY_BYTES_MAX, CONTROL_BYTES_MAX, Hello, Message, WireE
 use crate::net::{OwnedReadHalf, OwnedWriteHalf, TcpStream};
 use crate::stream::PeerStream;
 
-/// How often the node that dialled says that it is there, busy or not.
+/// Interval between the dialling side's heartbeats, which are sent even on a busy link.
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
 
-/// A connection without one whole frame for this long is dead.
+/// A connection that delivers no complete frame for this long is dead.
 pub const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// Requests of one connection that wait for their reply. More are `Busy`.
+/// Maximum requests awaiting a reply on one connection. Further requests get `Busy`.
 pub const IN_FLIGHT_MAX: usize = 1024;
 
-/// Requests of one connection that are being served. More are `Busy`.
+/// Maximum requests being served on one connection. Further requests get `Busy`.
 pub const SERVED_MAX: usize = 1024;
 
-/// Bytes that wait to be written. A frame that comes when there are so many is `Busy`.
+/// Maximum bytes queued for writing. Further frames get `Busy`.
 pub const QUEUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// A buffer that grew larger than this for one burst is given back.
+/// A buffer that has grown beyond this size in a burst is shrunk afterwards.
 const BUFFER_BYTES_KEPT: usize = 256 * 1024;
 
-/// Bytes read from the system at once.
+/// The size of the read buffer.
 const READ_BYTES: usize = 64 * 1024;
 
 /// A boxed future, for handlers.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Answers a request. Dropped at its next wait when the connection ends: what must be finished it spawns.
+/// Serves a request. The future is cancelled when the connection ends, so the handler must spawn
+/// any work that has to finish.
 pub type RequestHandler = Arc<dyn Fn(Arc<Hello>, Vec<u8>) -> BoxFuture<Vec<u8>> + Send + Sync>;
 
-/// Takes a message that wants no reply. Must not block.
+/// Handles a one-way message. Must not block.
 pub type MessageHandler = Arc<dyn Fn(Arc<Hello>, Vec<u8>) + Send + Sync>;
 
 /// Why a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Ended {
-    /// The other side closed it, or its process ended.
+    /// The peer closed the connection, or its process exited.
     #[error("the other side closed the connection")]
     Closed,
-    /// Nothing was heard.
-    #[error("nothing was heard for {SILENCE_MAX:?}; the other side is stopped or cut off")]
+    /// No frame arrived within [`SILENCE_MAX`].
+    #[error("nothing was received for {SILENCE_MAX:?}; the other side is stopped or cut off")]
     Silent,
-    /// It broke, or something came over it that is no message.
+    /// The connection broke, or delivered an invalid frame.
     #[error(transparent)]
     Wire(#[from] WireError),
 }
@@ -70,19 +72,19 @@ pub enum Ended {
 /// Why a call over a link has no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// Not sent: the link had ended before.
+    /// Not sent: the link was already closed.
     #[error("not sent: {0}")]
     NotSent(Ended),
-    /// Not sent, or not looked at: too much waits on one of both sides.
-    #[error("too much waits on this link")]
+    /// Not executed: a queue on one of the two sides is full.
+    #[error("peer link is overloaded; retry with backoff")]
     Busy,
     /// Not sent: longer than [`BODY_BYTES_MAX`].
     #[error("request of {0} bytes, at most {BODY_BYTES_MAX} are allowed; send it in parts")]
     TooLong(usize),
-    /// Sent, and perhaps done: the deadline passed. A reply that comes later is dropped.
+    /// Sent, and possibly executed: the deadline passed. A late reply is dropped.
     #[error("no reply within the deadline")]
     Timeout,
-    /// Sent, and perhaps done: the link ended first.
+    /// Sent, and possibly executed: the link closed before the reply arrived.
     #[error("link lost: {0}")]
     Lost(Ended),
 }
@@ -107,13 +109,13 @@ type Reply = Result<Vec<u8>, CallError>;
 #[derive(Debug, Default)]
 struct Waiting {
     id_last: u64,
-    /// Set once, so that no caller waits on a link that will never answer.
+    /// Set once when the link closes, so that no caller waits for a reply that cannot come.
     ended: Option<Ended>,
     replies: BTreeMap<u64, oneshot::Sender<Reply>>,
 }
 
 impl Link {
-    /// Runs a connection whose hello was answered. Needs a tokio runtime.
+    /// Starts a link on a connection that has completed the handshake. Needs a tokio runtime.
     #[must_use]
     pub fn open(stream: PeerStream) -> Link {
         let shared = Arc::new(Shared {
@@ -126,14 +128,14 @@ impl Link {
         Link { shared, task }
     }
 
-    /// Sends a request and waits for its reply, at most until `deadline`.
+    /// Sends a request and waits for its reply until `deadline`.
     ///
     /// # Errors
-    /// See [`CallError`]: only after `Timeout` and `Lost` the request may have been done.
+    /// See [`CallError`]. The request may have been executed only after `Timeout` or `Lost`.
     pub async fn call(&self, body: &[u8], deadline: Instant) -> Result<Vec<u8>, CallError> {
         let (id, reply) = self.shared.expect_reply()?;
-        // Forgets the reply however this call ends, also when its future is dropped.
-        let _forget = Forget {
+        // Deregisters the pending reply however this call ends, including cancellation.
+        let _guard = PendingReplyGuard {
             shared: &self.shared,
             id,
         };
@@ -141,8 +143,8 @@ impl Link {
             .outbox
             .put(&Message::Request { id, body })
             .map_err(|refused| match refused {
-                Full::Busy => CallError::Busy,
-                Full::TooLong => CallError::TooLong(body.len()),
+                EnqueueError::Busy => CallError::Busy,
+                EnqueueError::TooLong => CallError::TooLong(body.len()),
             })?;
         match timeout_at(deadline, reply).await {
             Err(_) => Err(CallError::Timeout),
@@ -151,7 +153,7 @@ impl Link {
         }
     }
 
-    /// Sends a message if there is room for it. False: it was dropped.
+    /// Sends a one-way message. Returns false if it was dropped for lack of queue space.
     pub fn tell(&self, body: &[u8]) -> bool {
         self.shared.outbox.put(&Message::Tell { body }).is_ok()
     }
@@ -177,12 +179,12 @@ impl Drop for Link {
     }
 }
 
-struct Forget<'a> {
+struct PendingReplyGuard<'a> {
     shared: &'a Shared,
     id: u64,
 }
 
-impl Drop for Forget<'_> {
+impl Drop for PendingReplyGuard<'_> {
     fn drop(&mut self) {
         self.shared.waiting().replies.remove(&self.id);
     }
@@ -213,7 +215,7 @@ impl Shared {
     }
 
     fn answer(&self, id: u64, answer: Reply) {
-        // Nobody waits any more if the deadline has passed; the reply is dropped.
+        // If the caller's deadline has passed, there is no entry and the reply is dropped.
         let waiting = self.waiting().replies.remove(&id);
         if let Some(caller) = waiting {
             let _ = caller.send(answer);
@@ -238,16 +240,16 @@ impl Shared {
 
 async fn run(stream: PeerStream, shared: Arc<Shared>) {
     let (from, to) = stream.split(TcpStream::into_split);
-    // In a fixed order, so that a simulation repeats itself.
+    // Poll in a fixed order, so that simulations are deterministic.
     let ended = tokio::select! { biased;
-        ended = take_replies(from, &shared) => ended,
+        ended = read_replies(from, &shared) => ended,
         ended = shared.outbox.write_to(to) => ended,
-        ended = beat(&shared) => ended,
+        ended = send_heartbeats(&shared) => ended,
     };
     shared.end(&ended);
 }
 
-async fn take_replies(from: PeerStream<OwnedReadHalf>, shared: &Shared) -> Ended {
+async fn read_replies(from: PeerStream<OwnedReadHalf>, shared: &Shared) -> Ended {
     let mut frames = Frames::new(from);
     loop {
         match frames.next().await {
@@ -256,23 +258,23 @@ async fn take_replies(from: PeerStream<OwnedReadHalf>, shared: &Shared) -> Ended
             Ok(Message::Busy { id }) => shared.answer(id, Err(CallError::Busy)),
             Ok(Message::Pong) => shared.round_trip().pong(Instant::now()),
             Ok(Message::Request { .. } | Message::Tell { .. } | Message::Ping) => {
-                return Ended::Wire(out_of_place("message to the node that dialled"));
+                return Ended::Wire(wrong_direction("message to the node that dialled"));
             }
         }
     }
 }
 
-async fn beat(shared: &Shared) -> Ended {
+async fn send_heartbeats(shared: &Shared) -> Ended {
     loop {
         sleep(HEARTBEAT).await;
-        // A full queue needs no heartbeat: it is written as soon as the other side reads.
+        // A full queue needs no heartbeat: its frames are sent as soon as the peer reads.
         if shared.outbox.put(&Message::Ping).is_ok() {
             shared.round_trip().ping(Instant::now());
         }
     }
 }
 
-/// Answers the requests of a connection that was let in, until it ends. Dropping the future ends it too.
+/// Serves the requests of an accepted connection until it ends. Dropping the future closes it.
 pub async fn serve(
     stream: PeerStream,
     hello: Arc<Hello>,
@@ -282,12 +284,12 @@ pub async fn serve(
     let (from, to) = stream.split(TcpStream::into_split);
     let outbox = Arc::new(Outbox::default());
     tokio::select! { biased;
-        ended = take_requests(from, &outbox, &hello, request, message) => ended,
+        ended = read_requests(from, &outbox, &hello, request, message) => ended,
         ended = outbox.write_to(to) => ended,
     }
 }
 
-async fn take_requests(
+async fn read_requests(
     from: PeerStream<OwnedReadHalf>,
     outbox: &Arc<Outbox>,
     hello: &Arc<Hello>,
@@ -297,7 +299,7 @@ async fn take_requests(
     let mut frames = Frames::new(from);
     let mut served = JoinSet::new();
     loop {
-        // Who does not read its replies is not read either.
+        // Backpressure: stop reading from a peer that does not read its replies.
         if timeout(SILENCE_MAX, outbox.room()).await.is_err() {
             return Ended::Silent;
         }
@@ -309,7 +311,7 @@ async fn take_requests(
             Message::Tell { body } => message(Arc::clone(hello), body.to_vec()),
             Message::Ping => drop(outbox.put(&Message::Pong)),
             Message::Reply { .. } | Message::Busy { .. } | Message::Pong => {
-                return Ended::Wire(out_of_place("message from the node that dialled"));
+                return Ended::Wire(wrong_direction("message from the node that dialled"));
             }
             Message::Request { id, body } => {
                 while served.try_join_next().is_some() {}
@@ -329,8 +331,8 @@ async fn send_reply(reply: BoxFuture<Vec<u8>>, id: u64, outbox: Arc<Outbox>) {
     loop {
         match outbox.put(&Message::Reply { id, body: &body }) {
             Ok(()) => return,
-            Err(Full::Busy) => outbox.room().await,
-            Err(Full::TooLong) => {
+            Err(EnqueueError::Busy) => outbox.room().await,
+            Err(EnqueueError::TooLong) => {
                 tracing::error!(
                     bytes = body.len(),
                     max = BODY_BYTES_MAX,
@@ -342,14 +344,14 @@ async fn send_reply(reply: BoxFuture<Vec<u8>>, id: u64, outbox: Arc<Outbox>) {
     }
 }
 
-fn out_of_place(what: &'static str) -> WireError {
+fn wrong_direction(what: &'static str) -> WireError {
     WireError::Malformed {
         what,
-        why: "it goes the other way".to_owned(),
+        why: "this message type is not valid in this direction".to_owned(),
     }
 }
 
-/// The frames that arrive, with the limit on silence.
+/// Reads incoming frames, with a timeout on silence.
 struct Frames {
     from: BufReader<PeerStream<OwnedReadHalf>>,
     frame: Vec<u8>,
@@ -377,13 +379,13 @@ impl Frames {
     }
 }
 
-/// Why a frame was not taken.
-enum Full {
+/// Why a frame was not queued.
+enum EnqueueError {
     Busy,
     TooLong,
 }
 
-/// Frames that wait to be written.
+/// Frames queued for writing.
 #[derive(Debug, Default)]
 struct Outbox {
     frames: Mutex<Vec<u8>>,
@@ -396,18 +398,18 @@ impl Outbox {
         self.frames.lock()
     }
 
-    fn put(&self, message: &Message<'_>) -> Result<(), Full> {
+    fn put(&self, message: &Message<'_>) -> Result<(), EnqueueError> {
         let mut frames = self.frames();
         if frames.len() >= QUEUE_BYTES_MAX {
-            return Err(Full::Busy);
+            return Err(EnqueueError::Busy);
         }
-        wire::put_message(message, &mut frames).map_err(|_| Full::TooLong)?;
+        wire::put_message(message, &mut frames).map_err(|_| EnqueueError::TooLong)?;
         drop(frames);
         self.more.notify_one();
         Ok(())
     }
 
-    /// Waits until a frame would be taken.
+    /// Waits until the queue has room for a frame.
     async fn room(&self) {
         loop {
             let room = self.room.notified();
@@ -418,15 +420,15 @@ impl Outbox {
         }
     }
 
-    /// Writes what collects, all of it at once, until the connection breaks.
+    /// Writes queued frames in batches until the connection breaks.
     async fn write_to(&self, mut to: PeerStream<OwnedWriteHalf>) -> Ended {
         let mut batch = Vec::new();
         loop {
             std::mem::swap(&mut *self.frames(), &mut batch);
             if batch.is_empty() {
                 self.more.notified().await;
-                // Whoever is ready now has its frame in the same write. With 64 callers that doubles the calls per second;
-                // a lone caller waits a microsecond longer.
+                // Yield so that other ready callers add their frames to the same write. With 64
+                // callers this doubles throughput; a single caller waits a microsecond longer.
                 yield_now().await;
                 continue;
             }

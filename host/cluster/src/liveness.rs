@@ -1,11 +1,12 @@
-//! Who is up as seen here: the SWIM protocol, whose packets ride the control links as messages.
+//! Failure detection with the SWIM protocol, whose packets travel as messages on the control links.
 //!
-//! Each node asks one other after the other whether it is there, asks third nodes to try when there is no answer, and passes on
-//! what it finds out. A node that others hear is down here all the same while the way from here to it is cut. The verdict only chooses
-//! fallbacks, so a wrong one costs little; nothing may depend on two nodes having the same. The protocol itself is foca's; here are its
-//! clock, its network and what it is told from outside.
+//! Each node probes its peers in turn, requests indirect probes when one does not answer, and
+//! gossips the results. A node that others can reach is still considered down here while the link
+//! from here to it is broken. Verdicts only select fallbacks, so a wrong one is cheap, and no code
+//! may assume that two nodes agree. The `foca` crate implements the protocol; this module supplies
+//! its timers, its transport and evidence from the links.
 
-mod objections;
+mod refutations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::{NonZeroU8, NonZeroUsize};
@@ -20,52 +21,55 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until};
 use vnode_ring::NodeName;
 
-use self::objections::Objections;
+use self::refutations::Refutations;
 use super::damping::{Damping, Sight};
 use super::peers::{Peers, Verdict};
 use super::wire::{LIVENESS_BYTES_MAX, PacketCodec};
 use crate::task::essential;
 
-/// How often a node asks another one whether it is there.
+/// Interval between probes.
 pub const PROBE_EVERY: Duration = Duration::from_millis(180);
 
-/// How long it waits for the answer before it asks third nodes to try.
+/// How long to wait for a probe's answer before requesting indirect probes.
 pub const PROBE_ANSWER: Duration = Duration::from_millis(70);
 
-/// How long a node that did not answer may object before it is down. With [`PROBE_EVERY`] the shortest pause that is seen as a
-/// failure: a node that is stopped for 700 ms and then runs on still objects in time.
+/// How long a suspected node has to refute the suspicion before it is declared down. Together with
+/// [`PROBE_EVERY`] this sets the shortest stall that counts as a failure: a node that is paused for
+/// 700 ms still refutes in time.
 pub const SUSPECT_FOR: Duration = Duration::from_millis(600);
 
-/// The same for a node that broke its link off and does not take a new one: it is gone, most likely.
+/// The suspicion timeout for a node that closed its link and accepts no new one, and has probably
+/// exited.
 pub const GONE_FOR: Duration = Duration::from_millis(250);
 
-/// How often this node calls out to known nodes that are not up, so that they find each other again.
+/// Interval at which this node announces itself to known nodes that are not up, so that they find
+/// each other again.
 pub const ANNOUNCE_EVERY: Duration = Duration::from_millis(250);
 
-/// For how long a node that others hear may be without a link from here before this node does without it. One that starts anew is
-/// dialled again long before.
+/// How long the link to a node that others can reach may stay broken before this node treats it as
+/// down. A restarted node is redialled much sooner.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(1);
 
 /// The longest round trip that timeouts allow for, so one slow member cannot stall detection.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 
-/// How often news are passed on, to how many nodes.
+/// The gossip interval and fan-out.
 const GOSSIP_EVERY: Duration = Duration::from_millis(100);
 const GOSSIP_TO: NonZeroUsize = NonZeroUsize::MIN.saturating_add(2);
 
-/// How often one node is asked for all that it knows, in case news were lost.
+/// Interval between requests for one peer's full member list, in case updates were lost.
 const CATCH_UP_EVERY: Duration = Duration::from_secs(5);
 
-/// How many third nodes are asked to try.
+/// The number of nodes asked for an indirect probe.
 const INDIRECT_PROBES: NonZeroUsize = NonZeroUsize::MIN.saturating_add(2);
 
-/// How often one piece of news is sent by each node. Enough for 64 nodes.
-const NEWS_SENT: NonZeroU8 = NonZeroU8::MIN.saturating_add(9);
+/// How many times each node transmits one update. Enough for 64 nodes.
+const MAX_TRANSMISSIONS: NonZeroU8 = NonZeroU8::MIN.saturating_add(9);
 
-/// Packets that wait to be looked at. Later ones are dropped.
+/// Maximum queued incoming packets. Further packets are dropped.
 const PACKETS_MAX: usize = 1024;
 
-/// One run of a node. A later run, or one that objects to being called down, has a higher incarnation.
+/// A node's SWIM identity. The incarnation rises with each restart and each refutation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     node: NodeName,
@@ -75,7 +79,8 @@ pub struct Identity {
 impl foca::Identity for Identity {
     type Addr = NodeName;
 
-    /// foca would object at once and each time, as fast as the network carries it: [`Looker::object`] does it instead.
+    /// Disabled because foca would refute every time without a rate limit. [`Detector::refute`]
+    /// does it instead.
     fn renew(&self) -> Option<Identity> {
         None
     }
@@ -89,7 +94,8 @@ impl foca::Identity for Identity {
     }
 }
 
-/// The liveness of all nodes that `Peers` knows. Dropping it ends it: this node then seems down to the others.
+/// The failure detector for all nodes that `Peers` knows. Dropping it stops it, and this node then
+/// appears down to the others.
 #[derive(Debug)]
 pub struct Liveness {
     packets: mpsc::Sender<Vec<u8>>,
@@ -99,9 +105,10 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    /// Starts to look and to answer. Also tells `peers` whom not to call. `gone` is what `Peers::new` returned. `incarnation`
-    /// should be higher than any in the node's last run, as [`Cluster::next_incarnation`](crate::Cluster::next_incarnation) is: the others
-    /// call a lower one down until it has caught up. Needs a tokio runtime.
+    /// Starts the failure detector, which also marks nodes as down in `peers`. `gone` is the
+    /// receiver that `Peers::new` returned. `incarnation` should exceed any used in the node's last
+    /// run, as [`Cluster::next_incarnation`](crate::Cluster::next_incarnation) guarantees: peers
+    /// treat a lower one as down until it has caught up. Needs a tokio runtime.
     #[must_use]
     pub fn start(
         peers: Arc<Peers>,
@@ -124,21 +131,21 @@ impl Liveness {
             rng,
             PacketCodec,
         );
-        let outside = Outside {
+        let runtime = FocaRuntime {
             peers,
             damping,
-            objections: Objections::default(),
+            refutations: Refutations::default(),
             broken: BTreeMap::new(),
-            agenda: BTreeMap::new(),
-            agenda_last: 0,
+            timers: BTreeMap::new(),
+            last_timer_id: 0,
             changed: false,
         };
-        let looker = Looker {
+        let state = Detector {
             foca,
-            outside,
+            runtime,
             show,
         };
-        let detector = looker.run(packets_read, gone, leave_read);
+        let detector = state.run(packets_read, gone, leave_read);
         let task = tokio::spawn(essential("failure detector", detector)).abort_handle();
         Liveness {
             packets,
@@ -148,19 +155,19 @@ impl Liveness {
         }
     }
 
-    /// Takes a message that another node sent with `Peers::tell`. Dropped if too many wait.
+    /// Queues a packet that another node sent with `Peers::tell`. Drops it if the queue is full.
     pub fn hear(&self, packet: Vec<u8>) {
         let _ = self.packets.try_send(packet);
     }
 
-    /// Who is up, from now on. This node always is.
+    /// Watches which nodes are up. This node always is.
     #[must_use]
     pub fn sight(&self) -> watch::Receiver<Sight> {
         self.sight.clone()
     }
 
-    /// Tells others that this node stops, so that they need not find out. To be called before it does; nothing is seen
-    /// afterwards.
+    /// Announces that this node is stopping, so that peers need not detect it. Call it before
+    /// shutdown; the detector stops afterwards.
     pub async fn leave(&self) {
         let (done, is_done) = oneshot::channel();
         if self.leave.send(done).await.is_ok() {
@@ -180,9 +187,9 @@ fn config() -> Config {
         probe_period: PROBE_EVERY,
         probe_rtt: PROBE_ANSWER,
         num_indirect_probes: INDIRECT_PROBES,
-        max_transmissions: NEWS_SENT,
+        max_transmissions: MAX_TRANSMISSIONS,
         suspect_to_down_after: SUSPECT_FOR,
-        // An identity is never used twice, so none need be forgotten; foca keeps one per name.
+        // An identity is never reused, so none needs to be forgotten; foca keeps one per name.
         remove_down_after: None,
         max_packet_size: NonZeroUsize::MIN.saturating_add(LIVENESS_BYTES_MAX - 1),
         notify_down_members: true,
@@ -190,7 +197,7 @@ fn config() -> Config {
             frequency: CATCH_UP_EVERY,
             num_members: NonZeroUsize::MIN,
         }),
-        // Done here, because foca stops doing it when it is alone.
+        // `Detector::announce` does this instead, because foca stops when no other member is up.
         periodic_announce_to_down_members: None,
         periodic_gossip: Some(PeriodicParams {
             frequency: GOSSIP_EVERY,
@@ -199,39 +206,39 @@ fn config() -> Config {
     }
 }
 
-/// What is to be done later.
+/// A scheduled action of the failure detector.
 enum Due {
     Foca(Timer<Identity>),
-    /// This identity is down unless it has objected.
+    /// Declares this member down unless it has refuted the suspicion.
     Gone(Member<Identity>),
-    Object,
+    Refute,
     Announce,
 }
 
-/// The world as the protocol sees it.
-struct Outside {
+/// The runtime that foca calls: transport, timers and notifications.
+struct FocaRuntime {
     peers: Arc<Peers>,
     damping: Damping,
-    objections: Objections,
-    /// Nodes that others hear and to which there is no link, and since when.
+    refutations: Refutations,
+    /// Nodes that SWIM considers up but to which this node has no link, and since when.
     broken: BTreeMap<NodeName, Instant>,
-    /// By time, then in the order in which it was put there.
-    agenda: BTreeMap<(Instant, u64), Due>,
-    agenda_last: u64,
-    /// Something may have to be shown.
+    /// Scheduled actions, ordered by time and then by insertion.
+    timers: BTreeMap<(Instant, u64), Due>,
+    last_timer_id: u64,
+    /// Whether the published set of up nodes may need an update.
     changed: bool,
 }
 
-impl Outside {
+impl FocaRuntime {
     fn later(&mut self, after: Duration, due: Due) {
-        self.agenda_last += 1;
-        self.agenda
-            .insert((Instant::now() + after, self.agenda_last), due);
+        self.last_timer_id += 1;
+        self.timers
+            .insert((Instant::now() + after, self.last_timer_id), due);
     }
 
-    /// Takes those nodes for down that somebody hears and that cannot be reached from here: whoever asks this node would wait for them in
-    /// vain, while others can stand in.
-    fn look_at_links(&mut self, active: &BTreeSet<NodeName>, now: Instant) {
+    /// Marks nodes as down that SWIM considers up but this node cannot reach. Otherwise requests
+    /// would wait for them in vain, although fallbacks are available.
+    fn check_links(&mut self, active: &BTreeSet<NodeName>, now: Instant) {
         let broken = active.iter().filter(|node| self.peers.is_broken(node));
         let since = |node: &NodeName| self.broken.get(node).copied().unwrap_or(now);
         self.broken = broken.map(|node| (node.clone(), since(node))).collect();
@@ -248,19 +255,19 @@ impl Outside {
 
     fn take_due(&mut self, now: Instant) -> Option<Due> {
         let first = self
-            .agenda
+            .timers
             .first_entry()
             .filter(|first| first.key().0 <= now)?;
         Some(first.remove())
     }
 
     fn wake_at(&self) -> Option<Instant> {
-        let first = self.agenda.keys().next().map(|&(at, _)| at);
+        let first = self.timers.keys().next().map(|&(at, _)| at);
         first.into_iter().chain(self.damping.due()).min()
     }
 }
 
-impl foca::Runtime<Identity> for &mut Outside {
+impl foca::Runtime<Identity> for &mut FocaRuntime {
     fn notify(&mut self, notification: Notification<'_, Identity>) {
         let now = Instant::now();
         self.changed = true;
@@ -269,8 +276,8 @@ impl foca::Runtime<Identity> for &mut Outside {
             Notification::MemberDown(member) => self.damping.saw(&member.node, Verdict::Down, now),
             Notification::Rename(_, member) => self.damping.restarted(&member.node, now),
             Notification::Defunct => {
-                if let Some(wait) = self.objections.called_down(now) {
-                    self.later(wait, Due::Object);
+                if let Some(wait) = self.refutations.called_down(now) {
+                    self.later(wait, Due::Refute);
                 }
             }
             Notification::Active | Notification::Idle | Notification::Rejoin(_) => {}
@@ -285,7 +292,7 @@ impl foca::Runtime<Identity> for &mut Outside {
     fn submit_after(&mut self, timer: Timer<Identity>, after: Duration) {
         let round_trips = match timer {
             Timer::SendIndirectProbe { .. } | Timer::ChangeSuspectToDown { .. } => 1,
-            // One for the direct probe and two for the indirect one.
+            // One round trip for the direct probe and two for the indirect one.
             Timer::ProbeRandomMember(_) => 3,
             _ => 0,
         };
@@ -294,43 +301,44 @@ impl foca::Runtime<Identity> for &mut Outside {
     }
 }
 
-/// The task that looks.
-struct Looker {
+/// The failure detector's task.
+struct Detector {
     foca: Foca<Identity, PacketCodec, SmallRng, foca::NoCustomBroadcast>,
-    outside: Outside,
+    runtime: FocaRuntime,
     show: watch::Sender<Sight>,
 }
 
-impl Looker {
+impl Detector {
     async fn run(
         mut self,
         mut packets: mpsc::Receiver<Vec<u8>>,
         mut gone: mpsc::Receiver<NodeName>,
         mut leave: mpsc::Receiver<oneshot::Sender<()>>,
     ) {
-        self.outside.later(Duration::ZERO, Due::Announce);
+        self.runtime.later(Duration::ZERO, Due::Announce);
         loop {
-            let wake_at = self.outside.wake_at().unwrap_or_else(Instant::now);
-            // Packets before clocks: after a pause the answers that wait are heard before anybody is suspected.
+            let wake_at = self.runtime.wake_at().unwrap_or_else(Instant::now);
+            // Handle packets before timers, so that after a stall the queued answers are read
+            // before any node is suspected.
             tokio::select! { biased;
                 Some(done) = leave.recv() => {
-                    log(self.foca.leave_cluster(&mut self.outside));
+                    log(self.foca.leave_cluster(&mut self.runtime));
                     let _ = done.send(());
                     return;
                 }
                 Some(packet) = packets.recv() => self.take(&packet),
-                Some(node) = gone.recv() => self.doubt(&node),
+                Some(node) = gone.recv() => self.suspect_exited(&node),
                 () = sleep_until(wake_at) => {}
             }
             let now = Instant::now();
-            while let Some(due) = self.outside.take_due(now) {
+            while let Some(due) = self.runtime.take_due(now) {
                 self.act(due);
             }
-            if self.outside.damping.due().is_some_and(|due| due <= now) {
-                self.outside.damping.settle(now);
-                self.outside.changed = true;
+            if self.runtime.damping.due().is_some_and(|due| due <= now) {
+                self.runtime.damping.settle(now);
+                self.runtime.changed = true;
             }
-            if std::mem::take(&mut self.outside.changed) {
+            if std::mem::take(&mut self.runtime.changed) {
                 self.publish();
             }
         }
@@ -338,51 +346,53 @@ impl Looker {
 
     fn act(&mut self, due: Due) {
         match due {
-            Due::Foca(timer) if self.is_answered(&timer) => {}
-            Due::Foca(timer) => log(self.foca.handle_timer(timer, &mut self.outside)),
-            Due::Gone(member) => self.condemn(&member),
-            Due::Object => self.object(),
+            Due::Foca(timer) if self.is_refuted(&timer) => {}
+            Due::Foca(timer) => log(self.foca.handle_timer(timer, &mut self.runtime)),
+            Due::Gone(member) => self.declare_down(&member),
+            Due::Refute => self.refute(),
             Due::Announce => {
                 self.announce();
-                // Nodes may have become known, or unknown.
-                self.outside.changed = true;
-                self.outside.later(ANNOUNCE_EVERY, Due::Announce);
+                // The set of known nodes may have changed.
+                self.runtime.changed = true;
+                self.runtime.later(ANNOUNCE_EVERY, Due::Announce);
             }
         }
     }
 
-    /// A packet that comes while this node waits to object is for who it was. Two nodes that call each other down and answer would
-    /// do so for as long as they wait.
+    /// Handles a packet, unless a refutation is pending: the packet then addresses the old
+    /// identity. Two nodes that consider each other down would otherwise exchange replies until
+    /// they refute.
     fn take(&mut self, packet: &[u8]) {
-        if !self.outside.objections.is_waiting() {
-            log(self.foca.handle_data(packet, &mut self.outside));
+        if !self.runtime.refutations.is_waiting() {
+            log(self.foca.handle_data(packet, &mut self.runtime));
         }
     }
 
-    /// Goes on under a higher incarnation, which others take for a new run. All are told: should one of them remember a later run it
-    /// says so at once, and not when its turn to be asked comes.
-    fn object(&mut self) {
-        let Some(leap) = self.outside.objections.object(Instant::now()) else {
+    /// Refutes a down verdict by taking a higher incarnation, which peers treat as a new run.
+    /// Announces it to all peers, so that any peer that remembers a higher incarnation responds at
+    /// once.
+    fn refute(&mut self) {
+        let Some(leap) = self.runtime.refutations.refute(Instant::now()) else {
             return;
         };
         let Identity { node, incarnation } = self.foca.identity().clone();
         let incarnation = incarnation.saturating_add(leap);
         let me = Identity { node, incarnation };
-        log(self.foca.change_identity(me, &mut self.outside));
-        for node in self.outside.peers.nodes() {
-            self.call_out(node);
+        log(self.foca.change_identity(me, &mut self.runtime));
+        for node in self.runtime.peers.nodes() {
+            self.announce_to(node);
         }
-        let text = "others took this node to be down; it objected";
+        let text = "peers considered this node down; refuted with a higher incarnation";
         match leap {
             1 => tracing::info!(incarnation, "{text}"),
-            // One of many in a row.
+            // Log at debug level, because this is one of many consecutive refutations.
             _ => tracing::debug!(incarnation, leap, "{text}"),
         }
     }
 
-    /// Whether a suspicion has been objected to. foca 2.0.0 does not call such a node down, but tells it that it is, and the
-    /// node would take a new identity for nothing.
-    fn is_answered(&self, timer: &Timer<Identity>) -> bool {
+    /// Whether a suspicion has been refuted. foca 2.0.0 does not declare such a node down, but
+    /// still notifies it that it is, which would make it change its identity needlessly.
+    fn is_refuted(&self, timer: &Timer<Identity>) -> bool {
         let Timer::ChangeSuspectToDown {
             member_id,
             incarnation,
@@ -395,28 +405,28 @@ impl Looker {
             .is_none_or(|member| member.id() != member_id || member.incarnation() != *incarnation)
     }
 
-    /// Calls out to the nodes that should be there and are not, and sees which of the others can be reached from here.
+    /// Announces this node to the known nodes that are not up, and checks the links to the others.
     fn announce(&mut self) {
         let active: BTreeSet<NodeName> = self
             .foca
             .iter_members()
             .map(|member| member.id().node.clone())
             .collect();
-        for node in self.outside.peers.nodes() {
+        for node in self.runtime.peers.nodes() {
             if !active.contains(&node) {
-                self.call_out(node);
+                self.announce_to(node);
             }
         }
-        self.outside.look_at_links(&active, Instant::now());
+        self.runtime.check_links(&active, Instant::now());
     }
 
-    fn call_out(&mut self, node: NodeName) {
-        // Any incarnation will do: the message is for the name.
-        let anybody = Identity {
+    fn announce_to(&mut self, node: NodeName) {
+        // Any incarnation will do, because the message is addressed by name.
+        let any_incarnation = Identity {
             node,
             incarnation: 0,
         };
-        log(self.foca.announce(anybody, &mut self.outside));
+        log(self.foca.announce(any_incarnation, &mut self.runtime));
     }
 
     fn member(&self, node: &NodeName) -> Option<Member<Identity>> {
@@ -426,43 +436,45 @@ impl Looker {
             .cloned()
     }
 
-    /// A node's process seems to be gone: suspects it without asking, and gives it a short time to object through others.
-    fn doubt(&mut self, node: &NodeName) {
+    /// Suspects a node whose process seems to have exited, without probing it, and gives it a short
+    /// time to refute through other nodes.
+    fn suspect_exited(&mut self, node: &NodeName) {
         let Some(member) = self.member(node) else {
             return;
         };
         let suspect = Member::new(member.id().clone(), member.incarnation(), State::Suspect);
         log(self
             .foca
-            .apply_many(std::iter::once(suspect.clone()), true, &mut self.outside));
-        log(self.foca.gossip(&mut self.outside));
-        self.outside.later(GONE_FOR, Due::Gone(suspect));
+            .apply_many(std::iter::once(suspect.clone()), true, &mut self.runtime));
+        log(self.foca.gossip(&mut self.runtime));
+        self.runtime.later(GONE_FOR, Due::Gone(suspect));
     }
 
-    fn condemn(&mut self, suspect: &Member<Identity>) {
-        if self.outside.peers.is_open(&suspect.id().node) {
+    fn declare_down(&mut self, suspect: &Member<Identity>) {
+        if self.runtime.peers.is_open(&suspect.id().node) {
             return;
         }
-        // Whoever objects or starts anew has another identity or incarnation by now.
+        // A node that has refuted or restarted has a different identity or incarnation by now.
         if self.member(&suspect.id().node).as_ref() == Some(suspect) {
             let down = Member::new(suspect.id().clone(), suspect.incarnation(), State::Down);
             log(self
                 .foca
-                .apply_many(std::iter::once(down), true, &mut self.outside));
+                .apply_many(std::iter::once(down), true, &mut self.runtime));
         }
     }
 
-    /// Shows what has changed, and tells `Peers` without damping: a node that answers may be called.
+    /// Publishes the damped state, and passes the undamped verdicts to `Peers`, so that any node
+    /// that answers can be called.
     fn publish(&mut self) {
-        let peers = &self.outside.peers;
+        let peers = &self.runtime.peers;
         let mut known: BTreeSet<NodeName> = peers.nodes().into_iter().collect();
         for node in &known {
-            if let Some(verdict) = self.outside.damping.seen(node) {
+            if let Some(verdict) = self.runtime.damping.seen(node) {
                 peers.set_down(node, verdict);
             }
         }
         known.insert(peers.me().name().clone());
-        let sight = self.outside.damping.sight(&known);
+        let sight = self.runtime.damping.sight(&known);
         self.show.send_if_modified(|old| {
             let changed = *old != sight;
             if changed {
@@ -473,10 +485,10 @@ impl Looker {
     }
 }
 
-/// Packets come from other nodes: what is wrong with one is their fault, and harms nothing.
+/// Logs a foca error at debug level. Bad packets come from other nodes and are harmless.
 fn log(result: Result<(), foca::Error>) {
     if let Err(error) = result {
-        tracing::debug!(%error, "liveness dropped a packet or a step");
+        tracing::debug!(%error, "the failure detector dropped a packet or timer");
     }
 }
 

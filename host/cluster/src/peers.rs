@@ -1,8 +1,9 @@
-//! Links to all other nodes by name, and the door for theirs.
+//! Control links to all other nodes by name, and the listener for their connections.
 //!
-//! A link is dialled when it is first wanted, kept, and dialled again when it breaks: at once the first time, then with growing
-//! pauses. While it is known to be broken calls fail at once, so that a dead node slows nobody. A node calls only over links
-//! that it dialled and answers only on those that it accepted; two nodes that talk both ways have two.
+//! A link is dialled on first use and redialled when it breaks: at once the first time, then with
+//! backoff. Calls fail immediately while it is known to be broken, so that a dead node slows no
+//! other node. A node sends requests only on links that it dialled and serves only those that it
+//! accepted, so two nodes that call each other have two connections.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,20 +19,20 @@ use tokio::time::{Instant, sleep};
 use vnode_ring::NodeName;
 
 use super::hello::{self, Me};
-use super::keeper::{self, Peer};
+use super::reconnect::{self, Peer};
 use super::link::{self, CallError, Ended, MessageHandler, RequestHandler};
 use super::wire::{Hello, Purpose};
 use crate::net::{TcpListener, TcpStream};
 use crate::stream::PeerStream;
 use crate::task::essential;
 
-/// Connections that may be greeted or served at once. Further ones are closed.
+/// Maximum concurrent accepted connections, including handshakes. Further connections are closed.
 pub const ACCEPTED_MAX: usize = 1024;
 
-/// The pause after the system could not accept a connection, which is mostly a lack of files.
+/// The delay after a failed `accept`, which usually means a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Names of nodes that broke a link off and wait to be read. Later ones are dropped.
+/// Maximum queued reports of peers that closed their link. Further reports are dropped.
 const GONE_MAX: usize = 256;
 
 /// Why a call has no reply.
@@ -40,21 +41,21 @@ pub enum PeerError {
     /// Not sent: no address is known.
     #[error("no address of node {node} is known; is it a member?")]
     Unknown {
-        /// Who was called.
+        /// The target node.
         node: NodeName,
     },
-    /// Not sent: the node cannot be reached now. It is dialled again without being asked.
+    /// Not sent: the node cannot be reached now. It is redialled in the background.
     #[error("node {node} is unreachable: {why}; use another replica or try again later")]
     Unreachable {
-        /// Who was called.
+        /// The target node.
         node: NodeName,
-        /// What was seen.
+        /// Why the link is down.
         why: String,
     },
-    /// Not sent, or not looked at there: too much waits already.
-    #[error("link to node {node} is busy; call less at once or try again")]
+    /// Not executed: a queue on one of the two nodes is full.
+    #[error("link to node {node} is busy; reduce concurrency or retry")]
     Busy {
-        /// Who was called.
+        /// The target node.
         node: NodeName,
     },
     /// Not sent: the request is too long.
@@ -63,44 +64,44 @@ pub enum PeerError {
         super::wire::BODY_BYTES_MAX
     )]
     TooLong {
-        /// Who was called.
+        /// The target node.
         node: NodeName,
-        /// How long it is.
+        /// The size of the request.
         bytes: usize,
     },
-    /// Sent, and perhaps done: no reply came before the deadline.
-    #[error("node {node} did not reply in time; it may have done what was asked")]
+    /// Sent, and possibly executed: no reply came before the deadline.
+    #[error("node {node} did not reply in time; it may have executed the request")]
     Timeout {
-        /// Who was called.
+        /// The target node.
         node: NodeName,
     },
-    /// Sent, and perhaps done: the link broke before a reply came.
+    /// Sent, and possibly executed: the link broke before a reply came.
     #[error(
-        "link to node {node} was lost before its reply: {why}; it may have done what was asked"
+        "link to node {node} was lost before its reply: {why}; it may have executed the request"
     )]
     Lost {
-        /// Who was called.
+        /// The target node.
         node: NodeName,
-        /// How it broke.
+        /// How the link broke.
         why: Ended,
     },
 }
 
-/// Takes a connection for commands or transfers after its hello. Must not block.
+/// Takes over a connection for commands or transfers after its handshake. Must not block.
 pub type ConnectionHandler = Arc<dyn Fn(Hello, PeerStream) + Send + Sync>;
 
-/// Who takes what arrives at [`Peers::serve`].
+/// The handlers for the connections that [`Peers::serve`] accepts.
 #[derive(Clone)]
 pub struct Doors {
-    /// Requests on control connections.
+    /// Handles requests on control connections.
     pub request: RequestHandler,
-    /// Messages on control connections.
+    /// Handles one-way messages on control connections.
     pub message: MessageHandler,
-    /// Connections for another purpose.
+    /// Takes over all other connections.
     pub connection: ConnectionHandler,
 }
 
-/// Links to other nodes. Dropping it ends them all.
+/// Links to other nodes. Dropping it closes them all.
 pub struct Peers {
     me: Arc<Me>,
     known: Mutex<BTreeMap<NodeName, Known>>,
@@ -110,27 +111,27 @@ pub struct Peers {
 
 struct Known {
     peer: Arc<Peer>,
-    keeper: AbortHandle,
+    task: AbortHandle,
 }
 
 impl Drop for Known {
     fn drop(&mut self) {
-        self.keeper.abort();
+        self.task.abort();
     }
 }
 
-/// What liveness says of a node.
+/// The failure detector's verdict on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It answers.
+    /// The node responds.
     Up,
-    /// It answers nobody, or not this node.
+    /// The node does not respond, at least not to this node.
     Down,
 }
 
 impl Peers {
-    /// No links yet. Also returns where the names of nodes arrive that broke a steady link off: their process is gone, most
-    /// likely. `rng` spreads the pauses between dials.
+    /// Creates an empty set of links. The returned receiver yields the names of nodes that closed a
+    /// stable link, and have probably exited. `rng` provides the jitter for redials.
     #[must_use]
     pub fn new(me: Arc<Me>, rng: SmallRng) -> (Arc<Peers>, mpsc::Receiver<NodeName>) {
         let (gone, gone_read) = mpsc::channel(GONE_MAX);
@@ -143,14 +144,14 @@ impl Peers {
         (Arc::new(peers), gone_read)
     }
 
-    /// Who this node is.
+    /// This node's identity.
     #[must_use]
     pub fn me(&self) -> &Arc<Me> {
         &self.me
     }
 
-    /// Makes a node known under `host:port`, or moves it there: its link is dialled anew. Nothing happens if the address is the
-    /// one that is known, or the node is this one. Needs a tokio runtime.
+    /// Adds a node at `host:port`, or changes its address and redials. Does nothing if the address
+    /// is unchanged or the node is this one. Needs a tokio runtime.
     pub fn set_address(&self, node: &NodeName, address: &str) {
         if node == self.me.name() {
             return;
@@ -162,38 +163,38 @@ impl Peers {
         }
         let peer = Arc::new(Peer::new(node.clone(), address));
         let rng = SmallRng::seed_from_u64(self.rng.lock().random());
-        let keeping = keeper::keep(
+        let reconnect_loop = reconnect::maintain(
             Arc::clone(&self.me),
             Arc::clone(&peer),
             self.gone.clone(),
             rng,
         );
-        let keeper = tokio::spawn(essential("peer link", keeping)).abort_handle();
-        known.insert(node.clone(), Known { peer, keeper });
+        let task = tokio::spawn(essential("peer link", reconnect_loop)).abort_handle();
+        known.insert(node.clone(), Known { peer, task });
     }
 
-    /// Forgets a node and closes its link once the calls that wait on it have ended.
+    /// Removes a node. Its link closes once the calls in flight have finished.
     pub fn remove(&self, node: &NodeName) {
         let removed = self.known().remove(node);
         if let Some(removed) = removed {
-            removed.peer.close("it is no member any more");
+            removed.peer.close("it is no longer a member");
         }
     }
 
-    /// The nodes with a known address, without this one.
+    /// The other nodes whose address is known.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeName> {
         self.known().keys().cloned().collect()
     }
 
-    /// Whether there is a link to the node that works as far as is known.
+    /// Whether the link to the node is open.
     #[must_use]
     pub fn is_open(&self, node: &NodeName) -> bool {
         self.peer(node)
             .is_some_and(|peer| peer.open_link().is_some())
     }
 
-    /// Whether a link to the node was wanted, and there is none.
+    /// Whether the link to the node has been dialled and is now down.
     #[must_use]
     pub fn is_broken(&self, node: &NodeName) -> bool {
         self.peer(node).is_some_and(|peer| peer.is_broken())
@@ -209,18 +210,19 @@ impl Peers {
             .unwrap_or_default()
     }
 
-    /// Says that a node is down, or is not: while it is, calls to it fail at once. Messages still go to it.
+    /// Records the verdict on a node. While it is down, calls to it fail at once, but one-way
+    /// messages are still sent.
     pub fn set_down(&self, node: &NodeName, verdict: Verdict) {
         if let Some(peer) = self.peer(node) {
-            peer.say(verdict);
+            peer.set_verdict(verdict);
         }
     }
 
-    /// Sends a request to a node and waits for its reply, at most until `deadline`. Waits for a link only when none was tried
-    /// yet, or when a good one broke just now.
+    /// Sends a request to a node and waits for its reply until `deadline`. Waits for a dial only on
+    /// first use, or if a stable link has just broken.
     ///
     /// # Errors
-    /// See [`PeerError`]: only after `Timeout` and `Lost` the request may have been done.
+    /// See [`PeerError`]. The request may have been executed only after `Timeout` or `Lost`.
     pub async fn call(
         &self,
         node: &NodeName,
@@ -242,7 +244,8 @@ impl Peers {
             .map_err(|error| call_error(node, error))
     }
 
-    /// Sends a message to a node if there is a link with room for it. Else the message is dropped, and the link is dialled.
+    /// Sends a one-way message if the link is open and has room, and otherwise drops it. Dials the
+    /// link if this is its first use.
     pub fn tell(&self, node: &NodeName, message: &[u8]) {
         let Some(peer) = self.peer(node) else { return };
         match peer.open_link() {
@@ -251,24 +254,24 @@ impl Peers {
         }
     }
 
-    /// Lets other nodes in, until the future is dropped, which closes their connections. Each says hello first and is refused
-    /// with a reason if it is at the wrong place.
-    pub async fn serve(self: Arc<Peers>, listener: TcpListener, doors: Doors) {
-        let seats = Arc::new(Semaphore::new(ACCEPTED_MAX));
+    /// Accepts connections from other nodes until the future is dropped, which closes them. A
+    /// connection whose hello is not acceptable is refused with a reason.
+    pub async fn serve(self: Arc<Peers>, listener: TcpListener, handlers: Doors) {
+        let permits = Arc::new(Semaphore::new(ACCEPTED_MAX));
         let mut connections = JoinSet::new();
         loop {
             while connections.try_join_next().is_some() {}
             let accepted = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(%error, "no connection of another node can be accepted; trying again");
+                    tracing::warn!(%error, "cannot accept a peer connection; retrying");
                     sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
             };
-            match Arc::clone(&seats).try_acquire_owned() {
-                Ok(seat) => {
-                    connections.spawn(let_in(Arc::clone(&self), accepted, doors.clone(), seat));
+            match Arc::clone(&permits).try_acquire_owned() {
+                Ok(permit) => {
+                    connections.spawn(handle_connection(Arc::clone(&self), accepted, handlers.clone(), permit));
                 }
                 Err(_) => tracing::warn!(
                     max = ACCEPTED_MAX,
@@ -301,34 +304,34 @@ fn call_error(node: &NodeName, error: CallError) -> PeerError {
     }
 }
 
-/// Greets a connection and serves it, or hands it on.
-async fn let_in(
+/// Performs the handshake, then serves the connection or passes it to its handler.
+async fn handle_connection(
     peers: Arc<Peers>,
     (socket, from): (TcpStream, SocketAddr),
-    doors: Doors,
-    _seat: OwnedSemaphorePermit,
+    handlers: Doors,
+    _permit: OwnedSemaphorePermit,
 ) {
     let (hello, stream) = match hello::greet(socket, &peers.me).await {
         Ok(greeted) => greeted,
         Err(error) if error.is_routine() => {
-            tracing::debug!(%from, %error, "a connection was not let in");
+            tracing::debug!(%from, %error, "rejected a peer connection");
             return;
         }
         Err(error) => {
-            tracing::warn!(%from, %error, "a connection was not let in");
+            tracing::warn!(%from, %error, "rejected a peer connection");
             return;
         }
     };
     if let Some(peer) = peers.peer(&hello.node) {
-        // Who dials is there: no reason to wait before dialling back.
+        // The peer is evidently up, so skip the backoff and dial back.
         peer.dial_now();
     }
     match hello.purpose {
-        Purpose::Requests | Purpose::Bulk => (doors.connection)(hello, stream),
+        Purpose::Requests | Purpose::Bulk => (handlers.connection)(hello, stream),
         Purpose::Control => {
             let hello = Arc::new(hello);
             let ended =
-                link::serve(stream, Arc::clone(&hello), &doors.request, &doors.message).await;
+                link::serve(stream, Arc::clone(&hello), &handlers.request, &handlers.message).await;
             tracing::debug!(node = %hello.node, %ended, "a node's control connection ended");
         }
     }

@@ -1,11 +1,12 @@
-//! The types and settings of the consensus. Its log entries are changes of the cluster map.
+//! Raft's types and settings. Its log entries are changes of the cluster map.
 //!
-//! It decides in which order the map changes, and no more: no user data passes through it.
+//! Raft only orders those changes: no user data passes through it.
 //!
-//! Leaders are ordered by term and node id, openraft's default. So two candidates of one term do not block each other: the
-//! one with the greater id wins, and may even take over from a leader of the same term. Openraft 0.9 needs this. It draws
-//! a node's election timeout once, when it starts, so two that block each other once would do so for ever (seen in
-//! the simulation with the feature `single-term-leader`).
+//! Leaders are ordered by term and node id, openraft's default. So two candidates of one term do
+//! not block each other: the one with the greater id wins, and may even take over from a leader of
+//! the same term. Openraft 0.9 needs this. It chooses a node's election timeout once at startup, so
+//! two candidates that block each other once would do so forever, as they do in the simulator with
+//! the feature `single-term-leader`.
 
 pub(crate) mod encoding;
 pub mod era;
@@ -48,35 +49,38 @@ use tokio::sync::watch;
 use vnode_ring::MapError;
 use vnode_ring::{ClusterMap, NodeName};
 
-/// How often the leader shows itself, in milliseconds.
+/// The leader's heartbeat interval, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 100;
 /// A follower waits at least this long for the leader, in milliseconds. A candidate waits as long
 /// for its votes, so this must exceed the longest supported round trip of 300 ms.
 pub const ELECTION_MIN_MS: u64 = 400;
-/// And at most this long, in milliseconds. The spread keeps two followers from standing at once.
+/// The maximum election timeout, in milliseconds. The spread keeps two followers from campaigning
+/// at once.
 pub const ELECTION_MAX_MS: u64 = 600;
-/// The least time that an RPC gets. Openraft 0.9 allows `AppendEntries` one heartbeat interval and
-/// has no setting for it; a longer interval would slow down failover on every network.
+/// The minimum RPC timeout. Openraft 0.9 allows `AppendEntries` one heartbeat interval and has no
+/// setting for it; a longer interval would slow down failover on every network.
 const RPC_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-/// A leader that a majority has not answered for so long leads nobody, milliseconds.
+/// A leader that has had no acknowledgement from a quorum for this many milliseconds no longer
+/// counts as the leader.
 const QUORUM_LOST_MS: u64 = 5_000;
 /// How long a snapshot may take to be sent and installed, in milliseconds.
 pub const SNAPSHOT_SEND_MS: u64 = 10_000;
-/// Bytes of a snapshot in one message. A map is smaller, so it travels in one.
+/// Maximum snapshot bytes per message. A cluster map fits into one.
 pub const SNAPSHOT_CHUNK_BYTES: u64 = 4 * 1024 * 1024;
-/// Entries after which a snapshot is taken.
+/// The number of log entries between snapshots.
 pub const SNAPSHOT_EVERY_ENTRIES: u64 = 500;
-/// Entries kept although a snapshot has them. The log thus reaches back to the oldest snapshot kept.
+/// Entries retained behind the newest snapshot, so that the log reaches back to the oldest snapshot
+/// on disk.
 pub const ENTRIES_KEPT: u64 = SNAPSHOT_EVERY_ENTRIES * snapshots::SNAPSHOTS_KEPT as u64;
-/// A node that is further behind gets a snapshot instead of entries.
+/// A node that lags by more entries than this gets a snapshot instead.
 pub const ENTRIES_BEHIND_MAX: u64 = SNAPSHOT_EVERY_ENTRIES * 2;
-/// Entries in one message.
+/// Maximum log entries per message.
 pub const ENTRIES_PER_MESSAGE_MAX: u64 = 64;
-/// Entries removed at once. Each removal writes the whole log, so it should be worth it.
+/// Minimum entries purged at once, because each purge rewrites the whole log file.
 pub const ENTRIES_PURGED_MIN: u64 = 100;
 
 openraft::declare_raft_types!(
-    /// The types that the consensus works with.
+    /// The type parameters of openraft.
     pub TypeConfig:
         D = Proposal,
         R = Result<u64, MapError>,
@@ -87,34 +91,34 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-/// The running consensus of one node.
+/// One node's running Raft instance.
 pub type Raft = openraft::Raft<TypeConfig>;
-/// One place in the log.
+/// The id of a log entry.
 pub type LogId = openraft::LogId<u64>;
-/// A term and who leads it.
+/// A term and the candidate voted for.
 pub type Vote = openraft::Vote<u64>;
-/// One change, or a change of who votes.
+/// A log entry: a change of the map or of the Raft membership.
 pub type Entry = openraft::Entry<TypeConfig>;
-/// Who votes and who learns, and since when.
+/// The voters and learners, and the entry that set them.
 pub type Membership = openraft::StoredMembership<u64, Peer>;
-/// What a snapshot holds.
+/// The last log id and the membership that a snapshot includes.
 pub type SnapshotMeta = openraft::SnapshotMeta<u64, Peer>;
-/// What stops the consensus on this node.
+/// A storage error, which stops Raft on this node.
 pub type StorageError = openraft::StorageError<u64>;
 
-/// What became of an entry that was agreed on.
+/// The result of applying a committed entry.
 pub type Written = ClientWriteResponse<TypeConfig>;
 /// Why an entry was not written.
 pub type WriteError = RaftError<u64, ClientWriteError<u64, Peer>>;
 
-/// What the consensus does takes long. The future is boxed where it is made, so that the crates that wait for it do not compile
-/// the whole of openraft again.
+/// A boxed Raft future. Boxing it here keeps the crates that await it from compiling all of
+/// openraft again.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Where a member is reached.
+/// A Raft member's name and address.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// The node's name. It is the identity; the address may change.
+    /// The node's name, which identifies it; the address may change.
     pub name: String,
     /// Host and port for other nodes.
     pub peer_address: String,
@@ -126,7 +130,7 @@ impl fmt::Display for Peer {
     }
 }
 
-/// The settings, for round trips of up to 300 ms.
+/// The Raft settings, for round trips of up to 300 ms.
 ///
 /// # Errors
 /// The named constants contradict each other.
@@ -148,18 +152,18 @@ pub fn config(cluster_name: &str) -> Result<Arc<Config>, Box<ConfigError>> {
     config.validate().map(Arc::new).map_err(Box::new)
 }
 
-/// Why the consensus of this node cannot work.
+/// Why Raft cannot run on this node.
 #[derive(Debug, thiserror::Error)]
 pub enum ConsensusError {
-    /// What is on disk cannot be used.
+    /// The Raft files on disk cannot be used.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// The settings contradict each other.
-    #[error("the settings of the consensus are wrong: {0}")]
+    #[error("invalid Raft settings: {0}")]
     Config(#[from] Box<ConfigError>),
-    /// It stopped, mostly since the disk failed.
+    /// Raft has stopped, usually because the disk failed.
     #[error(
-        "the consensus of this node has stopped: {0}\n  next: see why the disk fails; a running node tries it again by itself"
+        "Raft has stopped on this node: {0}\n  next: check the disk; a running node retries by itself"
     )]
     Stopped(#[source] Box<Fatal<u64>>),
 }
@@ -170,7 +174,7 @@ impl From<Fatal<u64>> for ConsensusError {
     }
 }
 
-/// The consensus as one member takes part in it.
+/// This member's Raft instance.
 pub struct Consensus {
     number: u64,
     fence: Arc<Fence>,
@@ -183,7 +187,7 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// Takes up the log that the directory of the cluster has for this standing, or starts there as a member that knows nothing.
+    /// Starts Raft on the log of the membership `standing`, or on an empty log if there is none.
     ///
     /// # Errors
     /// When the directory cannot be used.
@@ -222,10 +226,10 @@ impl Consensus {
         })
     }
 
-    /// Makes this node the only voter, unless the consensus has begun already.
+    /// Initializes Raft with this node as the only voter, unless it is already initialized.
     ///
     /// # Errors
-    /// When it has stopped.
+    /// When Raft has stopped.
     pub fn begin(&self, name: &NodeName, address: &str) -> Boxed<'_, Result<(), ConsensusError>> {
         let peer = Peer {
             name: name.to_string(),
@@ -237,46 +241,48 @@ impl Consensus {
             }
             let voters = BTreeMap::from([(self.number, peer)]);
             match self.raft.initialize(voters).await {
-                // It has begun before.
+                // An API error means that Raft was already initialized.
                 Ok(()) | Err(RaftError::APIError(_)) => Ok(()),
                 Err(RaftError::Fatal(fatal)) => Err(fatal.into()),
             }
         })
     }
 
-    /// Has a proposal written to the log, if this node leads. What the map says to it is in the response.
+    /// Appends a proposal to the log, if this node is the leader. The response has the result of
+    /// applying it to the map.
     ///
     /// # Errors
-    /// When another node leads, or the consensus has stopped.
+    /// When this node is not the leader, or Raft has stopped.
     pub fn write(&self, proposal: Proposal) -> Boxed<'_, Result<Written, WriteError>> {
         Box::pin(self.raft.client_write(proposal))
     }
 
-    /// What became of the proposal with that id, if this node has heard of it.
+    /// The outcome of the proposal with this id, if this node has applied it.
     pub(crate) fn outcome(&self, proposal: u64) -> Option<Result<u64, MapError>> {
         self.outcomes.borrow().of(proposal)
     }
 
-    /// Changes who votes and who learns, if this node leads. Voters that are left out go on learning if `they_learn`.
+    /// Changes the voters and learners, if this node is the leader. Removed voters stay as learners
+    /// if `retain`.
     ///
     /// # Errors
-    /// When another node leads, another change is under way, or the consensus has stopped.
+    /// When this node is not the leader, another change is in progress, or Raft has stopped.
     pub(crate) fn change_membership(
         &self,
         change: ChangeMembers<u64, Peer>,
-        they_learn: bool,
+        retain: bool,
     ) -> Boxed<'_, Result<Written, WriteError>> {
-        Box::pin(self.raft.change_membership(change, they_learn))
+        Box::pin(self.raft.change_membership(change, retain))
     }
 
-    /// What the consensus of this node answers to that of another one.
+    /// Serves a Raft request from another node.
     pub(crate) fn answer<'a>(&'a self, request: &'a [u8]) -> Boxed<'a, Vec<u8>> {
         Box::pin(network::answer_behind(&self.raft, &self.fence, request))
     }
 
     /// Notes a committed map, which may be ahead of this node's log; see [`floor`].
     pub(crate) fn note_committed(&self, known: &ClusterMap) {
-        // In this order, so that the epoch is never older than the index.
+        // Read the index first, so that the epoch is never older than the index.
         let index = self.raft.metrics().borrow().last_applied.map(|id| id.index);
         let applied = self.maps.borrow().clone();
         if let (Some(index), Some(applied)) = (index, applied)
@@ -289,18 +295,18 @@ impl Consensus {
         }
     }
 
-    /// Ends it. Its directory is free afterwards.
+    /// Stops Raft and releases its directory.
     pub(crate) fn stop(&self) -> Boxed<'_, ()> {
-        // Whether or not it ends well: nobody else takes part in it.
+        // Ignore shutdown errors: this instance is not used again.
         Box::pin(async { drop(self.raft.shutdown().await) })
     }
 
-    /// The map, from none to the newest.
+    /// Watches the latest applied map; `None` until there is one.
     pub fn maps(&self) -> watch::Receiver<Option<Arc<ClusterMap>>> {
         self.maps.clone()
     }
 
-    /// The epoch to which the log has come; 0 while it is empty.
+    /// The epoch of the latest applied map; 0 while the log is empty.
     pub(crate) fn epoch(&self) -> u64 {
         self.maps.borrow().as_ref().map_or(0, |map| map.epoch())
     }
@@ -312,7 +318,7 @@ impl Consensus {
             .map_or(0, |map| map.members().len().saturating_sub(1))
     }
 
-    /// The number of whoever leads, if it is known.
+    /// The leader's member number, if it is known.
     pub fn leader(&self) -> Option<u64> {
         if self.supervisor.has_seen_panic() {
             // The metrics still show the state before the panic.
@@ -320,37 +326,38 @@ impl Consensus {
         }
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
-        // One that was elected and has stepped down since is still named by its own vote.
-        // Nor does one decide anything that a majority has not answered for long.
+        // A node that has stepped down is still named as leader by its own vote. A leader that has
+        // lost its quorum does not count either.
         let heard = now.millis_since_quorum_ack.unwrap_or(0) < QUORUM_LOST_MS;
         let leads = |leader: &u64| *leader != self.number || now.state.is_leader() && heard;
         now.current_leader.filter(leads)
     }
 
-    /// Whether this node was elected and leads nobody, since a majority has not answered for long.
-    pub(crate) fn is_left_alone(&self) -> bool {
+    /// Whether this node was elected but has had no acknowledgement from a quorum for too long.
+    pub(crate) fn has_lost_quorum(&self) -> bool {
         let elected = self.raft.metrics().borrow().state.is_leader();
         elected && !self.leads()
     }
 
-    /// Whether this node leads.
+    /// Whether this node is the leader.
     pub fn leads(&self) -> bool {
         self.leader() == Some(self.number)
     }
 
-    /// Who votes, as is agreed on: a majority of them goes on whoever else is lost. Of a change that is under way nothing yet.
+    /// The committed voters, a majority of which can make progress. Excludes any change in
+    /// progress.
     pub fn agreed_voters(&self) -> BTreeSet<u64> {
         self.agreed_voters.borrow().clone()
     }
 
-    /// Who votes, or will once the change is agreed on that this node knows of.
+    /// The voters of the latest membership in this node's log, even if it is not committed.
     pub fn voters(&self) -> BTreeSet<u64> {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
         now.membership_config.voter_ids().collect()
     }
 
-    /// Who votes or learns, as far as this node knows.
+    /// The voters and learners known to this node.
     pub fn nodes(&self) -> Vec<Peer> {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
@@ -358,15 +365,15 @@ impl Consensus {
         nodes.map(|(_, peer)| peer.clone()).collect()
     }
 
-    /// Lets this node stand in elections, unless it is restored or its log has not reached the last
-    /// recovery: the voters that the log names before that are none any more.
+    /// Lets this node campaign in elections, unless it was restored or its log has not reached the
+    /// last recovery: the voters listed before that are obsolete.
     pub(crate) fn allow_elections(&self) {
         let must_wait = self.fence.memory.lock().awaits_voters();
         let has_arrived = self.epoch() >= self.fence.own.epoch;
         self.raft.runtime_config().elect(has_arrived && !must_wait);
     }
 
-    /// The same nodes' names by their numbers.
+    /// The names of the voters and learners, by member number.
     pub(crate) fn names(&self) -> BTreeMap<u64, NodeName> {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
@@ -374,7 +381,7 @@ impl Consensus {
         now.membership_config.nodes().filter_map(named).collect()
     }
 
-    /// What this node has promised, and who votes according to its log.
+    /// This node's vote and last log id, and the voters according to its log.
     pub(crate) fn state(&self) -> RaftState {
         let (progress, voters) = self.log.progress();
         let metrics = self.raft.metrics();
@@ -398,7 +405,7 @@ impl Consensus {
         self.voters().contains(&self.number)
     }
 
-    /// Why it has ended, if it did so by itself: its disk refused a write, or a task panicked.
+    /// Why Raft has failed, if it has: a disk write failed, or a task panicked.
     pub(crate) fn failure(&self) -> Option<Fatal<u64>> {
         if self.supervisor.has_seen_panic() {
             return Some(Fatal::Panicked);
@@ -407,17 +414,17 @@ impl Consensus {
         ended.filter(|why| !matches!(why, Fatal::Stopped))
     }
 
-    /// With whom it talks.
+    /// The filter that keeps out requests from other recovery epochs.
     pub(crate) fn fence(&self) -> &Fence {
         &self.fence
     }
 
-    /// This membership's number.
+    /// This node's member number, which is its Raft node id.
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// How far the log is, who votes, and how far the others are when this node leads.
+    /// Raft's metrics: log progress, membership and, on the leader, replication progress.
     pub(crate) fn metrics(&self) -> RaftMetrics<u64, Peer> {
         self.raft.metrics().borrow().clone()
     }

@@ -1,4 +1,5 @@
-//! Going on with one node when the majority of the voters is lost for good.
+//! Forced recovery: continues the cluster from one node after a majority of voters is permanently
+//! lost.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,42 +11,45 @@ use crate::raft::Peer;
 use crate::raft::recover::{RecoverError, Recovered as Voter, force_new_cluster};
 use crate::standing::{Standing, StandingError, StandingFile};
 
-/// More epochs than an era has: so far the next one is ahead where the clock is behind.
+/// The minimum advance of the recovery epoch, used if the clock is behind. It exceeds the number of
+/// map changes between two recoveries.
 const LEAP_MIN: u64 = 1_000_000;
 
-/// Why it does not go on.
+/// Why the recovery failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
-    /// What the node is to its cluster cannot be read.
+    /// The membership state cannot be read or written.
     #[error(transparent)]
     Standing(#[from] StandingError),
-    /// The node was never in a cluster.
-    #[error("{directory} holds nothing of a cluster; is it the directory of a node that has run?")]
+    /// The directory holds no cluster state.
+    #[error("{directory} holds no cluster state; is it the directory of a node that has run?")]
     Nothing {
-        /// Where it was looked for.
+        /// The directory that was searched.
         directory: String,
     },
-    /// Its consensus cannot be taken up.
+    /// The Raft log cannot be recovered.
     #[error(transparent)]
     Consensus(#[from] RecoverError),
 }
 
-/// What has become of the node.
+/// The node's state after a recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recovered {
-    /// It is the only voter of its cluster.
+    /// The node is the only voter of its cluster.
     Voter(Voter),
-    /// It had asked to join a cluster and nobody had let it in: it begins one of its own when it starts.
+    /// The node's join had not completed. It founds its own cluster at its next start.
     Alone,
 }
 
-/// Makes a stopped node the only voter, with the last map it had. `directory` is that of the cluster in its data directory.
-/// The epoch leaps to the wall clock, `now_ms`: of two recoveries that know nothing of each other the later one counts.
+/// Makes a stopped node the only voter, with its latest map. `directory` is the cluster
+/// subdirectory of its data directory. The epoch jumps to the wall-clock time `now_ms`, so that the
+/// later of two independent recoveries wins.
 ///
-/// See [`force_new_cluster`] for what is given up. A node that waits to be let into a cluster gives that up instead.
+/// See [`force_new_cluster`] for what is lost. A node that is still joining a cluster cancels the
+/// join instead.
 ///
 /// # Errors
-/// Then it has to be called again before the node starts.
+/// After an error, the recovery must be repeated before the node starts.
 #[allow(clippy::disallowed_methods, reason = "no node runs meanwhile")]
 pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recovered, RecoveryError> {
     let nothing = || RecoveryError::Nothing {
@@ -58,16 +62,17 @@ pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recover
             StandingFile::replace_in(directory, &alone)?;
             return Ok(Recovered::Alone);
         };
-        // It was about to follow another node, which is lost as well.
+        // The node was about to follow another node's recovery, and that node is lost too.
         standing.log_era = before;
         standing.contacts.clear();
     }
     let me = Peer {
         name: node.to_string(),
-        // It tells the others when it has started.
+        // The node announces its address once it has started.
         peer_address: String::new(),
     };
-    // The era first: should the log not follow, the node is heard by nobody and stands in no election.
+    // Store the recovery epoch first: if rewriting the log then fails, peers reject the node's
+    // requests and it does not campaign.
     standing.era = now_ms.max(standing.era + LEAP_MIN);
     StandingFile::replace_in(directory, &standing)?;
     let log = standing.log_in(directory);
@@ -85,7 +90,7 @@ impl Cluster {
             tracing::error!(%error, "this node cannot become the only voter");
         }
         if let Err(error) = self.start_consensus().await {
-            tracing::error!(%error, "the consensus does not start again");
+            tracing::error!(%error, "cannot restart Raft");
         }
     }
 

@@ -1,22 +1,23 @@
-//! What a member that was away finds out by asking the others, since the consensus would not tell it.
+//! Lets a returning member learn from its peers what Raft would not tell it, such as its own
+//! removal.
 
 use std::sync::Arc;
 
 use rand::seq::SliceRandom;
 use vnode_ring::ClusterMap;
 
-use crate::ask::{About, Answer};
+use crate::rpc::{About, Answer};
 use crate::cluster::{Cluster, ClusterError};
 use crate::hello::{self, DialError};
 use crate::wire::Purpose;
 
 impl Cluster {
-    /// What this node says of its cluster.
+    /// Describes this node's cluster, in response to an `About` request.
     pub(crate) fn about(&self) -> Answer {
         if self.is_orphaned() {
             return Answer::Failed("it has lost its own membership".into());
         }
-        // In this order: an era is taken down before its first map is.
+        // Read the map first: a recovery epoch is stored before its first map.
         let (map, era) = (self.map(), self.standing().now().era);
         match map.filter(|map| Some(map.cluster()) == self.me.cluster() && map.epoch() >= era) {
             Some(map) => Answer::About(About {
@@ -29,13 +30,14 @@ impl Cluster {
         }
     }
 
-    /// Where the other members are, in a good order to ask them.
+    /// The other members' addresses, in the order in which to try them.
     pub(crate) fn addresses_of_others(&self) -> Vec<String> {
         let map = self.map();
         let map = map.filter(|map| Some(map.cluster()) == self.me.cluster());
         let members = map.iter().flat_map(|map| map.members());
         let others = members.filter(|(node, _)| **node != self.name);
-        // An attempt to reach one that is cut off takes long, and who answers first may know as little as this node.
+        // Try unreachable members last, since they time out slowly. Shuffle the rest, since any one
+        // of them may be as outdated as this node.
         let (broken, mut reached): (Vec<_>, Vec<_>) =
             others.partition(|(node, _)| self.peers.is_broken(node));
         reached.shuffle(&mut *self.rng.lock());
@@ -45,8 +47,8 @@ impl Cluster {
         addresses
     }
 
-    /// The first answer of another member that is good enough.
-    async fn ask_around(&self, suffices: impl Fn(&About) -> bool) -> Option<About> {
+    /// Queries the other members in turn, and returns the first response that `suffices`.
+    async fn query_peers(&self, suffices: impl Fn(&About) -> bool) -> Option<About> {
         for address in self.addresses_of_others() {
             if let Some(about) = self.about_at(&address).await.filter(&suffices) {
                 return Some(about);
@@ -55,13 +57,14 @@ impl Cluster {
         None
     }
 
-    /// Whether a member says that this node, which knows `map`, is none any more. One that was removed while it was cut off is
-    /// told nothing: nobody counts on it. Else takes the map from who has a newer one: the way from the claimant may be cut.
+    /// Whether a peer reports that this node, whose latest map is `map`, is no longer a member. A
+    /// node removed while cut off is never notified. Otherwise adopts a peer's newer map, since the
+    /// link from the claimant may be cut.
     pub async fn is_forgotten(&self, map: &ClusterMap) -> bool {
         let number = self.consensus().number();
         let standing = self.standing().now().clone();
         if standing.number != number {
-            // It is just about to begin another membership, of which the old number is none.
+            // The node is about to begin another membership, so its old number proves nothing.
             return false;
         }
         let known = match map.cluster() == standing.cluster {
@@ -70,22 +73,23 @@ impl Cluster {
         };
         let knows_as_much =
             |about: &About| about.map.cluster() == standing.cluster && about.map.epoch() >= known;
-        let Some(about) = self.ask_around(knows_as_much).await else {
+        let Some(about) = self.query_peers(knows_as_much).await else {
             return false;
         };
         if about.lists(&self.name, number) {
-            // Whether it can follow a recovery is not decided here.
+            // Do not adopt a map from another recovery epoch; the driver decides whether to follow
+            // a recovery.
             if about.era == standing.era {
-                self.learn_by_hearsay(about.map);
+                self.learn_from_peer(about.map);
             }
             return false;
         }
         !about.voters.contains(&number)
     }
 
-    /// Takes a map that did not come with the log, and keeps it on disk: by its log alone a node that starts again might serve what it
-    /// has given away.
-    pub(crate) fn learn_by_hearsay(&self, map: Arc<ClusterMap>) {
+    /// Adopts and persists a map learned from a peer instead of the Raft log. With its log alone, a
+    /// restarted node might serve partitions that it has handed over.
+    pub(crate) fn learn_from_peer(&self, map: Arc<ClusterMap>) {
         let known = self.map().filter(|known| known.cluster() == map.cluster());
         if known.is_some_and(|known| known.epoch() >= map.epoch()) {
             return;
@@ -96,28 +100,29 @@ impl Cluster {
                 standing.hearsay = Some(Arc::clone(&map));
             }
         });
-        // A node whose disk is full has no other way to follow the cluster.
+        // Adopt the map even if it cannot be stored: a node with a full disk has no other way to
+        // follow the cluster.
         if let Err(error) = kept {
-            tracing::error!(%error, "the newest cluster map cannot be kept");
+            tracing::error!(%error, "cannot store the latest cluster map");
         }
         self.consensus().note_committed(&map);
         self.learn(map);
     }
 
-    /// Compares how many replicas each service has here and on the first member that answers, if one does.
+    /// Compares each service's replica count with that of the first member that responds, if any.
     ///
     /// # Errors
-    /// When they differ.
+    /// When the counts differ.
     pub async fn check_replicas(&self) -> Result<(), ClusterError> {
-        if let Some(about) = self.ask_around(|_| true).await {
+        if let Some(about) = self.query_peers(|_| true).await {
             self.compare_replicas(&about)?;
         }
         Ok(())
     }
 
-    /// Refuses to come back at another address while this member still runs at the old one: both would serve its partitions and cast
-    /// its vote.
-    pub(crate) async fn check_is_no_copy(&self) -> Result<(), ClusterError> {
+    /// Refuses to start at a new address while this member still runs at the old one: both
+    /// processes would serve its partitions and cast its vote.
+    pub(crate) async fn check_is_not_a_copy(&self) -> Result<(), ClusterError> {
         let map = self.map().filter(|map| map.members().len() > 1);
         let me = map.as_ref().and_then(|map| map.members().get(&self.name));
         let old = me.map(|me| &me.card.addresses.peer);

@@ -1,4 +1,4 @@
-//! Tells whether the code runs in the simulator, which has one thread and its own network.
+//! Reports whether the code runs in the simulator, which has one thread and its own network.
 //!
 //! Test builds have the feature `sim` and decide at run time, so that simulations and real nodes
 //! share one build. Without the feature the answer is a constant.

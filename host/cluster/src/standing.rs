@@ -1,4 +1,4 @@
-//! What a node is to its cluster, as it stands on disk: one file, replaced as a whole.
+//! The node's membership state (its *standing*), stored in one file that is replaced atomically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -12,69 +12,72 @@ use vnode_ring::{ClusterId, ClusterMap, PartitionId};
 use crate::raft::encoding::{EncodingError, decode, encode};
 use crate::raft::frames::{FrameError, Frames, read_whole};
 
-/// The file in the directory of the cluster.
+/// The file's name in the cluster directory.
 const FILE: &str = "standing";
-/// So many of the last fields earlier builds may not have written. Each is a zero byte when it is empty.
+/// The number of trailing fields that earlier builds may not have written. Each encodes as a zero
+/// byte when empty.
 const LATER_FIELDS: usize = 6;
 
-/// Why it cannot be read or written.
+/// Why the membership state cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum StandingError {
-    /// The file.
+    /// The file cannot be read or written, or is damaged.
     #[error(transparent)]
     Frames(#[from] FrameError),
-    /// What it holds.
+    /// The contents cannot be encoded or decoded.
     #[error(transparent)]
     Encoding(#[from] EncodingError),
-    /// It should hold one frame.
+    /// The file does not have exactly one frame.
     #[error("{} holds {frames} frames instead of one; restore it from a backup", path.display())]
     Shape {
         /// The file.
         path: PathBuf,
-        /// How many there are.
+        /// The number of frames found.
         frames: usize,
     },
 }
 
-/// What a node is to its cluster.
+/// A node's membership state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Standing {
-    /// The cluster that it belongs to, or asks to join.
+    /// The cluster that the node belongs to or is joining.
     pub cluster: ClusterId,
-    /// The number of its membership.
+    /// The node's member number.
     pub number: u64,
-    /// The epoch of the map since which it is a member, or follows a recovery.
+    /// The map epoch at which the node joined, or began to follow a recovery.
     pub since: u64,
-    /// Addresses of members, while the node does not know the cluster's map.
+    /// Addresses of members to fetch the map from, until the node's own log has it.
     pub contacts: Vec<String>,
-    /// Partitions that it has offered to their next owners, each with its try.
+    /// Partitions offered to their next owners, each with its transfer's attempt number.
     pub offered: BTreeMap<PartitionId, u64>,
-    /// The incarnation of its last run.
+    /// The incarnation of the node's last run.
     pub incarnation: u64,
-    /// The clusters from which its rows may be.
+    /// The clusters that the node's rows may come from.
     pub rows_from: BTreeSet<ClusterId>,
-    /// Another cluster that may have let it in, which it has not heard.
+    /// A cluster that may have admitted the node, although no confirmation arrived.
     pub asked: Option<Asked>,
-    /// The [era](crate::raft::era) of its consensus.
+    /// The node's [recovery epoch](crate::raft::era).
     pub era: u64,
-    /// The era in which its log was begun: an earlier one on the node that was recovered.
+    /// The recovery epoch in which the log was created. On the recovered node this is earlier than
+    /// `era`.
     pub log_era: u64,
-    /// The same of the log that it had before it followed a recovery, which stays until the new one is filled.
+    /// The `log_era` of the log from before the node followed a recovery. That log is kept until
+    /// the new one has caught up.
     pub log_era_before: Option<u64>,
-    /// A map that another member has told of, until its own log has come to that.
+    /// A map learned from another member, kept until the node's own log reaches it.
     pub hearsay: Option<Arc<ClusterMap>>,
 }
 
-/// A cluster that a node has asked to let it in.
+/// A cluster to which a node has sent a join request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Asked {
     pub cluster: ClusterId,
-    /// Addresses of its members; none once this node has left it.
+    /// Addresses of the cluster's members; empty once this node has left it.
     pub contacts: Vec<String>,
 }
 
 impl Standing {
-    /// That of a node which begins a cluster of its own.
+    /// The state of a node that founds its own cluster.
     pub(crate) fn alone(rng: &mut SmallRng) -> Standing {
         let cluster = ClusterId(rng.random());
         Standing {
@@ -104,7 +107,7 @@ impl Standing {
         self
     }
 
-    /// Where in the directory of the cluster its consensus keeps the log.
+    /// The subdirectory of the cluster directory that holds the Raft log.
     pub(crate) fn log_in(&self, directory: &Path) -> PathBuf {
         directory.join(match self.log_era {
             0 => format!("{:016x}", self.number),
@@ -113,7 +116,7 @@ impl Standing {
     }
 }
 
-/// The file with it.
+/// The membership state and its file.
 #[derive(Debug)]
 pub(crate) struct StandingFile {
     path: PathBuf,
@@ -121,7 +124,7 @@ pub(crate) struct StandingFile {
 }
 
 impl StandingFile {
-    /// Reads the file, or begins with what `first` gives.
+    /// Reads the file, or creates it with the state that `first` returns.
     pub(crate) fn open(
         directory: &Path,
         first: impl FnOnce() -> Standing,
@@ -137,7 +140,7 @@ impl StandingFile {
         }
     }
 
-    /// What the directory says, if it says anything.
+    /// Reads the state in `directory`, if there is one.
     pub(crate) fn read_in(directory: &Path) -> Result<Option<Standing>, StandingError> {
         Self::read(&directory.join(FILE))
     }
@@ -150,7 +153,7 @@ impl StandingFile {
             [(_, payload)] => {
                 let filled = |fields| {
                     decode(
-                        "standing of a node",
+                        "membership state",
                         &[payload.clone(), vec![0; fields]].concat(),
                     )
                 };
@@ -168,7 +171,7 @@ impl StandingFile {
         }
     }
 
-    /// Has the directory of a stopped node say something else.
+    /// Overwrites the state of a stopped node.
     pub(crate) fn replace_in(directory: &Path, standing: &Standing) -> Result<(), StandingError> {
         write(&directory.join(FILE), standing)
     }
@@ -177,7 +180,7 @@ impl StandingFile {
         &self.now
     }
 
-    /// Changes it and makes that durable. On an error nothing has changed here.
+    /// Changes the state durably. On an error the state in memory is unchanged.
     pub(crate) fn change(
         &mut self,
         change: impl FnOnce(&mut Standing),
@@ -193,7 +196,7 @@ impl StandingFile {
 }
 
 fn write(path: &Path, standing: &Standing) -> Result<(), StandingError> {
-    Frames::replace(path, &encode("standing of a node", standing)?)?;
+    Frames::replace(path, &encode("membership state", standing)?)?;
     Ok(())
 }
 
@@ -208,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_build_has_written_is_read() {
+    fn state_without_the_newer_fields_is_readable() {
         let directory = tempfile::tempdir().unwrap();
         let mut standing = first();
         standing.rows_from.clear();
@@ -222,11 +225,11 @@ mod tests {
     }
 
     #[test]
-    fn what_was_changed_is_there_again_and_damage_is_noticed() {
+    fn changes_survive_reopening_and_corruption_is_detected() {
         let directory = tempfile::tempdir().unwrap();
         let mut file = StandingFile::open(directory.path(), first).unwrap();
         file.change(|standing| standing.since = 5).unwrap();
-        let never = || -> Standing { panic!("it is there") };
+        let never = || -> Standing { panic!("the file exists") };
         let again = StandingFile::open(directory.path(), never).unwrap();
         assert_eq!(again.now(), file.now());
         let path = directory.path().join(FILE);

@@ -1,8 +1,9 @@
 //! A connection with another node or a RESP client, plain or with TLS.
 //!
-//! [`PeerStream`] is such a connection, or one direction of it, or one on its way to another thread: whatever holds the socket is
-//! its type. TLS goes along as a [`Session`], which knows no socket, so a connection is split and moved as a plain one is. Without
-//! TLS nothing is added but the question whether there is a session.
+//! [`PeerStream`] is generic over its socket, so it can be a whole connection, one half of one, or
+//! one being moved to another thread. The TLS state is a separate [`Session`] that holds no socket,
+//! so a TLS connection is split and moved like a plain one. Without TLS the only overhead is the
+//! check for a session.
 
 use std::io::{self, BufRead, ErrorKind, Read, Write};
 use std::pin::Pin;
@@ -16,10 +17,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use crate::net::TcpStream;
 
-/// Bytes by which two protocols can be told apart.
+/// The number of leading bytes that distinguish the protocols.
 pub(crate) const HEAD_BYTES: usize = 4;
 
-/// Bytes read from the system at once while hands are shaken.
+/// The size of the read buffer during a TLS handshake.
 const CHUNK_BYTES: usize = 4 * 1024;
 
 /// A connection with another node; `S` is its socket, or a half of it.
@@ -30,35 +31,35 @@ pub struct PeerStream<S = TcpStream> {
 }
 
 impl<S> PeerStream<S> {
-    /// One over a socket whose handshake is done, or that has none.
+    /// Wraps a socket that has completed its TLS handshake, or does not use TLS.
     pub(crate) fn new(socket: S, session: Option<Session>) -> PeerStream<S> {
         PeerStream { socket, session }
     }
 
-    /// One without TLS.
+    /// Wraps a socket without TLS.
     pub fn plain(socket: S) -> PeerStream<S> {
         PeerStream::new(socket, None)
     }
 
-    /// The socket alone, to say a last word over it.
+    /// Discards the TLS session and returns the socket, for a final plaintext message.
     pub(crate) fn into_socket(self) -> S {
         self.socket
     }
 
-    /// The socket, to wait for it. What is read from it or written to it directly is lost to TLS.
+    /// The underlying socket, for awaiting readiness. Reading or writing it directly bypasses TLS.
     pub fn socket(&self) -> &S {
         &self.socket
     }
 
-    /// The same connection on another socket, such as this one on another thread.
+    /// Converts the socket, for example to move it to another thread, and keeps the TLS session.
     ///
     /// # Errors
-    /// Those of `change`. The connection is closed then.
+    /// The error from `change`. The connection is then closed.
     pub fn map<T>(self, change: impl FnOnce(S) -> io::Result<T>) -> io::Result<PeerStream<T>> {
         Ok(PeerStream::new(change(self.socket)?, self.session))
     }
 
-    /// The two directions, as `split` divides the socket.
+    /// Splits the stream into read and write halves, using `split` for the socket.
     pub fn split<R, W>(self, split: impl FnOnce(S) -> (R, W)) -> (PeerStream<R>, PeerStream<W>) {
         let (from, to) = split(self.socket);
         let session = self.session.clone();
@@ -68,10 +69,10 @@ impl<S> PeerStream<S> {
         )
     }
 
-    /// Both directions as one again, as `unite` does it with their sockets.
+    /// Joins two halves again, using `unite` for their sockets.
     ///
     /// # Errors
-    /// Those of `unite`. The connection is closed then.
+    /// The error from `unite`. The connection is then closed.
     pub fn unite<W, T>(
         self,
         writer: PeerStream<W>,
@@ -83,11 +84,11 @@ impl<S> PeerStream<S> {
         ))
     }
 
-    /// Writes what the connection takes now, `write` being how the socket does that. What was refused with `WouldBlock` has to
-    /// come again, and first: some of it may be on its way.
+    /// Writes without blocking, using `write` for the socket. After `WouldBlock` the caller must
+    /// retry with the same leading bytes, since some may already be encrypted.
     ///
     /// # Errors
-    /// Those of the socket; the connection is of no use then, except after `WouldBlock`.
+    /// The socket's error. The connection is then unusable, except after `WouldBlock`.
     pub fn try_write(
         &self,
         bytes: &[u8],
@@ -97,25 +98,25 @@ impl<S> PeerStream<S> {
             None => write(&self.socket, bytes),
             Some(session) => session
                 .lock()
-                .write(bytes, |sealed| write(&self.socket, sealed)),
+                .write(bytes, |ciphertext| write(&self.socket, ciphertext)),
         }
     }
 
-    /// Tells the other side that TLS ends here, if the socket takes that at once.
+    /// Sends a TLS `close_notify`, if the socket accepts it without blocking.
     pub fn close_notify(&self, write: impl Fn(&S, &[u8]) -> io::Result<usize>) {
         if let Some(session) = &self.session {
             let mut state = session.lock();
             state.tls.send_close_notify();
-            drop(state.write(&[], |sealed| write(&self.socket, sealed)));
+            drop(state.write(&[], |ciphertext| write(&self.socket, ciphertext)));
         }
     }
 
-    /// What TLS says of the connection's end, if that was not an ordinary one.
+    /// The TLS error that ended the connection, if any.
     pub(crate) fn fault(&self) -> Option<rustls::Error> {
         self.session.as_ref()?.lock().fault.clone()
     }
 
-    /// The certificate of the other side, which a CA of the cluster has signed. None without TLS.
+    /// The peer's certificate, which a CA of the cluster has signed; `None` without TLS.
     pub(crate) fn certificate(&self) -> Option<CertificateDer<'static>> {
         let session = self.session.as_ref()?.lock();
         Some(
@@ -140,10 +141,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for PeerStream<S> {
         let Some(session) = session else {
             return socket.poll_read(cx, buffer);
         };
-        let read = session.lock().read(buffer, |sealed| {
-            let mut sealed = ReadBuf::new(sealed);
-            or_would_block(socket.as_mut().poll_read(cx, &mut sealed))?;
-            Ok(sealed.filled().len())
+        let read = session.lock().read(buffer, |ciphertext| {
+            let mut ciphertext = ReadBuf::new(ciphertext);
+            or_would_block(socket.as_mut().poll_read(cx, &mut ciphertext))?;
+            Ok(ciphertext.filled().len())
         });
         or_pending(read)
     }
@@ -160,13 +161,13 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PeerStream<S> {
         let Some(session) = session else {
             return socket.poll_write(cx, bytes);
         };
-        let written = session.lock().write(bytes, |sealed| {
-            or_would_block(socket.as_mut().poll_write(cx, sealed))
+        let written = session.lock().write(bytes, |ciphertext| {
+            or_would_block(socket.as_mut().poll_write(cx, ciphertext))
         });
         or_pending(written)
     }
 
-    /// What is written is with the socket already.
+    /// Completed writes have already reached the socket, so only the socket needs flushing.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.get_mut().socket).poll_flush(cx)
     }
@@ -183,7 +184,7 @@ fn or_would_block<T>(polled: Poll<io::Result<T>>) -> io::Result<T> {
     }
 }
 
-/// The task is woken by the socket, which was asked last.
+/// Maps `WouldBlock` to `Pending`. The socket was polled last, so it will wake the task.
 fn or_pending<T>(done: io::Result<T>) -> Poll<io::Result<T>> {
     match done {
         Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
@@ -191,14 +192,15 @@ fn or_pending<T>(done: io::Result<T>) -> Poll<io::Result<T>> {
     }
 }
 
-/// The TLS of one connection, for both of its directions.
+/// The TLS state of one connection, shared by both halves.
 #[derive(Clone, Debug)]
 pub(crate) struct Session(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
     tls: Connection,
-    /// Bytes that are sealed and not all written, so that the writer has not been told of them yet.
+    /// Plaintext bytes that are encrypted but not fully written, and so not yet reported to the
+    /// caller.
     taken: usize,
     fault: Option<rustls::Error>,
 }
@@ -210,7 +212,8 @@ impl Session {
 }
 
 impl State {
-    /// Opens what has come, and gets more by `read` when that is nothing. Reads nothing at the end of the connection.
+    /// Decrypts buffered data, calling `read` for more if there is none. Reads zero bytes at the
+    /// end of the stream.
     fn read(
         &mut self,
         into: &mut ReadBuf<'_>,
@@ -218,15 +221,16 @@ impl State {
     ) -> io::Result<()> {
         let mut source = Source(read);
         loop {
-            let mut opened = self.tls.reader();
-            match opened.fill_buf() {
+            let mut processed = self.tls.reader();
+            match processed.fill_buf() {
                 Ok(chunk) => {
                     let count = chunk.len().min(into.remaining());
                     into.put_slice(chunk.get(..count).unwrap_or_default());
-                    opened.consume(count);
+                    processed.consume(count);
                     return Ok(());
                 }
-                // A process that was killed says no goodbye, and whether its last frame was whole the frame says.
+                // A killed process sends no `close_notify`. The framing detects a truncated
+                // message.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
@@ -239,8 +243,8 @@ impl State {
         }
     }
 
-    /// Seals bytes and has them written. They count when the last of them is written: else nobody would know that there is more
-    /// to write.
+    /// Encrypts and writes bytes. They are reported as written only once all their ciphertext is,
+    /// so that the caller keeps driving the write.
     fn write(
         &mut self,
         bytes: &[u8],
@@ -281,65 +285,66 @@ impl<F: FnMut(&[u8]) -> io::Result<usize>> Write for Sink<F> {
 
 /// Why a handshake failed.
 #[derive(Debug)]
-pub(crate) enum ShakeError {
-    /// The other side began with these bytes, which are not TLS.
+pub(crate) enum HandshakeError {
+    /// The peer began with these bytes, which are not TLS.
     Plain([u8; HEAD_BYTES]),
     /// The connection broke or ended.
     Broken(ErrorKind),
-    /// One side does not trust the other, or they have nothing in common.
+    /// A certificate was rejected, or the two sides have no TLS parameters in common.
     Tls(rustls::Error),
 }
 
-impl From<io::Error> for ShakeError {
-    fn from(error: io::Error) -> ShakeError {
-        ShakeError::Broken(error.kind())
+impl From<io::Error> for HandshakeError {
+    fn from(error: io::Error) -> HandshakeError {
+        HandshakeError::Broken(error.kind())
     }
 }
 
-impl From<ShakeError> for io::Error {
-    fn from(error: ShakeError) -> io::Error {
+impl From<HandshakeError> for io::Error {
+    fn from(error: HandshakeError) -> io::Error {
         match error {
-            ShakeError::Plain(_) => io::Error::new(ErrorKind::InvalidData, "it is not TLS"),
-            ShakeError::Broken(kind) => kind.into(),
-            ShakeError::Tls(error) => io::Error::new(ErrorKind::InvalidData, error),
+            HandshakeError::Plain(_) => io::Error::new(ErrorKind::InvalidData, "it is not TLS"),
+            HandshakeError::Broken(kind) => kind.into(),
+            HandshakeError::Tls(error) => io::Error::new(ErrorKind::InvalidData, error),
         }
     }
 }
 
-impl From<rustls::Error> for ShakeError {
-    fn from(error: rustls::Error) -> ShakeError {
-        ShakeError::Tls(error)
+impl From<rustls::Error> for HandshakeError {
+    fn from(error: rustls::Error) -> HandshakeError {
+        HandshakeError::Tls(error)
     }
 }
 
-/// Whether a connection that begins like this speaks TLS: a record of a handshake or an alert, in a version that records name.
-/// The third byte of a hello is 0, because it is short.
+/// Whether these first bytes start a TLS handshake or alert record with a known version. A hello
+/// never matches: it is short, so the third byte of its length is 0.
 pub(crate) fn is_tls(head: [u8; HEAD_BYTES]) -> bool {
     matches!(head, [0x15 | 0x16, 3, 1..=4, _])
 }
 
-/// Shakes hands over a socket. If that fails the other side was told, and the socket is of no more use than to tell it more.
-pub(crate) async fn shake(
+/// Performs a TLS handshake. On failure any alert has been sent, and the socket is only useful for
+/// a plaintext explanation.
+pub(crate) async fn tls_handshake(
     socket: &mut TcpStream,
     mut tls: Connection,
-) -> Result<Session, ShakeError> {
-    write_sealed(socket, &mut tls).await?;
+) -> Result<Session, HandshakeError> {
+    flush_tls(socket, &mut tls).await?;
     let mut head = [0; HEAD_BYTES];
     socket.read_exact(&mut head).await?;
     if !is_tls(head) {
-        return Err(ShakeError::Plain(head));
+        return Err(HandshakeError::Plain(head));
     }
-    open(&mut tls, &head)?;
+    feed(&mut tls, &head)?;
     let mut chunk = vec![0; CHUNK_BYTES];
     while tls.is_handshaking() {
         let count = socket.read(&mut chunk).await?;
         if count == 0 {
-            return Err(ShakeError::Broken(ErrorKind::UnexpectedEof));
+            return Err(HandshakeError::Broken(ErrorKind::UnexpectedEof));
         }
-        let opened = open(&mut tls, chunk.get(..count).unwrap_or_default());
-        // Also why it was not opened.
-        write_sealed(socket, &mut tls).await?;
-        opened?;
+        let processed = feed(&mut tls, chunk.get(..count).unwrap_or_default());
+        // Write before checking the result, so that an alert reaches the peer.
+        flush_tls(socket, &mut tls).await?;
+        processed?;
     }
     let state = State {
         tls,
@@ -349,19 +354,19 @@ pub(crate) async fn shake(
     Ok(Session(Arc::new(Mutex::new(state))))
 }
 
-/// The handshake is small enough for TLS to keep all of it.
-fn open(tls: &mut Connection, mut sealed: &[u8]) -> Result<(), ShakeError> {
-    while !sealed.is_empty() {
-        tls.read_tls(&mut sealed)?;
+/// Feeds received bytes to TLS. The handshake is small enough for its buffer.
+fn feed(tls: &mut Connection, mut ciphertext: &[u8]) -> Result<(), HandshakeError> {
+    while !ciphertext.is_empty() {
+        tls.read_tls(&mut ciphertext)?;
         tls.process_new_packets()?;
     }
     Ok(())
 }
 
-async fn write_sealed(socket: &mut TcpStream, tls: &mut Connection) -> io::Result<()> {
-    let mut sealed = Vec::new();
+async fn flush_tls(socket: &mut TcpStream, tls: &mut Connection) -> io::Result<()> {
+    let mut ciphertext = Vec::new();
     while tls.wants_write() {
-        tls.write_tls(&mut sealed)?;
+        tls.write_tls(&mut ciphertext)?;
     }
-    socket.write_all(&sealed).await
+    socket.write_all(&ciphertext).await
 }

@@ -17,7 +17,8 @@ pub async fn essential(name: &'static str, task: impl Future<Output = ()>) {
     }
 }
 
-/// Returns the message of a panic. The simulator gets the panic itself, which fails its run.
+/// Runs `task` and returns the message of any panic. In the simulator the panic is rethrown, which
+/// fails the run.
 pub fn catch_panic(task: impl Future<Output = ()>) -> impl Future<Output = Result<(), String>> {
     let caught = AssertUnwindSafe(Box::pin(task)).catch_unwind();
     caught.map(|outcome| match outcome {

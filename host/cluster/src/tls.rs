@@ -1,11 +1,13 @@
-//! The certificates of a node, and whom it trusts for theirs.
+//! A node's certificates, and the verification of its peers' certificates.
 //!
-//! A directory holds three PEM files: the CAs of the cluster, and the node's certificate with its key. Both sides of every
-//! connection show a certificate that one of the CAs has signed. It is no host that it names but nodes, as `vnode:NAME` among its
-//! URIs or, for a name that is one, as a DNS name; whoever says hello has to be one of them ([`hello`](crate::hello)). An
-//! address is believed by nobody, with TLS or without. `vnode:*` is every node of the cluster.
+//! A directory holds three PEM files: the cluster's CAs, the node's certificate and its key. Both
+//! sides of every connection present a certificate signed by one of the CAs. A certificate names
+//! nodes, not hosts: as a `vnode:NAME` URI, or as a DNS name if the node's name is one. The name in
+//! a [`hello`](crate::hello) must be among them, because addresses are never trusted. `vnode:*`
+//! matches every node of the cluster.
 //!
-//! [`ClientTls`] is the separate certificate for RESP and HTTP clients. Both can be [reloaded](Reload).
+//! [`ClientTls`] is the separate certificate for RESP and HTTP clients. Both can be
+//! [reloaded](Reload).
 
 mod clients;
 mod expiry;
@@ -32,16 +34,16 @@ use vnode_ring::NodeName;
 use self::files::{CA_NEXT, CERTIFICATE_NEXT, Files};
 use self::reload::Current;
 use crate::net::TcpStream;
-use crate::stream::{self, Session, ShakeError};
+use crate::stream::{self, Session, HandshakeError};
 
 pub use self::clients::{ClientTls, HANDSHAKE_BYTE};
 pub use self::expiry::Expiry;
 pub use self::reload::Reload;
 
-/// The CAs of the cluster. During a change of the CA there are two.
+/// The file with the cluster's CAs. It holds two during a CA rotation.
 pub const CA_FILE: &str = "ca.pem";
 
-/// The certificate of the node, and after it those between it and the CA.
+/// The file with the node's certificate, followed by any intermediates.
 pub const CERTIFICATE_FILE: &str = "node.pem";
 
 /// The key of the node's certificate.
@@ -53,10 +55,10 @@ pub const CLIENT_CERTIFICATE_FILE: &str = "tls.crt";
 /// The key of [`CLIENT_CERTIFICATE_FILE`].
 pub const CLIENT_KEY_FILE: &str = "tls.key";
 
-/// What stands before a node's name in a URI of a certificate.
+/// The prefix of a node's name in a certificate's URI.
 pub const URI_SCHEME: &str = "vnode:";
 
-/// In place of a name: every node.
+/// The wildcard that matches every node name.
 pub const ANY_NODE: &str = "*";
 
 /// Why a node cannot use its certificates.
@@ -74,13 +76,13 @@ impl TlsError {
         format!("cannot use {}: {}", self.file.display(), self.why)
     }
 
-    /// What to do about it.
+    /// How to fix the problem.
     pub fn remedy(&self) -> &str {
         &self.next
     }
 }
 
-/// What a node needs to speak TLS with others.
+/// A node's TLS configuration for connections with peers.
 pub struct Tls {
     directory: PathBuf,
     node: NodeName,
@@ -103,7 +105,8 @@ impl fmt::Debug for Tls {
 }
 
 impl Tls {
-    /// Reads the directory, and finds out whether others can trust what it holds: nothing is left for the first connection to find.
+    /// Loads the certificates and checks that peers can trust them, so that problems surface before
+    /// the first connection.
     ///
     /// # Errors
     /// Names the file, what is wrong with it and what to do.
@@ -116,21 +119,21 @@ impl Tls {
         })
     }
 
-    /// Shakes hands as the side that dialled.
-    pub(crate) async fn connect(&self, socket: &mut TcpStream) -> Result<Session, ShakeError> {
-        // Nobody looks at it: see `Trust`.
-        let nobody = ServerName::try_from("node").map_err(|_| Error::UnsupportedNameType)?;
-        let tls = ClientConnection::new(Arc::clone(&self.current.get().client), nobody)?;
-        stream::shake(socket, Connection::Client(tls)).await
+    /// Performs the client side of the TLS handshake.
+    pub(crate) async fn connect(&self, socket: &mut TcpStream) -> Result<Session, HandshakeError> {
+        // A placeholder: `Trust` ignores the server name.
+        let placeholder = ServerName::try_from("node").map_err(|_| Error::UnsupportedNameType)?;
+        let tls = ClientConnection::new(Arc::clone(&self.current.get().client), placeholder)?;
+        stream::tls_handshake(socket, Connection::Client(tls)).await
     }
 
-    /// Shakes hands as the side that was dialled.
-    pub(crate) async fn accept(&self, socket: &mut TcpStream) -> Result<Session, ShakeError> {
+    /// Performs the server side of the TLS handshake.
+    pub(crate) async fn accept(&self, socket: &mut TcpStream) -> Result<Session, HandshakeError> {
         let tls = ServerConnection::new(Arc::clone(&self.current.get().server))?;
-        stream::shake(socket, Connection::Server(tls)).await
+        stream::tls_handshake(socket, Connection::Server(tls)).await
     }
 
-    /// What people are told of a connection that TLS has ended.
+    /// Explains a TLS error to operators.
     pub(crate) fn explain(&self, error: &Error) -> String {
         let files = &self.current.get().files;
         let file = |name| files.path(name).display().to_string();
@@ -147,7 +150,8 @@ impl Tls {
                 "it says that {} has expired; make a new one",
                 file(files.certificate)
             ),
-            // What is said of a certificate of another CA depends on the names of the two CAs.
+            // The alert for a certificate of another CA depends on whether the two CAs have the
+            // same name.
             Error::AlertReceived(
                 AlertDescription::UnknownCA
                 | AlertDescription::DecryptError
@@ -187,7 +191,7 @@ impl Loaded {
                 .build()
                 .map_err(|error| files.unusable(files.ca, error.to_string(), CA_NEXT))?;
         let trust = Trust { roots, algorithms };
-        files.judge(&chain, node, &trust, &*members)?;
+        files.verify(&chain, node, &trust, &*members)?;
         let unusable = |error: Error| files.refused_key(&error);
         let expiries = expiry::of(&files, ["peer", "peer_ca"], &chain, &authorities);
         let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -197,7 +201,7 @@ impl Loaded {
             .with_custom_certificate_verifier(Arc::new(trust))
             .with_client_auth_cert(chain.clone(), key.clone_key())
             .map_err(unusable)?;
-        // There is no host to name, and each connection shows its certificates anew.
+        // There is no host name to send, and every connection must present its certificates afresh.
         client.enable_sni = false;
         client.resumption = Resumption::disabled();
         let mut server = ServerConfig::builder_with_provider(provider)
@@ -217,7 +221,8 @@ impl Loaded {
     }
 }
 
-/// Whether a certificate is none of this cluster. If both CAs have one name it is the signature that gives it away.
+/// Whether the error means that another CA signed the certificate. If both CAs have the same name,
+/// it shows as a bad signature.
 fn is_foreign(error: &CertificateError) -> bool {
     matches!(
         error,
@@ -236,10 +241,10 @@ fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Whether a certificate is for a node.
+/// Checks that a certificate names `node`.
 ///
 /// # Errors
-/// Says whom it is for.
+/// The names that the certificate has instead.
 pub(crate) fn is_for(certificate: &CertificateDer<'_>, node: &NodeName) -> Result<(), String> {
     let names = names(certificate);
     let named = |name: &String| name == ANY_NODE || name == node.as_str();
@@ -251,20 +256,20 @@ pub(crate) fn is_for(certificate: &CertificateDer<'_>, node: &NodeName) -> Resul
 }
 
 impl Files {
-    /// What other nodes will make of this node's certificate, dialled by it or dialling it.
-    fn judge(
+    /// Verifies this node's certificate as its peers will, both as a server and as a client.
+    fn verify(
         &self,
         chain: &[CertificateDer<'static>],
         node: &NodeName,
         trust: &Trust,
         members: &dyn ClientCertVerifier,
     ) -> Result<(), TlsError> {
-        let Some((own, between)) = chain.split_first() else {
+        let Some((own, intermediates)) = chain.split_first() else {
             return Ok(());
         };
         let now = UnixTime::now();
-        let dialled = trust.judge(own, between, now);
-        let dials = || members.verify_client_cert(own, between, now);
+        let dialled = trust.verify(own, intermediates, now);
+        let dials = || members.verify_client_cert(own, intermediates, now);
         if let Err(error) = dialled.and_then(|()| dials().map(drop)) {
             let why = match error {
                 Error::InvalidCertificate(error) if is_foreign(&error) => {
@@ -278,14 +283,14 @@ impl Files {
         is_for(own, node).map_err(|names| {
             let why = format!("it is for {names}, and this node is {node}");
             let next = format!(
-                "make a certificate with the URI {URI_SCHEME}{node} as a subject alternative name, or name the node otherwise with --name"
+                "make a certificate with the URI {URI_SCHEME}{node} as a subject alternative name, or rename the node with --name"
             );
             self.unusable(self.certificate, why, next)
         })
     }
 }
 
-/// Trusts who shows a certificate that the cluster's CA has signed for a node, at whatever address.
+/// Accepts any certificate signed by one of the cluster's CAs, whatever the address.
 #[derive(Debug)]
 struct Trust {
     roots: Arc<RootCertStore>,
@@ -293,15 +298,15 @@ struct Trust {
 }
 
 impl Trust {
-    fn judge(
+    fn verify(
         &self,
         certificate: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
         let algorithms = self.algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, between, now, algorithms)
+        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)
     }
 }
 
@@ -309,12 +314,12 @@ impl ServerCertVerifier for Trust {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         _host: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.judge(certificate, between, now)?;
+        self.verify(certificate, intermediates, now)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -343,6 +348,6 @@ impl ServerCertVerifier for Trust {
     }
 }
 
-// They have the machine's sockets.
+// These tests use real sockets.
 #[cfg(test)]
 mod tests;

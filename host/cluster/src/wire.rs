@@ -1,8 +1,9 @@
-//! Frames and messages between nodes. The only file that knows their bytes.
+//! The wire format of frames and messages between nodes.
 //!
-//! A frame is a length (`u32`, little endian) and that many bytes, one message in bincode's standard configuration. Whatever
-//! else arrives is an error: an unknown variant, bytes left over, a frame that is too long or ends early. Nothing is guessed,
-//! nothing panics, and no memory is taken for a length that was only claimed.
+//! A frame is a length (`u32`, little endian) followed by that many bytes: one message in bincode's
+//! standard configuration. Anything else is an error: an unknown variant, trailing bytes, or an
+//! oversized or truncated frame. Decoding never panics, and never allocates for a length that was
+//! only claimed.
 
 use std::io;
 
@@ -26,26 +27,27 @@ pub const HELLO_BYTES_MAX: usize = 2 * 1024;
 /// The longest frame on a control connection, in bytes.
 pub const CONTROL_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The longest body of a control request, a reply or a message, in bytes: a frame less the message's own fields.
+/// The longest body of a control request, reply or message, in bytes: a frame minus the message's
+/// own fields.
 pub const BODY_BYTES_MAX: usize = CONTROL_BYTES_MAX - 64;
 
 /// The longest packet of the liveness protocol, in bytes. Holds 64 members with the longest names.
 pub const LIVENESS_BYTES_MAX: usize = 16 * 1024;
 
-/// Memory taken for a frame before its bytes are there.
+/// The most memory reserved for a frame before its bytes have arrived.
 const FRAME_BYTES_FIRST: usize = 16 * 1024;
 
-/// Why bytes were refused.
+/// Why a frame could not be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// A frame claims to be longer than its purpose allows.
     #[error(
-        "frame of {found} bytes, at most {max} are allowed here; whatever sends it is no node of this protocol"
+        "frame of {found} bytes, at most {max} are allowed here; the sender does not speak the node protocol"
     )]
     FrameTooLong {
-        /// What it claims.
+        /// The claimed length.
         found: usize,
-        /// What is allowed.
+        /// The limit.
         max: usize,
     },
     /// The connection ended inside a frame.
@@ -53,30 +55,30 @@ pub enum WireError {
         "connection ended after {found} of {expected} bytes of a frame; it was cut, dial again"
     )]
     FrameCut {
-        /// Bytes that came.
+        /// The number of bytes received.
         found: usize,
-        /// Bytes that were announced.
+        /// The number of bytes expected.
         expected: usize,
     },
     /// A message does not fit into a frame.
     #[error("message of {found} bytes, at most {max} fit into a frame; send it in parts")]
     MessageTooLong {
-        /// Its size in bytes.
+        /// The message's size in bytes.
         found: usize,
-        /// What fits.
+        /// The limit.
         max: usize,
     },
-    /// Bytes are no message of this version.
+    /// The bytes are not a valid message of this protocol version.
     #[error(
-        "bytes are no {what} of protocol {PROTOCOL}: {why}; compare the versions of both nodes"
+        "invalid {what} in protocol {PROTOCOL}: {why}; compare the versions of both nodes"
     )]
     Malformed {
-        /// What was expected.
+        /// The expected kind of message.
         what: &'static str,
-        /// What is wrong with them.
+        /// The decoding error.
         why: String,
     },
-    /// The connection broke below this protocol.
+    /// The underlying connection failed.
     #[error("connection broke: {0}")]
     Broken(io::ErrorKind),
 }
@@ -84,11 +86,11 @@ pub enum WireError {
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Purpose {
-    /// Requests of the control plane and liveness: `link`.
+    /// Control-plane RPCs and failure detection; see `link`.
     Control,
-    /// Commands and replicas.
+    /// Forwarded commands and replication.
     Requests,
-    /// Transfers.
+    /// Bulk transfers.
     Bulk,
 }
 
@@ -97,39 +99,40 @@ pub enum Purpose {
 pub struct Hello {
     /// [`PROTOCOL`] or higher. Always the first field, so that every version can read it.
     pub protocol: u16,
-    /// The sender's cluster; none if it belongs to none yet.
+    /// The sender's cluster; `None` if it has none yet.
     pub cluster: Option<ClusterId>,
-    /// Who sends.
+    /// The sender's name.
     pub node: NodeName,
     /// What the connection is for.
     pub purpose: Purpose,
-    /// Who should answer; none to ask who does, as a joiner that knows only an address.
+    /// The expected listener; `None` accepts any, as for a joining node that knows only an address.
     pub to: Option<NodeName>,
 }
 
 /// The answer to a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// Come in.
+    /// The connection is accepted.
     Welcome {
-        /// Who answers.
+        /// The listener's name.
         node: NodeName,
-        /// Its cluster; none if it belongs to none yet.
+        /// The listener's cluster; `None` if it has none yet.
         cluster: Option<ClusterId>,
     },
-    /// The connection ends here.
+    /// The connection is refused.
     Refused {
-        /// What, where and what next, for people.
+        /// A human-readable reason and remedy.
         reason: String,
     },
 }
 
-/// A frame on a control connection. Requests and messages go from the node that dialled, replies to it.
+/// A frame on a control connection. The dialling node sends requests and messages, and receives
+/// replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message<'a> {
-    /// Wants a reply with the same id.
+    /// A request, which expects a reply with the same id.
     Request {
-        /// Chosen by the caller, not used again on this connection.
+        /// Chosen by the caller, and unique on this connection.
         id: u64,
         /// The request.
         #[serde(serialize_with = "as_bytes")]
@@ -137,30 +140,30 @@ pub enum Message<'a> {
     },
     /// Answers a request.
     Reply {
-        /// The request's.
+        /// The id of the request.
         id: u64,
         /// The reply.
         #[serde(serialize_with = "as_bytes")]
         body: &'a [u8],
     },
-    /// The request was not looked at: too many are being served.
+    /// The request was not executed, because too many are being served.
     Busy {
-        /// The request's.
+        /// The id of the request.
         id: u64,
     },
-    /// Wants no reply.
+    /// A one-way message.
     Tell {
         /// The message.
         #[serde(serialize_with = "as_bytes")]
         body: &'a [u8],
     },
-    /// Are you there?
+    /// A heartbeat.
     Ping,
-    /// I am here.
+    /// The reply to a heartbeat.
     Pong,
 }
 
-/// As one run of bytes: serde would take a slice byte by byte.
+/// Serializes a slice as one byte string; serde would otherwise write it byte by byte.
 fn as_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }
@@ -194,44 +197,46 @@ pub fn put_message(message: &Message<'_>, out: &mut Vec<u8>) -> Result<(), WireE
     put(message, CONTROL_BYTES_MAX, out)
 }
 
-/// The version that a hello names. Readable whatever the version is.
+/// The protocol number of a hello, which is readable in every version.
 ///
 /// # Errors
-/// If the frame is too short for that.
+/// If the frame is too short.
 pub fn protocol_of(frame: &[u8]) -> Result<u16, WireError> {
     let read = bincode::serde::decode_from_slice::<u16, _>(frame, standard_hello());
     let (protocol, _) = read.map_err(|error| malformed("hello", &error))?;
     Ok(protocol)
 }
 
-/// Reads a frame as a hello.
+/// Decodes a frame as a hello.
 ///
 /// # Errors
-/// If it is anything else.
+/// If the frame is not a valid hello.
 pub fn hello(frame: &[u8]) -> Result<Hello, WireError> {
-    whole("hello", frame, standard_hello())
+    decode_exact("hello", frame, standard_hello())
 }
 
-/// Reads a frame as an answer to a hello.
+/// Decodes a frame as an answer to a hello.
 ///
 /// # Errors
-/// If it is anything else.
+/// If the frame is not a valid answer.
 pub fn answer(frame: &[u8]) -> Result<Answer, WireError> {
-    whole("answer to a hello", frame, standard_hello())
+    decode_exact("answer to a hello", frame, standard_hello())
 }
 
-/// Reads a frame of a control connection. The body stays in the frame.
+/// Decodes a frame of a control connection. The body borrows from the frame.
 ///
 /// # Errors
-/// If it is no message.
+/// If the frame is not a valid message.
 pub fn message(frame: &[u8]) -> Result<Message<'_>, WireError> {
-    whole("message", frame, standard())
+    decode_exact("message", frame, standard())
 }
 
-/// Reads one frame into `frame`, whose former content is dropped. False: the connection ended before a frame began.
+/// Reads one frame into `frame`, replacing its contents. Returns false if the connection ended
+/// cleanly before a frame.
 ///
 /// # Errors
-/// If the frame is longer than `bytes_max`, or the connection ends or breaks inside it. The connection is of no use then.
+/// If the frame is longer than `bytes_max`, or the connection ends or breaks inside it. The
+/// connection is then unusable.
 pub async fn read_frame<R: AsyncRead + Unpin>(
     from: &mut R,
     bytes_max: usize,
@@ -257,7 +262,7 @@ pub async fn read_frame<R: AsyncRead + Unpin>(
     }
     frame.clear();
     frame.reserve(expected.min(FRAME_BYTES_FIRST));
-    // Grows with what arrives, not with what was claimed.
+    // The buffer grows with the bytes received, not with the claimed length.
     let mut body = from.take(u64::from(u32::from_le_bytes(head)));
     body.read_to_end(frame).await.map_err(broken)?;
     if frame.len() < expected {
@@ -269,7 +274,7 @@ pub async fn read_frame<R: AsyncRead + Unpin>(
     Ok(true)
 }
 
-/// Fills `into` as far as the connection has bytes.
+/// Fills `into`, stopping early at the end of the stream. Returns the number of bytes read.
 async fn read_some<R: AsyncRead + Unpin>(
     from: &mut R,
     into: &mut [u8],
@@ -288,18 +293,18 @@ fn broken(error: io::Error) -> WireError {
     WireError::Broken(error.kind())
 }
 
-/// How everything is written: little endian, small numbers short. Read with it, a message borrows its body from the frame, so
-/// that no claimed length takes memory.
+/// The encoding of all messages: little endian, with variable-length integers. A decoded message
+/// borrows its body from the frame, so a claimed length allocates nothing.
 fn standard() -> impl Config {
     bincode::config::standard()
 }
 
-/// The same, for what is owned when read: no string may claim more than a hello holds.
+/// The encoding for hellos, whose strings are allocated and so are limited to the size of a hello.
 fn standard_hello() -> impl Config {
     bincode::config::standard().with_limit::<HELLO_BYTES_MAX>()
 }
 
-/// The same for packets of liveness.
+/// The encoding for SWIM packets, limited to the size of a packet.
 fn standard_packet() -> impl Config {
     bincode::config::standard().with_limit::<LIVENESS_BYTES_MAX>()
 }
@@ -327,7 +332,7 @@ fn put(value: &impl Serialize, bytes_max: usize, out: &mut Vec<u8>) -> Result<()
     }
 }
 
-fn whole<'a, T: Deserialize<'a>>(
+fn decode_exact<'a, T: Deserialize<'a>>(
     what: &'static str,
     frame: &'a [u8],
     config: impl Config,
@@ -348,7 +353,7 @@ fn malformed(what: &'static str, error: &DecodeError) -> WireError {
     }
 }
 
-/// How the liveness protocol writes its packets.
+/// The codec for SWIM packets.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PacketCodec;
 
@@ -380,7 +385,7 @@ impl foca::Codec<Identity> for PacketCodec {
     }
 }
 
-/// Writes all or nothing: what does not fit must leave no trace in the packet.
+/// Appends all of `part` or nothing, so that a part that does not fit leaves the packet unchanged.
 fn put_part(part: &impl Serialize, mut packet: impl BufMut) -> Result<(), WireError> {
     let too_long = |found| WireError::MessageTooLong {
         found,

@@ -1,9 +1,11 @@
-//! Copies rows between the replicas that one node has of a range.
+//! Copies rows between the replicas of a range that are on the same node.
 //!
-//! Before anything moves, aliases are *filled* from their keepers, so that a handoff or a resize
-//! finds whole partitions. Afterwards, redundant replicas are merged into their keepers and
-//! *retired* to aliases, whose rows [`trim`](crate::trim) removes. A node that has joined *spreads*
-//! the rows that it has brought, so that all their owners get them.
+//! An *alias* is a replica that stores no rows because a *backing replica* on the same node has
+//! them. Before partitions move, aliases are *filled* from their backing replicas, so that a
+//! handoff or a resize finds whole partitions. Afterwards, redundant replicas are merged into their
+//! backing replicas and *retired* to aliases, whose rows [`trim`](crate::trim) removes. A node that
+//! has joined *spreads* its existing rows to all replicas of their ranges, so that every owner gets
+//! them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +29,7 @@ use crate::rows::{group_by_range, make_durable, may_have_rows};
 use crate::sending::Stop;
 use crate::{HandoffManager, ownership, partition_sizes};
 
-/// Why a handoff or a resize waits, for operators.
+/// The reason shown to operators while a handoff or a resize waits for aliases to be filled.
 pub(crate) const FILLING: &str = "rows that several replicas on this node share are copied first";
 
 /// Delay after a round that could not finish.
@@ -40,12 +42,12 @@ pub async fn run(handoff: Arc<HandoffManager>) {
         changes.mark_unchanged();
         let outcome = round(&handoff).await;
         if !handoff.runtime.view().map().transfers().is_empty() {
-            handoff.carried_one.notify_one();
+            handoff.partition_copied.notify_one();
         }
         match outcome {
             Ok(()) => drop(changes.changed().await),
             Err(Stop::Held(why) | Stop::Failed(why)) => {
-                tracing::debug!(why, "rows are not copied between this node's replicas yet");
+                tracing::debug!(why, "cannot copy rows between this node's replicas yet; retrying");
                 tokio::time::sleep(RETRY_AFTER).await;
             }
         }
@@ -53,8 +55,8 @@ pub async fn run(handoff: Arc<HandoffManager>) {
 }
 
 impl HandoffManager {
-    /// Whether handoffs wait for this node's aliases. Without room for their rows, they move empty
-    /// and are refilled afterwards.
+    /// Whether handoffs must wait for this node's aliases to be filled. If the store has no room
+    /// for the rows, the aliases move empty and are refilled afterwards.
     pub(crate) fn awaits_aliases(&self) -> bool {
         !self.lacks_room.load(Ordering::Relaxed) && self.runtime.replica_state.has_filling_aliases()
     }
@@ -62,7 +64,8 @@ impl HandoffManager {
 
 /// The partitions of a service whose rows are about to be spread or trimmed.
 pub(crate) fn unsettled(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
-    // A replica passes through these states in this order, so one that moves on is not missed.
+    // A replica passes through the states in the order they are read here, so a concurrent state
+    // change cannot hide it.
     let spreads = runtime.replica_state.has_rows_to_spread();
     let spread = runtime.ring_size().partitions().filter(|_| spreads);
     let mut replicas = runtime.replica_state.redundant(service);
@@ -99,7 +102,7 @@ async fn round(handoff: &HandoffManager) -> Result<(), Stop> {
     }
 }
 
-/// The vnodes that do not know yet which of their replicas are idle.
+/// The partitions whose vnodes have an outdated record of which of their replicas are idle.
 fn outdated(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
     let view = runtime.view();
     let is_outdated = |partition: &PartitionId| {
@@ -121,19 +124,19 @@ fn outdated(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
 fn bytes_to_fill(runtime: &Runtime) -> u64 {
     let mut bytes = 0;
     for service in runtime.causal_services() {
-        for (_, keeper) in service.gaps.aliases(AliasState::Filling) {
-            bytes += partition_sizes::range_size(runtime, service, keeper).bytes;
+        for (_, backing) in service.gaps.aliases(AliasState::Filling) {
+            bytes += partition_sizes::range_size(runtime, service, backing).bytes;
         }
     }
     bytes
 }
 
-/// Whether the store has room for copies of so many bytes of keys and objects, and their overhead.
+/// Whether the store has room for a copy of `bytes` of keys and objects, plus overhead.
 fn has_room(runtime: &Runtime, bytes: u64) -> bool {
     bytes == 0 || runtime.engine.has_room_for(2 * bytes)
 }
 
-/// Copies each row into all partitions of its range, from where it goes to their owners as a hint.
+/// Copies each row into all partitions of its range. Hinted handoff then sends it to their owners.
 async fn spread(handoff: &HandoffManager) -> Result<(), Stop> {
     let (runtime, state) = (&*handoff.runtime, &handoff.runtime.replica_state);
     let (era, size) = (state.era(), state.view().ring().size());
@@ -145,7 +148,7 @@ async fn spread(handoff: &HandoffManager) -> Result<(), Stop> {
         .map(|one| partition_sizes::local_size(runtime, one).bytes);
     if has_room(runtime, 2 * bytes.sum::<u64>()) {
         for service in runtime.causal_services() {
-            // Backwards, because copies go to later partitions and need not be read again.
+            // Iterate backwards: copies go to later partitions, which then need not be read again.
             for source in (0..size.get()).rev().map(|number| size.at(number)) {
                 let replicas = ownership::ranges_of(runtime, service, source).flat_map(|range| {
                     let partitions = (0..service.n()).map(move |steps| size.after(range, steps));
@@ -166,15 +169,15 @@ async fn spread(handoff: &HandoffManager) -> Result<(), Stop> {
 async fn fill(handoff: &HandoffManager, service: &Arc<Service>) -> Result<(), Stop> {
     let state = &handoff.runtime.replica_state;
     let era = state.era();
-    let mut by_keeper = BTreeMap::<_, Vec<ReplicaId>>::new();
-    for (alias, keeper) in service.gaps.aliases(AliasState::Filling) {
-        by_keeper.entry(keeper).or_default().push(alias);
+    let mut by_backing = BTreeMap::<_, Vec<ReplicaId>>::new();
+    for (alias, backing) in service.gaps.aliases(AliasState::Filling) {
+        by_backing.entry(backing).or_default().push(alias);
     }
     let mut filled = Vec::new();
-    for (keeper, aliases) in by_keeper {
-        let has_copied = copy(handoff, service, keeper, &aliases).await?;
+    for (backing, aliases) in by_backing {
+        let has_copied = copy(handoff, service, backing, &aliases).await?;
         if has_copied && has_each_command(service) {
-            catch_up(&handoff.runtime, service, keeper, &aliases).await?;
+            catch_up(&handoff.runtime, service, backing, &aliases).await?;
         }
         filled.extend(aliases.into_iter().map(|alias| (service, alias)));
         if has_copied {
@@ -182,7 +185,7 @@ async fn fill(handoff: &HandoffManager, service: &Arc<Service>) -> Result<(), St
         }
     }
     if !filled.is_empty() {
-        // This starts the next round.
+        // Marking the replicas complete triggers the next round.
         state.mark_complete(era, &filled);
     }
     Ok(())
@@ -195,11 +198,12 @@ fn has_each_command(service: &Service) -> bool {
     })
 }
 
-/// Copies what commands for each replica have written during the copy: they ran only on the keeper.
+/// Copies the rows that `Each` commands wrote during the copy, since those commands ran only on the
+/// backing replica.
 async fn catch_up(
     runtime: &Runtime,
     service: &Arc<Service>,
-    keeper: PartitionId,
+    backing: PartitionId,
     aliases: &[ReplicaId],
 ) -> Result<(), Stop> {
     for alias in aliases {
@@ -207,7 +211,7 @@ async fn catch_up(
             runtime,
             service,
             range: alias.range,
-            first: To::Here(keeper),
+            first: To::Here(backing),
             other: To::Here(alias.partition),
         };
         let mut push = pair.push().await?;
@@ -221,17 +225,17 @@ async fn retire(handoff: &HandoffManager, service: &Arc<Service>) -> Result<(), 
     let state = &handoff.runtime.replica_state;
     let era = state.era();
     let mut by_partition = BTreeMap::<_, Vec<_>>::new();
-    for (replica, keeper) in state.redundant(service) {
+    for (replica, backing) in state.redundant(service) {
         let of_partition = by_partition.entry(replica.partition).or_default();
-        of_partition.push((replica, keeper));
+        of_partition.push((replica, backing));
     }
     let mut merged = Vec::new();
     for (partition, replicas) in by_partition {
-        let keepers = replicas.iter().map(|&(replica, partition)| ReplicaId {
+        let backing_replicas = replicas.iter().map(|&(replica, partition)| ReplicaId {
             partition,
             ..replica
         });
-        let has_copied = copy(handoff, service, partition, &Vec::from_iter(keepers)).await?;
+        let has_copied = copy(handoff, service, partition, &Vec::from_iter(backing_replicas)).await?;
         merged.extend(replicas);
         if has_copied {
             break;
@@ -243,8 +247,8 @@ async fn retire(handoff: &HandoffManager, service: &Arc<Service>) -> Result<(), 
     Ok(())
 }
 
-/// Merges the rows of the vnode `source` into those of these replicas that have their ranges, and
-/// waits until they are durable. Returns false if the vnode is empty.
+/// Merges each row of the vnode `source` into the `targets` that replicate its range, and waits
+/// until the rows are durable. Returns false if the vnode is empty.
 async fn copy(
     handoff: &HandoffManager,
     service: &Arc<Service>,

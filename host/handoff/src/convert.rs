@@ -24,11 +24,11 @@ use crate::survey::survey;
 use crate::{HandoffManager, trim};
 
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// Ranges that are gathered at the same time.
+/// How many ranges are gathered concurrently.
 const RANGES_AT_ONCE: usize = 8;
 
-/// Converts services whenever this node is the claimant, for as long as it runs. `has_applied` says
-/// whether this node runs a service as the map of an epoch has it.
+/// Converts services whenever this node is the claimant, until the node stops. `has_applied` checks
+/// that this node has applied a service's settings from the map at a given epoch.
 pub async fn run(
     handoff: Arc<HandoffManager>,
     has_applied: impl Fn(&str, u64) -> Result<(), String>,
@@ -52,7 +52,7 @@ pub async fn run(
                 Some(Mode::Causal) | None => Ok(()),
             };
             if let Err(why) = done {
-                tracing::debug!(service = service.name(), why, "the conversion has to wait");
+                tracing::debug!(service = service.name(), why, "cannot convert the service to strong mode yet; retrying");
                 failed = true;
             }
         }
@@ -72,7 +72,8 @@ async fn convert(
     if !map.transfers().is_empty() || map.resize().is_some() {
         return Err("partitions are moving".into());
     }
-    // From here on no command commits anywhere, and after the next check no hint is left.
+    // Once every member has applied this map, no command commits anywhere. The survey below then
+    // checks that no hints remain.
     let request = Rpc::Applied(service.name().to_owned(), map.epoch());
     for node in view.nodes().iter().filter(|node| *node != view.me()) {
         let applied: Option<Result<(), String>> =
@@ -108,8 +109,9 @@ async fn convert(
     proposed.map(drop).map_err(|error| error.to_string())
 }
 
-/// Gives each range that [awaits its rows](Group::awaits_rows) a new primary, which gets them from
-/// the causal replicas. Partitions may have changed owners since, so every member is a source.
+/// Gives each range that [awaits its rows](Group::awaits_rows) a new primary, and fills it from the
+/// causal replicas. Partitions may have changed owners since the conversion, so every member is a
+/// source.
 async fn regather(runtime: &Runtime, view: &View, service: &Arc<Service>) -> Result<(), String> {
     let map = view.map();
     let groups = map.groups().get(service.name());
@@ -152,7 +154,7 @@ fn replica_partitions(
     (0..service.settings().replicas().min(size.get())).map(move |nth| size.after(range, nth))
 }
 
-/// Merges a range from `sources` into `target`, and waits until that has the rows on disk.
+/// Merges a range from `sources` into `target`, and waits until `target` has the rows on disk.
 async fn gather(
     runtime: &Runtime,
     service: &Arc<Service>,

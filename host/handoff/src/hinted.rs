@@ -1,15 +1,17 @@
-//! Hinted handoff: what this node holds for others goes home when they are up; and cleanup: what it has handed over is removed.
+//! Hinted handoff and cleanup: returns rows held for other nodes, and removes the rows of
+//! partitions that were handed off.
 //!
-//! A *hint* is a row of a partition that this node does not own: a write that came here while the owner was not up, or what
-//! this node held before it joined a cluster. Rows are where they are, so nothing has to be kept besides them: the list of
-//! hints is the list of partitions that are not owned and not empty, before and after a restart (riak keeps vnodes for this,
-//! `riak_core_vnode_manager`, and looks at them when nothing was written for a while; here it starts as soon as the owner is
-//! seen, whatever the traffic). Rows are sent in pages, merged by the owner, and removed here once the owner has acknowledged
-//! them and if nothing was written to them meanwhile.
+//! A *hint* is a row of a partition that this node does not own: a write accepted while the owner
+//! was down, or data from before this node joined a cluster. Hints need no separate record. They
+//! are the rows of the non-empty partitions that the node does not own, so they survive a restart.
+//! (Riak's `riak_core_vnode_manager` waits until a fallback vnode is idle; here handoff starts as
+//! soon as the owner is up, whatever the traffic.) Rows are sent in pages and merged by the owner.
+//! Each is removed here once the owner has acknowledged it, unless it was written to meanwhile.
 //!
-//! A partition that was handed over is *kept* for the retention time, unless it is written to, this node leaves or its store gets full. Then
-//! its owner is asked row by row whether it has the same on its disk; what it has is removed, what it lacks is sent. Likewise a node
-//! whose join is not committed yet keeps what it has brought, since it may be taken back.
+//! A partition that was handed off is *kept* for the retention time, unless it is written to, this
+//! node leaves or its store fills up. Its rows are then compared by digest with those on the
+//! owner's disk: matching rows are removed, and the others are sent. A node whose join is not
+//! committed yet also keeps its rows, because the join may be cancelled.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,17 +35,17 @@ use crate::sending::Stop;
 use crate::transfers::{Phase, Transfer};
 use crate::{HandoffManager, aliases, hooks};
 
-/// How often it is looked for hints whose owner is up.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// Interval between checks for hints whose owner is up.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Hands back what this node holds for others, for as long as the node runs.
+/// Returns hints to their owners until the node stops.
 pub async fn hand_back(handoff: Arc<HandoffManager>) {
     let mut views = handoff.runtime.router.views();
     loop {
         let (view, hints) = (handoff.runtime.view(), hints::due(&handoff.runtime));
         let named: BTreeSet<Which> = hints.iter().map(Hint::which).collect();
-        let is_there = |which: &Which, _: &Transfer| named.contains(which);
-        let moot = handoff.transfers().moot(Kind::Hinted, is_there);
+        let still_needed = |which: &Which, _: &Transfer| named.contains(which);
+        let moot = handoff.transfers().moot(Kind::Hinted, still_needed);
         for which in moot {
             handoff.transfers().forget(which);
         }
@@ -71,9 +73,9 @@ pub async fn hand_back(handoff: Arc<HandoffManager>) {
             }
         }
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             changed = views.changed() => match changed {
-                // Somebody may have come back: no reason to wait any longer.
+                // A node may be up again, so cancel the backoff.
                 Ok(()) => handoff.transfers().hurry(),
                 Err(_) => return,
             },
@@ -81,7 +83,7 @@ pub async fn hand_back(handoff: Arc<HandoffManager>) {
     }
 }
 
-/// Hands the rows of one partition back, page by page.
+/// Sends the hints of one partition to its owner, page by page.
 async fn hand_back_one(
     handoff: &HandoffManager,
     hint: &Hint,
@@ -95,7 +97,8 @@ async fn hand_back_one(
         return Err(Stop::Held(aliases::FILLING.into()));
     }
     let mut sending = handoff.begin_sending(hint.which(), owner, 0, total).await?;
-    // From now on nobody is let in who brings it: if nobody was, what is removed here is nowhere needed here.
+    // While this transfer runs, incoming transfers of the partition are refused. Unless one has
+    // already started, this node does not need the rows that it removes below.
     if hints::is_incoming(&handoff.runtime, hint.partition)
         || !handoff
             .runtime
@@ -110,26 +113,26 @@ async fn hand_back_one(
         None => Phase::Copying,
     });
     let may_go_back = hints::may_go_back(&handoff.runtime);
-    let mut place = Vec::new();
+    let mut cursor = Vec::new();
     let mut count = 0;
     loop {
         let (rows, next) =
-            replicas::local_rows(&handoff.runtime, &hint.service, hint.partition, &place).await?;
+            replicas::local_rows(&handoff.runtime, &hint.service, hint.partition, &cursor).await?;
         if !rows.is_empty() {
             let cell = handoff.runtime.scheduler.cells().lock(hint.seat);
             let kept = cell.is_some_and(|cell| VnodeCell::kept_until(&cell).is_some());
-            let there = send_home(handoff, hint, owner, kept, &rows).await?;
-            let (objects, bytes) = (there.len() as u64 / 2, rows.len() as u64);
-            count += there.len() / 2;
+            let confirmed = send_to_owner(handoff, hint, owner, kept, &rows).await?;
+            let (objects, bytes) = (confirmed.len() as u64 / 2, rows.len() as u64);
+            count += confirmed.len() / 2;
             if !may_go_back {
-                remove(handoff, hint, there).await?;
+                remove(handoff, hint, confirmed).await?;
             }
             sending.moved(Amount { objects, bytes }, None).await?;
         }
         if next.is_empty() {
             break;
         }
-        place = next;
+        cursor = next;
     }
     if may_go_back {
         if let Some(mut cell) = handoff.runtime.scheduler.cells().lock(hint.seat) {
@@ -137,7 +140,7 @@ async fn hand_back_one(
         }
     } else if count > 0 && hint.kept_until.is_some() {
         hooks::finish_handoff(&handoff.runtime, hint.seat).await;
-        drop(hooks::tell_guest(&handoff.runtime, hint.seat, &Hook::Deleted).await);
+        drop(hooks::call_hook(&handoff.runtime, hint.seat, &Hook::Deleted).await);
         handoff
             .runtime
             .scheduler
@@ -148,18 +151,18 @@ async fn hand_back_one(
     Ok(())
 }
 
-/// Sees that the owner has these rows on its disk. Of rows that were handed over before it only has to say so. Returns the key of
-/// each, and what is held here under it.
-async fn send_home(
+/// Ensures that the owner has `rows` on disk. If the partition was `kept` after a handoff, only the
+/// rows that the owner lacks are sent. Returns each row's key and local digest.
+async fn send_to_owner(
     handoff: &HandoffManager,
     hint: &Hint,
     owner: &NodeName,
     kept: bool,
     rows: &[u8],
 ) -> Result<CommandArgs, Failure> {
-    // The owner alone: who stands in for it may be this node, and would agree with itself.
+    // Address only the owner: its fallback may be this node, which would confirm its own rows.
     let owner = To::Vnode(owner, hint.partition, Role::Primary);
-    let mut there = Vec::new();
+    let mut confirmed = Vec::new();
     for change in Changes::new(rows) {
         if let Some(object) = change.object
             && let Ok(parsed) = ObjectRef::parse(object)
@@ -168,13 +171,13 @@ async fn send_home(
                 hash: change.row.hash,
                 digest: parsed.digest(),
             };
-            there.push(change.row.key.to_vec());
-            there.push(held.to_bytes().to_vec());
+            confirmed.push(change.row.key.to_vec());
+            confirmed.push(held.to_bytes().to_vec());
         }
     }
-    let words = CommandArgs::copy(there.iter().map(Vec::as_slice));
+    let args = CommandArgs::copy(confirmed.iter().map(Vec::as_slice));
     let lacking = match kept {
-        true => lacking(handoff, hint, owner, words.clone(), rows).await?,
+        true => lacking(handoff, hint, owner, args.clone(), rows).await?,
         false => rows.to_vec(),
     };
     if !lacking.is_empty() {
@@ -189,11 +192,11 @@ async fn send_home(
         let count = Changes::new(&lacking).count();
         handoff.runtime.repairs.handed_back(count);
     }
-    Ok(words)
+    Ok(args)
 }
 
 /// Removes rows that the owner has, unless they have changed here.
-async fn remove(handoff: &HandoffManager, hint: &Hint, there: CommandArgs) -> Result<(), Failure> {
+async fn remove(handoff: &HandoffManager, hint: &Hint, confirmed: CommandArgs) -> Result<(), Failure> {
     failpoint("owner-confirmed");
     let here = To::Here(hint.partition);
     replicas::request(
@@ -202,19 +205,19 @@ async fn remove(handoff: &HandoffManager, hint: &Hint, there: CommandArgs) -> Re
         hint.partition,
         here,
         Work::Forget,
-        there,
+        confirmed,
     )
     .await?;
     failpoint("rows-removed");
     Ok(())
 }
 
-/// Those of these rows that the owner has not got like that on its disk.
+/// Returns the subset of `rows` that the owner does not have on disk in the same version.
 async fn lacking(
     handoff: &HandoffManager,
     hint: &Hint,
     owner: To<'_>,
-    words: CommandArgs,
+    args: CommandArgs,
     rows: &[u8],
 ) -> Result<Vec<u8>, Failure> {
     let answer = replicas::confirm(
@@ -222,15 +225,15 @@ async fn lacking(
         &hint.service,
         hint.partition,
         owner,
-        words,
+        args,
     )
     .await?;
     let objects = Changes::new(rows).filter(|change| change.object.is_some());
     let objects: Vec<_> = objects.collect();
-    let said = fetched(&answer, objects.len()).ok_or_else(|| Failure::of_answer(&answer))?;
+    let digest_results = fetched(&answer, objects.len()).ok_or_else(|| Failure::of_answer(&answer))?;
     let mut lacking = Batch::new();
-    for (change, said) in objects.iter().zip(said) {
-        if let (Some(object), false) = (change.object, said == Fetched::Same) {
+    for (change, digest_results) in objects.iter().zip(digest_results) {
+        if let (Some(object), false) = (change.object, digest_results == Fetched::Same) {
             lacking.pass_on(change.row, object);
         }
     }

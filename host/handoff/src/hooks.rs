@@ -1,6 +1,7 @@
-//! What guests are told of their partition's moves.
+//! Calls the guests' lifecycle hooks when their partition moves.
 //!
-//! A guest is told between two of its commands, by whoever finds its vnode in its cell. It may refuse to begin, and nothing else.
+//! A hook runs between two commands, while the vnode is idle in its cell. A guest may veto the
+//! start of a handoff, but no later step.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +14,13 @@ use vnode_wasm::Hook;
 
 use crate::sending::Stop;
 
-/// Time of a guest for what it is told.
+/// Time limit for one hook call.
 const BUDGET: Duration = Duration::from_millis(100);
-/// A vnode that has no time for that long is not told.
+/// The hook is skipped if the vnode stays busy for this long.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Asks the guests of a partition whether it may go.
-pub(crate) async fn ask_guests(
+/// Calls the handoff-starting hook of a partition's guests. Fails if any guest vetoes the handoff.
+pub(crate) async fn request_handoff(
     runtime: &Arc<Runtime>,
     partition: PartitionId,
     to: &NodeName,
@@ -33,10 +34,10 @@ pub(crate) async fn ask_guests(
         let number = runtime
             .scheduler
             .cell(usize::from(service.index), partition);
-        if let Err(why) = tell_guest(runtime, number, &hook).await {
+        if let Err(why) = call_hook(runtime, number, &hook).await {
             let cancelled = Hook::HandoffCancelled(to.to_string());
             for number in agreed {
-                drop(tell_guest(runtime, number, &cancelled).await);
+                drop(call_hook(runtime, number, &cancelled).await);
             }
             let name = service.name();
             return Err(Stop::Failed(format!("the guest of {name} refuses: {why}")));
@@ -46,20 +47,20 @@ pub(crate) async fn ask_guests(
     Ok(())
 }
 
-/// Tells the guests of a partition something that they cannot change.
-pub(crate) async fn tell_guests(runtime: &Arc<Runtime>, partition: PartitionId, hook: &Hook) {
+/// Calls a hook that cannot veto on all guests of a partition.
+pub(crate) async fn notify_guests(runtime: &Arc<Runtime>, partition: PartitionId, hook: &Hook) {
     for service in runtime.causal_services() {
         if service.has_lifecycle() {
             let number = runtime
                 .scheduler
                 .cell(usize::from(service.index), partition);
-            drop(tell_guest(runtime, number, hook).await);
+            drop(call_hook(runtime, number, hook).await);
         }
     }
 }
 
-/// Tells a guest of its partition's new owner: at once if its vnode is free, and otherwise in the
-/// background.
+/// Notifies a guest of its partition's new owner: at once if its vnode is idle, and otherwise in
+/// the background.
 pub(crate) fn finish_handoff_soon(runtime: &Arc<Runtime>, number: usize) {
     if !runtime.scheduler.cells().finish_handoff(number, BUDGET)
         && let Ok(tasks) = tokio::runtime::Handle::try_current()
@@ -69,7 +70,7 @@ pub(crate) fn finish_handoff_soon(runtime: &Arc<Runtime>, number: usize) {
     }
 }
 
-/// Tells a guest of its partition's new owner if that is still due, waiting for its vnode.
+/// Notifies a guest of its partition's new owner if that is still pending, waiting for its vnode.
 pub(crate) async fn finish_handoff(runtime: &Arc<Runtime>, number: usize) {
     loop {
         let here = Arc::clone(runtime);
@@ -78,7 +79,7 @@ pub(crate) async fn finish_handoff(runtime: &Arc<Runtime>, number: usize) {
             here.scheduler.wake(number);
             finished
         });
-        // A draining node takes its vnodes away for good.
+        // A draining node removes its vnodes from their cells permanently.
         if finished.await.unwrap_or(true) || runtime.router.is_draining() {
             return;
         }
@@ -86,8 +87,8 @@ pub(crate) async fn finish_handoff(runtime: &Arc<Runtime>, number: usize) {
     }
 }
 
-/// Tells one guest. A vnode that is never in its cell agrees to everything.
-pub(crate) async fn tell_guest(
+/// Calls a hook of one guest. Returns `Ok` without calling it if the vnode is absent or stays busy.
+pub(crate) async fn call_hook(
     runtime: &Arc<Runtime>,
     number: usize,
     hook: &Hook,
@@ -95,16 +96,16 @@ pub(crate) async fn tell_guest(
     let until = Instant::now() + WAIT_MAX;
     while Instant::now() < until && !runtime.scheduler.cells().is_vacant(number) {
         let (here, hook) = (Arc::clone(runtime), hook.clone());
-        // A guest must not keep a control thread.
-        let heard = run_blocking(move || {
-            let heard = here
+        // Guest code must not block a control thread.
+        let outcome = run_blocking(move || {
+            let outcome = here
                 .scheduler
                 .cells()
                 .with(number, |vnode| vnode.hear(&hook, BUDGET));
             here.scheduler.wake(number);
-            heard
+            outcome
         });
-        match heard.await {
+        match outcome.await {
             Ok(Some(answer)) => return answer,
             Ok(None) => drop(timeout_at(until, runtime.scheduler.vnode_returned(number)).await),
             Err(_) => return Ok(()),

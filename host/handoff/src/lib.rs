@@ -34,7 +34,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use vnode_runtime::Runtime;
 
-use self::ownership::Carried;
+use self::ownership::HandoffProgress;
 use self::transfers::Transfers;
 use self::unserved::Unserved;
 
@@ -42,24 +42,24 @@ use self::unserved::Unserved;
 pub struct HandoffManager {
     runtime: Arc<Runtime>,
     transfers: Mutex<Transfers>,
-    carried: Mutex<Carried>,
+    carried: Mutex<HandoffProgress>,
     /// Signals that another partition has been copied to its next owner.
-    carried_one: Notify,
-    /// The store has no room for the rows of the aliases that should be filled.
+    partition_copied: Notify,
+    /// Set while the store has no room for the rows of the aliases that should be filled.
     lacks_room: AtomicBool,
     /// See [`unfilled_substitutes`](Self::unfilled_substitutes).
     unfilled: AtomicUsize,
-    /// As found at the start; see [`unserved`](Self::unserved).
+    /// The unserved services found at startup; see [`unserved`](Self::unserved).
     unserved_at_start: Unserved,
 }
 
 impl HandoffManager {
-    /// A manager without transfers. To be called before any partition of the store is opened.
+    /// Creates a manager with no transfers. Call it before any partition of the store is opened.
     pub fn new(runtime: Arc<Runtime>) -> HandoffManager {
         HandoffManager {
             transfers: Mutex::new(Transfers::new(runtime.limits.transfers)),
             carried: Mutex::default(),
-            carried_one: Notify::new(),
+            partition_copied: Notify::new(),
             lacks_room: AtomicBool::new(false),
             unfilled: AtomicUsize::new(0),
             unserved_at_start: Unserved::find(&runtime),
@@ -74,7 +74,7 @@ impl HandoffManager {
 
     /// Waits until another partition has been copied to its next owner.
     pub async fn next_carried(&self) {
-        self.carried_one.notified().await;
+        self.partition_copied.notified().await;
     }
 
     /// The number of partitions of dead members whose rows this node has yet to copy.

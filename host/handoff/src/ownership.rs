@@ -1,10 +1,12 @@
-//! Ownership handoff: what a partition holds is carried to its next owner while this node serves it.
+//! Ownership handoff: copies a partition to its next owner while this node keeps serving it.
 //!
-//! First all rows go over in pages (*copying*), then what has changed meanwhile, found by hash trees (*dual*: both nodes have the
-//! rows). After that the partition is frozen for a moment by `vnode_cluster`'s hand-over, the rest follows in the same way, and the
-//! *flip* is committed. Rows are merged where they arrive, so nothing is lost or counted twice however often they are sent. A copy
-//! that was interrupted goes on at its last page; what either node has lost since is found by the trees. What is left here after
-//! the flip is kept for a while and then removed (*cleanup*), see `hinted`.
+//! First all rows are sent in pages (*copying*). Then hash trees find the rows that changed
+//! meanwhile, and those are sent (*dual*: both nodes have the rows). Then `vnode_cluster`'s
+//! handover briefly freezes the partition, the last changes are sent in the same way, and the
+//! ownership change (*flip*) is committed. The receiver merges rows, so sending a row twice is
+//! harmless. An interrupted copy resumes at its last page, and the trees find any rows that either
+//! node has lost since. After the flip, the local rows are kept for a while and then removed
+//! (*cleanup*); see `hinted`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,42 +34,43 @@ use crate::sending::{Sending, Stop};
 use crate::transfers::Phase;
 use crate::{HandoffManager, hooks, partition_sizes};
 
-/// How often it is looked for partitions that are to go.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// A frozen partition for which the rest takes longer than this is let go on, and tried again.
-const REST_WITHIN: Duration = Duration::from_secs(1);
+/// Interval between checks for partitions to hand off.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time limit for sending a frozen partition's last changes. After it, the partition resumes
+/// serving and the handoff is retried.
+const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before a manifest that came too early is sent again.
 const MANIFEST_RETRY: Duration = Duration::from_millis(2);
 
-/// Which partitions have been carried, and whose guests have been told that they go.
+/// Progress of this node's outgoing ownership handoffs.
 #[derive(Debug, Default)]
-pub(crate) struct Carried {
-    /// All rows of these were at that node a moment ago.
-    there: BTreeMap<PartitionId, NodeName>,
-    /// The guests of these have agreed to go to that node.
-    told: BTreeMap<PartitionId, NodeName>,
+pub(crate) struct HandoffProgress {
+    /// Partitions whose rows have been copied, except for recent writes, and the receiving node.
+    copied: BTreeMap<PartitionId, NodeName>,
+    /// Partitions whose guests have agreed to a handoff, and the receiving node.
+    agreed: BTreeMap<PartitionId, NodeName>,
 }
 
-/// Carries what is to go elsewhere, for as long as the node runs.
+/// Runs outgoing ownership handoffs until the node stops.
 pub async fn carry(handoff: Arc<HandoffManager>) {
     let mut views = handoff.runtime.router.views();
     let mut under_way = JoinSet::new();
     handoff.transfers().reset(Kind::Ownership);
     loop {
-        handoff.forget_carried().await;
-        for (partition, to, attempt) in handoff.to_be_carried() {
+        handoff.forget_ended_handoffs().await;
+        for (partition, to, attempt) in handoff.start_due_handoffs() {
             let handoff = Arc::clone(&handoff);
-            under_way.spawn(async move { handoff.carry_one(partition, &to, attempt).await });
+            under_way.spawn(async move { handoff.run_handoff(partition, &to, attempt).await });
         }
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             Some(ended) = under_way.join_next() => {
                 if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
                     std::panic::resume_unwind(panic);
                 }
             }
             changed = views.changed() => match changed {
-                // Somebody may have come back: no reason to wait any longer.
+                // A node may be up again, so cancel the backoff.
                 Ok(()) => handoff.transfers().hurry(),
                 Err(_) => return,
             },
@@ -76,9 +79,10 @@ pub async fn carry(handoff: Arc<HandoffManager>) {
 }
 
 impl HandoffManager {
-    /// What is to go to a node that is up, has not been carried there, and has not just been tried: as many as may be sent at once.
-    /// What holds nothing needs no carrying.
-    fn to_be_carried(&self) -> Vec<(PartitionId, NodeName, u64)> {
+    /// Starts and returns the handoffs that are due, up to the concurrency limit: the next owner is
+    /// up, the partition is not copied yet, and no backoff is pending. Empty partitions need no
+    /// copy.
+    fn start_due_handoffs(&self) -> Vec<(PartitionId, NodeName, u64)> {
         let view = self.runtime.view();
         if self.awaits_aliases() {
             return Vec::new();
@@ -92,27 +96,28 @@ impl HandoffManager {
         let mut due: Vec<_> = mine
             .map(|(partition, transfer)| (*partition, transfer.to.clone(), transfer.attempt))
             .collect();
-        let (now, mut places) = (self.runtime.clock.steady_ms(), self.transfers());
-        due.retain(|(partition, ..)| places.is_due(Which::ownership(*partition), now));
+        let (now, mut slots) = (self.runtime.clock.steady_ms(), self.transfers());
+        due.retain(|(partition, ..)| slots.is_due(Which::ownership(*partition), now));
         let mut begun = Vec::new();
         for (partition, to, attempt) in due {
             let which = Which::ownership(partition);
             let total = partition_sizes::local_size(&self.runtime, partition);
             let parties = (view.me(), &to);
-            if places.begin(which, parties, attempt, total, now).is_ok() {
+            if slots.begin(which, parties, attempt, total, now).is_ok() {
                 begun.push((partition, to, attempt));
             }
         }
         begun
     }
 
-    fn carried(&self) -> MutexGuard<'_, Carried> {
+    fn carried(&self) -> MutexGuard<'_, HandoffProgress> {
         self.carried.lock()
     }
 
-    /// Whether all that the vnodes of a partition held a moment ago is on that node, and it is known to be able to serve them.
+    /// Whether a partition's rows have been copied to `to`, except for recent writes, and `to` is
+    /// known to be able to serve them.
     pub fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool {
-        // The aliases follow that view, which may be behind the caller's.
+        // Aliases are derived from the replica state's view, which may lag behind the caller's.
         let followed = self.runtime.replica_state.view();
         let is_known = followed.map().transfers().contains_key(&partition);
         if !is_known || self.awaits_aliases() || !self.unserved().services().is_empty() {
@@ -120,19 +125,19 @@ impl HandoffManager {
         }
         let holds = partition_sizes::local_size(&self.runtime, partition).bytes > 0
             || self.runtime.scheduler.is_filling(partition);
-        // A guest that listens has a word in it, whatever it holds.
-        let listens = self
+        // A guest with lifecycle hooks may veto the handoff, even of an empty partition.
+        let has_hooks = self
             .runtime
             .causal_services()
             .any(|service| service.has_lifecycle());
-        let needs_carrying =
-            holds || listens || vnodes::came_with_other_versions(&self.runtime, to, partition);
-        !needs_carrying || self.carried().there.get(&partition) == Some(to)
+        let needs_copy =
+            holds || has_hooks || vnodes::came_with_other_versions(&self.runtime, to, partition);
+        !needs_copy || self.carried().copied.get(&partition) == Some(to)
     }
 
-    /// Forgets what is not under way any more: a partition that goes again later has to be carried again. Guests that have agreed to
-    /// go and stay are told so.
-    async fn forget_carried(&self) {
+    /// Forgets handoffs that are no longer in the map, so that a later handoff copies the partition
+    /// again. Notifies guests whose agreed handoff was cancelled.
+    async fn forget_ended_handoffs(&self) {
         let view = self.runtime.view();
         let goes = |partition: &PartitionId, to: &NodeName| {
             let transfer = view.map().transfers().get(partition);
@@ -140,20 +145,20 @@ impl HandoffManager {
         };
         let stay: Vec<_> = {
             let mut carried = self.carried();
-            carried.there.retain(|partition, to| goes(partition, to));
+            carried.copied.retain(|partition, to| goes(partition, to));
             let over = |(partition, to): (&PartitionId, &NodeName)| {
                 (!goes(partition, to)).then(|| (*partition, to.clone()))
             };
-            let over: Vec<_> = carried.told.iter().filter_map(over).collect();
+            let over: Vec<_> = carried.agreed.iter().filter_map(over).collect();
             for (partition, _) in &over {
-                carried.told.remove(partition);
+                carried.agreed.remove(partition);
             }
             over
         };
         for (partition, to) in stay {
             if view.owns(partition) {
                 let hook = Hook::HandoffCancelled(to.to_string());
-                hooks::tell_guests(&self.runtime, partition, &hook).await;
+                hooks::notify_guests(&self.runtime, partition, &hook).await;
             }
         }
         let over = self.transfers().moot(Kind::Ownership, |which, one| {
@@ -167,22 +172,22 @@ impl HandoffManager {
         }
     }
 
-    async fn carry_one(&self, partition: PartitionId, to: &NodeName, attempt: u64) {
+    async fn run_handoff(&self, partition: PartitionId, to: &NodeName, attempt: u64) {
         let which = Which::ownership(partition);
-        match self.try_to_carry(which, to, attempt).await {
+        match self.try_handoff(which, to, attempt).await {
             Ok(()) => {
-                self.carried().there.insert(partition, to.clone());
+                self.carried().copied.insert(partition, to.clone());
                 self.transfers().explain(
                     which,
                     "all rows are copied; the ownership change comes next",
                 );
-                self.carried_one.notify_one();
+                self.partition_copied.notify_one();
             }
             Err(stop) => self.stopped(which, stop),
         }
     }
 
-    async fn try_to_carry(&self, which: Which, to: &NodeName, attempt: u64) -> Result<(), Stop> {
+    async fn try_handoff(&self, which: Which, to: &NodeName, attempt: u64) -> Result<(), Stop> {
         if let Some(why) = self.unserved().obstacle(self.runtime.view().me()) {
             self.transfers().rest(which);
             return Err(Stop::Held(why));
@@ -190,9 +195,9 @@ impl HandoffManager {
         let partition = which.partition;
         let total = partition_sizes::local_size(&self.runtime, partition);
         let mut sending = self.begin_sending(which, to, attempt, total).await?;
-        if self.carried().told.get(&partition) != Some(to) {
-            hooks::ask_guests(&self.runtime, partition, to).await?;
-            self.carried().told.insert(partition, to.clone());
+        if self.carried().agreed.get(&partition) != Some(to) {
+            hooks::request_handoff(&self.runtime, partition, to).await?;
+            self.carried().agreed.insert(partition, to.clone());
         }
         let next = To::Vnode(to, partition, Role::Fallback);
         sending.enter(Phase::Copying);
@@ -205,7 +210,8 @@ impl HandoffManager {
         }
         failpoint("copy-ends");
         sending.enter(Phase::Dual);
-        // What has changed since it was read. Afterwards the trees of both are complete, so that the rest is found at once.
+        // Send the rows that changed during the copy. This also completes both nodes' hash trees,
+        // so the last changes are found quickly.
         for service in self.runtime.causal_services() {
             self.push_ranges(service, partition, next).await?;
         }
@@ -213,7 +219,7 @@ impl HandoffManager {
         Ok(())
     }
 
-    /// Sends all rows of a vnode, or those that were not sent yet.
+    /// Sends all rows of a vnode, resuming at the saved cursor.
     async fn copy(
         &self,
         service: &Arc<Service>,
@@ -224,11 +230,11 @@ impl HandoffManager {
         let partition = which.partition;
         let cursor = || self.transfers().cursor(which, service.index);
         let (mut ahead, mut turns) = (None, Turns::default());
-        while let Some(place) = cursor() {
+        while let Some(position) = cursor() {
             let begun = Instant::now();
-            let (rows, after) = match ahead.take().filter(|(from, _)| *from == place) {
+            let (rows, after) = match ahead.take().filter(|(from, _)| *from == position) {
                 Some((_, page)) => page,
-                None => replicas::local_rows(&self.runtime, service, partition, &place).await?,
+                None => replicas::local_rows(&self.runtime, service, partition, &position).await?,
             };
             let send = async {
                 if rows.is_empty() {
@@ -260,9 +266,10 @@ impl HandoffManager {
         Ok(())
     }
 
-    /// Brings the rest of a frozen partition over. True when everything is there.
+    /// Sends the last changes of a frozen partition. Returns true if the next owner has all rows.
     pub async fn carry_rest(&self, partition: PartitionId, to: &NodeName) -> bool {
-        // Something may have come to an empty one: perhaps from its next owner, which removes there what it hands back.
+        // An empty partition may have received rows since, for example hints from its next owner,
+        // which deletes them after sending.
         if !self.is_carried(partition, to) {
             return false;
         }
@@ -285,27 +292,27 @@ impl HandoffManager {
         let pushes = occupied.map(|service| self.push_ranges(service, partition, next));
         let pushes = join_all(pushes.collect());
         let rest = async {
-            let (told, pushed) = tokio::join!(self.send_manifest(partition, to), pushes);
+            let (manifest_sent, pushed) = tokio::join!(self.send_manifest(partition, to), pushes);
             pushed
                 .into_iter()
-                .chain([told])
+                .chain([manifest_sent])
                 .collect::<Result<(), Failure>>()
         };
-        let failed = match tokio::time::timeout(REST_WITHIN, rest).await {
+        let failed = match tokio::time::timeout(FINAL_SYNC_TIMEOUT, rest).await {
             Ok(Ok(())) => return true,
             Ok(Err(failure)) => failure.to_string(),
-            Err(_) => format!("sending the partition's last rows took longer than {REST_WITHIN:?}"),
+            Err(_) => format!("sending the partition's last rows took longer than {FINAL_SYNC_TIMEOUT:?}"),
         };
-        // It is brought over again while it is served.
-        self.carried().there.remove(&partition);
+        // Copy the partition again while it serves.
+        self.carried().copied.remove(&partition);
         self.stopped(which, Stop::Failed(failed));
         false
     }
 
-    /// Tells the next owner which replicas of a partition are complete.
+    /// Sends the next owner the list of the partition's replicas that are complete.
     async fn send_manifest(&self, partition: PartitionId, to: &NodeName) -> Result<(), Failure> {
         let request = Rpc::Manifest(self.runtime.replica_state.manifest(partition));
-        // It may hear of the transfer a moment later than this node.
+        // The next owner may learn of the transfer slightly later than this node.
         while rpc::call_optional(&self.runtime, to, &request)
             .await
             .map_err(Failure::Unanswered)?
@@ -316,14 +323,16 @@ impl HandoffManager {
         Ok(())
     }
 
-    /// Sends what the next owner lacks of the ranges that a partition has, and waits until all that it has is on its disk.
+    /// Sends the rows that the next owner lacks in each range of a partition, and waits until the
+    /// next owner has all its rows on disk.
     async fn push_ranges(
         &self,
         service: &Arc<Service>,
         partition: PartitionId,
         next: To<'_>,
     ) -> Result<(), Failure> {
-        // All at once: a frozen partition cannot afford a round trip for each range.
+        // Push the ranges concurrently: a frozen partition cannot afford a round trip for each
+        // range.
         let pushes = self.pairs(service, partition, next).map(|pair| async move {
             let mut push = pair.push().await?;
             while push.next().await?.is_some() {}
@@ -342,7 +351,7 @@ impl HandoffManager {
         confirmed.await.map(drop)
     }
 
-    /// A partition here and its next owner, for each range that it has.
+    /// Pairs the local partition with its next owner, once for each range that it replicates.
     fn pairs<'a>(
         &'a self,
         service: &'a Arc<Service>,
@@ -358,7 +367,7 @@ impl HandoffManager {
         })
     }
 
-    /// Has another vnode merge a page of rows. Returns how many there were.
+    /// Sends a page of rows for another vnode to merge. Returns the number of rows.
     pub(crate) async fn send_page(
         &self,
         service: &Arc<Service>,
@@ -366,8 +375,8 @@ impl HandoffManager {
         to: To<'_>,
         rows: &[u8],
     ) -> Result<u64, Failure> {
-        let words = replicas::page_words(rows);
-        replicas::request(&self.runtime, service, partition, to, Work::Merge, words).await?;
+        let args = replicas::page_words(rows);
+        replicas::request(&self.runtime, service, partition, to, Work::Merge, args).await?;
         Ok(vnode_store::Changes::new(rows).count() as u64)
     }
 }

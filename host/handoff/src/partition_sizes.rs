@@ -1,4 +1,4 @@
-//! What the vnodes of a partition hold, here and on other nodes, for those who plan to move it.
+//! Measures partitions, on this node and on others, for planning transfers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,20 +12,20 @@ use vnode_runtime::{Runtime, join_all};
 
 use crate::ownership;
 
-/// What a node holds of what it owns.
+/// The size of each partition that a node owns.
 pub type PartitionSizes = BTreeMap<PartitionId, Amount>;
 
-/// What these nodes hold of the partitions that they own, as they say themselves. One that does not answer is missing.
+/// Queries `nodes` for the sizes of the partitions they own. Nodes that do not reply are omitted.
 pub async fn collect(
     runtime: &Runtime,
     nodes: &BTreeSet<NodeName>,
 ) -> BTreeMap<NodeName, PartitionSizes> {
-    let mut asked = Vec::new();
+    let mut queries = Vec::new();
     for node in nodes {
-        asked.push(of_node(runtime, node));
+        queries.push(of_node(runtime, node));
     }
-    let said = nodes.iter().cloned().zip(join_all(asked).await);
-    said.filter_map(|(node, said)| Some((node, said?)))
+    let replies = nodes.iter().cloned().zip(join_all(queries).await);
+    replies.filter_map(|(node, replies)| Some((node, replies?)))
         .collect()
 }
 
@@ -41,10 +41,10 @@ pub fn local(runtime: &Runtime) -> PartitionSizes {
     let view = runtime.view();
     let mine = view.ring().partitions_of(view.me());
     let mut sizes: PartitionSizes = mine.map(|one| (one, local_size(runtime, one))).collect();
-    // An alias is filled before it moves.
+    // An alias is filled before it moves, so count the rows that it will get.
     for service in runtime.causal_services() {
-        for (alias, keeper) in service.gaps.aliases(AliasState::Idle) {
-            let shared = range_size(runtime, service, keeper);
+        for (alias, backing) in service.gaps.aliases(AliasState::Idle) {
+            let shared = range_size(runtime, service, backing);
             if let Some(size) = sizes.get_mut(&alias.partition) {
                 size.objects += shared.objects;
                 size.bytes += shared.bytes;
@@ -72,13 +72,13 @@ pub(crate) fn range_size(runtime: &Runtime, service: &Service, partition: Partit
     }
 }
 
-/// Whether any vnode here holds something.
+/// Whether any local vnode has rows.
 pub fn has_rows(runtime: &Runtime) -> bool {
     let mut partitions = runtime.ring_size().partitions();
     partitions.any(|partition| local_size(runtime, partition).bytes > 0) || has_strong_rows(runtime)
 }
 
-/// Whether a copy of a strong range here has keys, private rows, timers or messages.
+/// Whether any local copy of a strong range has keys, private rows, timers or messages.
 pub fn has_strong_rows(runtime: &Runtime) -> bool {
     let cells = runtime.scheduler.cells();
     let strong = |index| runtime.service_at(index).filter(|one| one.is_strong());
@@ -88,14 +88,14 @@ pub fn has_strong_rows(runtime: &Runtime) -> bool {
         let number = runtime.scheduler.cell(cell.service, cell.partition);
         let held = cells.with(number, vnode::Vnode::holds_uncounted);
         runtime.scheduler.wake(number);
-        // A busy vnode has been asked by the dispatcher.
+        // For a busy vnode, use the backlog recorded in the timer schedule.
         held.or_else(|| Some(service.agenda.backlog(cell.partition) != Default::default()))
     };
     copies().any(|cell| cell.figures.store.live > 0 && strong(cell.service).is_some())
         || copies().filter_map(holds_uncounted).any(|held| held)
 }
 
-/// What the causal vnodes of a partition hold here.
+/// The total size of a partition's local causal vnodes.
 pub fn local_size(runtime: &Runtime, partition: PartitionId) -> Amount {
     let mut held = Amount::default();
     for service in runtime.causal_services() {

@@ -45,7 +45,7 @@ pub async fn fill(handoff: Arc<HandoffManager>) {
     }
 }
 
-/// Refills some replicas. The error says why others have to wait.
+/// Refills some replicas. The error explains why the others must wait.
 async fn round(handoff: &HandoffManager) -> Result<(), String> {
     let era = handoff.runtime.replica_state.era();
     let gaps = gaps(handoff);

@@ -1,8 +1,9 @@
-//! Repair: a partition takes in the rows of the other replicas of its ranges, on an operator's
+//! Repair: merges into a partition the rows of the other replicas of its ranges, on an operator's
 //! request or for a [`refill`](crate::refill).
 //!
-//! Anti-entropy does the same in its turn; this does it now, for one partition, one neighbour after the other, within the limits of
-//! transfers (riak's `riak_core_repair`). Nothing is taken away: what this replica holds beyond the others stays.
+//! Anti-entropy eventually does the same. A repair starts immediately, for one partition, and reads
+//! one source after another within the transfer limits (like Riak's `riak_core_repair`). It never
+//! removes rows that only this replica has.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +21,10 @@ use crate::sending::Stop;
 use crate::transfers::Phase;
 use crate::{HandoffManager, ownership};
 
-/// How often it is looked whether a repair that waits may go on.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Time for another node to take a repair on.
-const ASK_WITHIN: Duration = Duration::from_secs(2);
+/// Interval between checks whether a waiting repair can continue.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Timeout of the RPC that starts a repair on another node.
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A vnode with rows of a range that this node may lack.
 pub struct Source {
@@ -62,10 +63,11 @@ pub(crate) fn repair(partition: PartitionId) -> Which {
     }
 }
 
-/// Has the owner of a partition fill it again. Returns the owner, which goes on by itself.
+/// Starts a repair on the partition's owner, and returns the owner. The repair continues in the
+/// background.
 ///
 /// # Errors
-/// Why it does not, in words for an operator.
+/// A message for the operator that explains why the repair did not start.
 pub async fn start(
     handoff: &Arc<HandoffManager>,
     partition: PartitionId,
@@ -79,15 +81,15 @@ pub async fn start(
         start_here(handoff, partition)?;
         return Ok(owner);
     }
-    let deadline = tokio::time::Instant::now() + ASK_WITHIN;
-    let ask = Rpc::Repair(partition);
-    match rpc::request(&handoff.runtime, &owner, &ask, deadline).await {
+    let deadline = tokio::time::Instant::now() + RPC_TIMEOUT;
+    let message = Rpc::Repair(partition);
+    match rpc::request(&handoff.runtime, &owner, &message, deadline).await {
         Ok(answer) => answer.map(|()| owner),
         Err(failure) => Err(failure.to_string()),
     }
 }
 
-/// Begins to fill a partition of this node, unless that is under way.
+/// Starts to repair a partition that this node owns, unless a repair is already running.
 pub fn start_here(handoff: &Arc<HandoffManager>, partition: PartitionId) -> Result<(), String> {
     let view = handoff.runtime.view();
     let (which, me) = (repair(partition), view.me());
@@ -105,7 +107,7 @@ pub fn start_here(handoff: &Arc<HandoffManager>, partition: PartitionId) -> Resu
             "partition {partition} has no other replica that is up: there is nothing to repair it from"
         ));
     };
-    // What it would be held up by it waits for.
+    // Register the transfer even if a limit refuses it now: the task below retries.
     let parties = (&first.node, me);
     let begun = handoff.transfers().begin(
         which,
@@ -117,11 +119,11 @@ pub fn start_here(handoff: &Arc<HandoffManager>, partition: PartitionId) -> Resu
     drop(begun);
     handoff.transfers().rest(which);
     let this = Arc::clone(handoff);
-    tokio::spawn(async move { see_through(&this, which).await });
+    tokio::spawn(async move { run_to_completion(&this, which).await });
     Ok(())
 }
 
-async fn see_through(handoff: &HandoffManager, which: Which) {
+async fn run_to_completion(handoff: &HandoffManager, which: Which) {
     let mine = |view: &View| view.owns(which.partition);
     while mine(&handoff.runtime.view()) {
         let due = handoff
@@ -134,7 +136,7 @@ async fn see_through(handoff: &HandoffManager, which: Which) {
             }
             handoff.transfers().rest(which);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     handoff.transfers().forget(which);
 }
@@ -176,7 +178,7 @@ pub(crate) async fn pull(
             handoff
                 .transfers()
                 .moved(which, amount, None, handoff.runtime.clock.steady_ms());
-            while !handoff.may_go_on().await? {}
+            while !handoff.await_throttle().await? {}
         }
     }
     for service in handoff.runtime.causal_services() {
@@ -190,7 +192,7 @@ pub(crate) async fn pull(
     Ok(())
 }
 
-/// The other replicas of what a partition holds, as far as they are up.
+/// The other replicas of a partition's ranges, on nodes that are up.
 fn sources(handoff: &HandoffManager, partition: PartitionId) -> Vec<Source> {
     let view = handoff.runtime.view();
     let mut sources = Vec::new();

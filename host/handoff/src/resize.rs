@@ -1,14 +1,16 @@
-//! Resizing the ring: this node divides its own rows, or joins them, and no other node has a part in it.
+//! Ring resize: each node splits or merges its own partitions locally, without other nodes.
 //!
-//! While the resize is *filling*, each vnode of a partition copies its rows to its resize targets (`vnode_ring::Split`), which sit in cells of
-//! the next ring and serve nobody; what changes after it was copied is taken down and copied again and again. When the ring *flips*,
-//! the old cells close and what waits there is sent by the new numbers; the resize targets hold their commands until the last changes are
-//! copied, too. Then, *cleaning*, each row is merged once more, which finds it there, before the old ones are removed. A node that
-//! was away, or starts again, does the same with more to copy. Rows of partitions that other nodes own go the same way, and from
-//! there home like all hints.
+//! While the resize is *filling*, each vnode copies its rows to its resize targets
+//! (`vnode_ring::Split`), which sit in cells of the new ring and do not serve yet. Later changes
+//! are tracked and copied repeatedly. When the ring *flips*, the old cells close and their queued
+//! commands are rerouted by the new partition numbers. The targets hold those commands until the
+//! last changes are copied. While *cleaning*, each row is merged into its target once more,
+//! normally a no-op, before the old rows are removed. A node that was down or restarts does the
+//! same with more to copy. Rows of partitions that other nodes own are copied too, and then
+//! returned by hinted handoff.
 //!
-//! Copying is merging, so nothing is lost or counted twice however often it is done. [`copying`] does that, [`placement`] has the cells of
-//! both rings, and this file is the course of it all.
+//! Copying merges rows, so it is safe to repeat. [`copying`] copies rows, [`placement`] manages the
+//! cells of both rings, and this file drives the stages.
 
 mod copying;
 pub(crate) mod placement;
@@ -30,48 +32,48 @@ use vnode_store::data_dir::DataDirError;
 
 use crate::{HandoffManager, aliases, partition_sizes};
 
-/// How often it is looked for what is to be done.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// After a failure it is tried again.
+/// Interval between checks for resize work.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Delay before a failed step is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Writes down by the numbers of which ring rows lie here, for the next start.
+/// Persists the ring size by which the local rows are numbered, for the next start.
 pub type KeepRing = Box<dyn Fn(RingSize) -> Result<(), DataDirError> + Send + Sync>;
 
-/// How far this node is with a resize.
+/// This node's progress in a resize.
 #[derive(Clone, Debug, Default)]
 pub struct Resizing {
-    /// Which one.
+    /// The id of the resize.
     id: u64,
-    /// The cells whose rows are all copied, but for changes that their vnodes have taken down.
+    /// The cells whose rows are all copied, except for the changes that their vnodes are tracking.
     copied: BTreeSet<usize>,
-    /// Nothing is left here by the numbers of the other ring.
+    /// Whether all local rows of the discarded ring have been removed.
     cleaned: bool,
-    /// The ring by whose numbers all rows lay when no resize was under way.
+    /// The ring by which all local rows were last numbered while no resize was running.
     settled: Option<RingSize>,
-    /// When it began, milliseconds of the steady clock.
+    /// When the resize began, in milliseconds of the steady clock.
     pub since_ms: u64,
-    /// What there was to copy when it began.
+    /// The amount to copy when the resize began.
     pub total: Amount,
-    /// What has been copied.
+    /// The amount copied so far.
     pub moved: Amount,
-    /// Why it does not go on, if it does not.
+    /// Why the resize is blocked, if it is.
     pub reason: Option<String>,
 }
 
-/// Resizes what this node has, for as long as it runs.
+/// Carries out this node's part of every resize until the node stops.
 pub async fn tend(resizer: Arc<Resizer>) {
     tokio::select! {
         () = follow(&resizer) => {}
-        never = look_at_late(&resizer) => match never {},
+        never = wake_filling_cells(&resizer) => match never {},
     }
 }
 
-/// Has the executors refuse what has waited for too long where rows are not all there yet. To bring them there may take long, or fail
-/// again and again.
-async fn look_at_late(resizer: &Resizer) -> Infallible {
+/// Periodically wakes cells that are still filling, so that executors reject commands that have
+/// waited too long. Filling may be slow or fail repeatedly.
+async fn wake_filling_cells(resizer: &Resizer) -> Infallible {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let size = resizer.runtime.ring_size();
         if resizer.resizing().settled == Some(size) {
             continue;
@@ -93,9 +95,9 @@ async fn follow(resizer: &Resizer) {
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         let done = match view.map().resize() {
-            Some(resize) => resizer.tend_resize(&view, resize).await,
+            Some(resize) => resizer.advance_resize(&view, resize).await,
             None => {
-                // The next one has its number from its cluster, which may be another by then.
+                // Reset the id: the next resize may be numbered by another cluster.
                 resizer.resizing().id = 0;
                 resizer.settle(view.ring().size()).await
             }
@@ -106,7 +108,7 @@ async fn follow(resizer: &Resizer) {
             tokio::time::sleep(RETRY_AFTER).await;
         }
         tokio::select! {
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             changed = views.changed() => if changed.is_err() { return },
         }
     }
@@ -131,13 +133,13 @@ impl Resizer {
         }
     }
 
-    /// How far this node is with the resize under way.
+    /// Locks this node's progress in the current resize.
     pub fn resizing(&self) -> MutexGuard<'_, Resizing> {
         let resizing = self.resizing.lock();
         resizing.unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn tend_resize(&self, view: &View, resize: &Resize) -> Result<(), Failure> {
+    async fn advance_resize(&self, view: &View, resize: &Resize) -> Result<(), Failure> {
         let Some(split) = resize.split() else {
             return Ok(());
         };
@@ -149,17 +151,18 @@ impl Resizer {
         let id = resize.id;
         match &resize.stage {
             ResizeStage::Filling { .. } => {
-                // Everybody has filled once: what has changed since is not waited for, it follows behind the flip.
+                // Every member has finished its copy. Flip without waiting for later changes, which
+                // are copied after the flip.
                 if view.claimant() == Some(view.me()) && view.map().flips().is_some() {
                     failpoint("resize-flips");
-                    self.say(ResizeEvent::Flipped { id }).await;
+                    self.propose_step(ResizeEvent::Flipped { id }).await;
                     return Ok(());
                 }
-                if view.map().transfers().is_empty() && self.fits(resize) {
+                if view.map().transfers().is_empty() && self.can_proceed(resize) {
                     let filled = self.fill(resize, &split).await;
                     if !resize.has_filled(&me) && self.is_filled(resize) {
                         failpoint("resize-filled");
-                        self.say(ResizeEvent::Filled { id, node: me }).await;
+                        self.propose_step(ResizeEvent::Filled { id, node: me }).await;
                     }
                     filled?;
                 }
@@ -169,7 +172,7 @@ impl Resizer {
                     let flipped = view.ring().size() == resize.to;
                     match flipped {
                         true => {
-                            self.write_ring_down(resize.to)?;
+                            self.persist_ring_size(resize.to)?;
                             self.inherit((resize.from, resize.to), &split).await?;
                         }
                         false => self.forget_copies(resize).await?,
@@ -182,21 +185,21 @@ impl Resizer {
                     }
                     failpoint("resize-cleaned");
                 }
-                self.say(ResizeEvent::Cleaned { id, node: me }).await;
+                self.propose_step(ResizeEvent::Cleaned { id, node: me }).await;
             }
             ResizeStage::Cleaning { .. } => {}
         }
         Ok(())
     }
 
-    /// Has all rows lie by the numbers of the cluster's ring, as they do after a resize. Those that do not this node had when it joined
-    /// a cluster whose ring has those numbers, or when it was removed from one in the middle of a resize.
+    /// Renumbers all local rows for the cluster's ring. Rows of another ring remain if this node
+    /// joined a cluster with a different ring, or was removed from a cluster during a resize.
     async fn settle(&self, size: RingSize) -> Result<(), Failure> {
         if self.resizing().settled == Some(size) {
             return Ok(());
         }
-        self.write_ring_down(size)?;
-        while let Some((from, split)) = self.left_behind(size) {
+        self.persist_ring_size(size)?;
+        while let Some((from, split)) = self.leftover_ring(size) {
             tracing::info!(%from, to = %size, "renumbering rows for the current ring size");
             self.inherit((from, size), &split).await?;
             self.runtime.scheduler.cells().retire(from);
@@ -205,16 +208,17 @@ impl Resizer {
         Ok(())
     }
 
-    fn write_ring_down(&self, size: RingSize) -> Result<(), Failure> {
+    fn persist_ring_size(&self, size: RingSize) -> Result<(), Failure> {
         let kept = (self.keep_ring)(size);
         kept.map_err(|error| Failure::Usage(error.to_string()))
     }
 
-    /// A ring by whose numbers there are rows, though it is not the cluster's, and their way from there.
-    fn left_behind(&self, size: RingSize) -> Option<(RingSize, Split)> {
+    /// Finds a ring other than the cluster's that still has local rows, and the split that maps
+    /// them to the cluster's ring.
+    fn leftover_ring(&self, size: RingSize) -> Option<(RingSize, Split)> {
         let known = |name: &str| self.runtime.registry.stored_as(name).is_some();
         let mut last: BTreeMap<u8, u16> = BTreeMap::new();
-        // Copies for a resize under way are no rows that were left.
+        // Copies made for a running resize are not leftovers.
         let next = self.runtime.view().map().resize().map(|resize| resize.to);
         let in_use = [Some(size), next].map(|ring| ring.map(RingSize::generation));
         for (service, id) in self.runtime.engine.partitions() {
@@ -226,7 +230,8 @@ impl Resizer {
             }
         }
         let stored = last.into_iter().filter_map(|(generation, last)| {
-            // Every partition of a ring is opened, and the last one goes last.
+            // Every partition of a ring is opened and the highest is removed last, so the highest
+            // number gives the ring's size.
             let count = (u32::from(last) + 1).next_power_of_two();
             RingSize::of_generation(count.max(RingSize::MIN), generation).ok()
         });
@@ -241,14 +246,15 @@ impl Resizer {
         rings.find_map(|from| Some((from, Split::new(from, size, n)?)))
     }
 
-    async fn say(&self, event: ResizeEvent) {
+    async fn propose_step(&self, event: ResizeEvent) {
         if let Err(error) = self.runtime.cluster.propose(MapEvent::Resize(event)).await {
             tracing::debug!(%error, "a resize step was not committed; retrying");
         }
     }
 
-    /// Whether the services here have the replicas that the resize was planned for, with their rows.
-    fn fits(&self, resize: &Resize) -> bool {
+    /// Whether the resize can proceed: local services have the `n` that it was planned for, and
+    /// their replicas store their rows. Records the reason if not.
+    fn can_proceed(&self, resize: &Resize) -> bool {
         let mut services = self.runtime.causal_services();
         let other = services.find(|service| service.n() != resize.n);
         let reason = other.map(|service| {
@@ -287,13 +293,13 @@ impl Resizer {
         };
     }
 
-    /// Copies what is not copied, and what has changed since.
+    /// Copies the rows that are not copied yet, and the changes since the last copy.
     async fn fill(&self, resize: &Resize, split: &Split) -> Result<(), Failure> {
         placement::place_vnodes(&self.runtime, resize.to)?;
         for source in resize.from.partitions() {
             for number in self.runtime.scheduler.cells_of(source) {
-                // It may have been given up, and the disk be short of room.
-                // A restored store is purged first, because the purge would miss the copies.
+                // Stop if the resize was cancelled, since the disk may be short of space. A
+                // restored store is purged first, because the purge would miss the copies.
                 if !self.is_wanted(resize) || !self.runtime.replica_state.is_trusted() {
                     return Ok(());
                 }
@@ -303,14 +309,14 @@ impl Resizer {
         Ok(())
     }
 
-    /// Whether the copies of a resize are still to be made before the ring flips.
+    /// Whether `resize` is still the current resize and still filling.
     fn is_wanted(&self, resize: &Resize) -> bool {
         let view = self.runtime.view();
         let now = view.map().resize();
         now.is_some_and(|now| now.id == resize.id && now.is_filling())
     }
 
-    /// Whether all rows have been copied, but for the last changes.
+    /// Whether all rows have been copied, except for the latest changes.
     fn is_filled(&self, resize: &Resize) -> bool {
         let mut sources = resize
             .from
@@ -320,7 +326,8 @@ impl Resizer {
         sources.all(|number| resizing.copied.contains(&number))
     }
 
-    /// Takes over what the vnodes of the ring before have, lets the resize targets serve, and removes it there.
+    /// Copies the old ring's remaining rows to the resize targets, lets the targets serve, and
+    /// removes the old vnodes.
     async fn inherit(
         &self,
         (from, to): (RingSize, RingSize),
@@ -351,13 +358,13 @@ impl Resizer {
                 let cell = self.runtime.scheduler.cell(service, successor);
                 if !view.owns(successor) {
                     let sources = split.sources(successor).into_iter();
-                    placement::keep_on(
+                    placement::inherit_retention(
                         &self.runtime,
                         cell,
                         sources.map(|source| self.runtime.scheduler.cell(service, source)),
                     );
                 }
-                placement::let_serve(&self.runtime, cell);
+                placement::start_serving(&self.runtime, cell);
             }
         }
         failpoint("resize-inherited");
@@ -371,7 +378,7 @@ impl Resizer {
         Ok(())
     }
 
-    /// Removes the copies of a resize that was given up.
+    /// Removes the copies made for a cancelled resize.
     async fn forget_copies(&self, resize: &Resize) -> Result<(), Failure> {
         for number in resize
             .from

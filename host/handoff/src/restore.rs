@@ -1,9 +1,9 @@
 //! Removes deleted keys from a data directory that was restored from an older copy.
 //!
 //! The cluster has removed tombstones since the copy was made, so nothing else would stop those
-//! keys from spreading again. The node is quarantined meanwhile: it exchanges no rows. Each row that
-//! is old enough is shown to a complete replica, the *witness*, and dropped unless the witness holds
-//! the same. The refill that follows brings the current versions.
+//! keys from spreading again. The node is quarantined meanwhile: it exchanges no rows. Each row
+//! that is old enough is compared with a complete replica, the *witness*, and dropped unless the
+//! witness has the same version. The refill that follows fetches the current versions.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
             service,
             before_ms,
         };
-        // Waiting for a witness should not cost a scan at every attempt.
+        // Check for witnesses first, so that an attempt that must wait does not scan the store.
         for replica in service.gaps.all() {
             survey.witness(
                 (service.storage_name(), service.n()),
@@ -80,7 +80,7 @@ struct Purge<'a> {
 }
 
 impl Purge<'_> {
-    /// Returns how many rows were dropped.
+    /// Purges one partition. Returns the number of rows dropped.
     async fn partition(&self, partition: PartitionId) -> Result<usize, String> {
         let Purge {
             handoff, service, ..
@@ -107,7 +107,8 @@ impl Purge<'_> {
         }
     }
 
-    /// Those of these rows that a witness does not hold. Without a witness all of them stay.
+    /// Returns the subset of `rows` that the witness does not have. Without a witness, returns
+    /// none.
     async fn outdated(&self, range: PartitionId, rows: &Batch) -> Result<Batch, String> {
         let (name, mut outdated) = (self.service.storage_name(), Batch::new());
         let witness = self
@@ -130,7 +131,7 @@ impl Purge<'_> {
             rpc::call_optional(&self.handoff.runtime, witness, &request).await?;
         let held = reply.flatten();
         let held =
-            held.ok_or_else(|| format!("{witness} cannot vouch for partition {partition}"))?;
+            held.ok_or_else(|| format!("{witness} cannot verify the rows of partition {partition}"))?;
         for (change, held) in rows.changes().zip(held) {
             if let (Some(object), false) = (change.object, held) {
                 outdated.pass_on(change.row, object);
@@ -144,18 +145,19 @@ fn parse<'a>(change: &Change<'a>) -> Option<ObjectRef<'a>> {
     ObjectRef::parse(change.object?).ok()
 }
 
-/// Answers as a witness; `None` unless the replica here is complete and readable.
+/// Reports, as a witness, whether this node has each of the requested rows. Returns `None` unless
+/// the local replica is complete and readable.
 pub async fn verify(handoff: &HandoffManager, request: &Verify) -> Option<Vec<bool>> {
     let Verify {
         partition, range, ..
     } = *request;
     let service = handoff.runtime.registry.stored_as(&request.service)?;
-    let may_vouch = || {
+    let can_verify = || {
         let is_complete = !service.gaps.contains(partition, range)
             && !handoff.runtime.scheduler.is_filling(partition);
         handoff.runtime.view().owns(partition) && is_complete
     };
-    if !may_vouch() {
+    if !can_verify() {
         return None;
     }
     let held = vnodes::with_vnode(
@@ -172,5 +174,5 @@ pub async fn verify(handoff: &HandoffManager, request: &Verify) -> Option<Vec<bo
             .collect::<Option<Vec<bool>>>()
         },
     );
-    held.await.ok()?.filter(|_| may_vouch())
+    held.await.ok()?.filter(|_| can_verify())
 }

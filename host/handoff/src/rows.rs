@@ -35,7 +35,7 @@ pub(crate) fn group_by_range<'a>(
     ranges
 }
 
-/// Removes those of these rows that have not changed since they were read.
+/// Removes `rows`, except those that have changed since they were read.
 pub async fn discard(
     runtime: &Runtime,
     service: &Service,

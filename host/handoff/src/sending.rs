@@ -1,8 +1,8 @@
-//! One transfer that this node sends, while it does: both sides know of it, it keeps to the limits of both, and it ends in good
-//! order however it ends.
+//! An outgoing transfer in progress. It is registered on both nodes, obeys both nodes' limits, and
+//! releases its slots however it ends.
 //!
-//! The receiver is asked for a place before the first row. The place lasts for some seconds and is asked for again while rows
-//! flow, so that a sender that dies keeps nobody out.
+//! The sender requests a slot from the receiver before the first row. The slot is a lease of a few
+//! seconds, renewed while rows flow, so that a dead sender does not block other transfers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,19 +20,19 @@ use vnode_runtime::scheduler::vnodes;
 use crate::HandoffManager;
 use crate::transfers::Phase;
 
-/// Time for the receiver to answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// How often the receiver hears that rows still flow.
-const SAY_EVERY: Duration = Duration::from_secs(1);
-/// How often one that waits for its turn looks whether its limits have changed.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Timeout for the receiver's reply.
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between renewals of the receiver's slot.
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a throttled transfer checks whether its limits have changed.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why a transfer stopped before its end.
 #[derive(Debug)]
 pub enum Stop {
-    /// There is no room for it now.
+    /// The transfer cannot run now, for example because of a limit or a pause.
     Held(String),
-    /// Something went wrong.
+    /// An error occurred.
     Failed(String),
 }
 
@@ -42,17 +42,17 @@ impl From<Failure> for Stop {
     }
 }
 
-/// A transfer that has a place among those that are sent.
+/// A transfer that holds an outgoing slot.
 pub(crate) struct Sending<'a> {
     handoff: &'a HandoffManager,
     which: Which,
     to: NodeName,
-    /// When the receiver last heard of it; none when it never did.
-    said: Option<Instant>,
+    /// When the receiver's slot was last renewed; `None` if it was never granted.
+    renewed_at: Option<Instant>,
 }
 
 impl HandoffManager {
-    /// Takes a place here and at the receiver.
+    /// Acquires a transfer slot on this node and on the receiver.
     pub(crate) async fn begin_sending(
         &self,
         which: Which,
@@ -74,23 +74,24 @@ impl HandoffManager {
             handoff: self,
             which,
             to: to.clone(),
-            said: None,
+            renewed_at: None,
         };
-        sending.say().await?;
+        sending.renew_slot().await?;
         Ok(sending)
     }
 
-    /// Returns whether a transfer may send more, after a moment's wait if it may not: what an operator says meanwhile counts at once.
-    pub(crate) async fn may_go_on(&self) -> Result<bool, Stop> {
+    /// Returns whether a transfer may send more. If it is throttled, sleeps only briefly, so that
+    /// changed limits take effect at once.
+    pub(crate) async fn await_throttle(&self) -> Result<bool, Stop> {
         let wait = self.transfers().wait(self.runtime.clock.steady_ms());
         let wait = wait.map_err(Stop::Held)?;
         if !wait.is_zero() {
-            tokio::time::sleep(wait.min(LOOK_EVERY)).await;
+            tokio::time::sleep(wait.min(POLL_INTERVAL)).await;
         }
         Ok(wait.is_zero())
     }
 
-    /// A transfer stopped before its end: it waits, and everybody can see why.
+    /// Marks an interrupted transfer as waiting, and records the reason for operators.
     pub(crate) fn stopped(&self, which: Which, stop: Stop) {
         match stop {
             Stop::Held(why) => self
@@ -104,7 +105,7 @@ impl HandoffManager {
         }
     }
 
-    /// Takes down what happens to a transfer for those who watch.
+    /// Adds an event about a transfer to the cluster's event feed.
     pub(crate) fn log_event(&self, which: Which, what: &str) {
         let (kind, partition) = (which.kind.as_str(), which.partition);
         let to = self.transfers().all().get(&which).map(|one| one.to.clone());
@@ -118,16 +119,16 @@ impl HandoffManager {
             .add("transfer", node, epoch, text);
     }
 
-    /// Another node wants to send, or goes on sending.
-    pub fn receive(&self, said: Receive) -> Result<(), String> {
+    /// Handles a sender's request to acquire, renew or release an incoming slot.
+    pub fn receive(&self, request: Receive) -> Result<(), String> {
         let service = |name: &String| self.runtime.registry.stored_as(name);
         let which = Which {
-            kind: said.kind,
-            partition: said.partition,
-            service: said.service.as_ref().and_then(service).map(|one| one.index),
+            kind: request.kind,
+            partition: request.partition,
+            service: request.service.as_ref().and_then(service).map(|one| one.index),
         };
-        if said.over {
-            self.transfers().received(&said.from, which);
+        if request.over {
+            self.transfers().received(&request.from, which);
             return Ok(());
         }
         if self.runtime.router.is_draining() {
@@ -141,14 +142,14 @@ impl HandoffManager {
         {
             return Err(why);
         }
-        let place = self
+        let slot = self
             .transfers()
-            .receive(&said.from, which, self.runtime.clock.steady_ms());
+            .receive(&request.from, which, self.runtime.clock.steady_ms());
         failpoint("place-given");
-        place
+        slot
     }
 
-    fn word_of(&self, which: Which, over: bool) -> Rpc {
+    fn slot_rpc(&self, which: Which, over: bool) -> Rpc {
         let service = which
             .service
             .and_then(|index| self.runtime.service_at(usize::from(index)));
@@ -163,20 +164,20 @@ impl HandoffManager {
 }
 
 impl Sending<'_> {
-    /// The transfer gets further.
+    /// Moves the transfer to `phase`, and logs the change.
     pub(crate) fn enter(&self, phase: Phase) {
-        let news = self.handoff.transfers().enter(
+        let changed = self.handoff.transfers().enter(
             self.which,
             phase,
             self.handoff.runtime.clock.steady_ms(),
         );
-        if news {
+        if changed {
             let what = format!("is {}", phase.as_str());
             self.handoff.log_event(self.which, &what);
         }
     }
 
-    /// So much has arrived, up to this place. Waits until more may be sent.
+    /// Records that `amount` was delivered, up to `cursor`. Waits until more may be sent.
     pub(crate) async fn moved(
         &mut self,
         amount: Amount,
@@ -190,21 +191,21 @@ impl Sending<'_> {
             handoff.runtime.clock.steady_ms(),
         );
         loop {
-            if self.said.is_none_or(|said| said.elapsed() > SAY_EVERY) {
-                self.say().await?;
+            if self.renewed_at.is_none_or(|renewed_at| renewed_at.elapsed() > RENEW_INTERVAL) {
+                self.renew_slot().await?;
             }
-            if handoff.may_go_on().await? {
+            if handoff.await_throttle().await? {
                 return Ok(());
             }
         }
     }
 
-    async fn say(&mut self) -> Result<(), Stop> {
-        let word = self.handoff.word_of(self.which, false);
-        let deadline = Instant::now() + ANSWER_WITHIN;
-        let answer = rpc::request(&self.handoff.runtime, &self.to, &word, deadline).await?;
+    async fn renew_slot(&mut self) -> Result<(), Stop> {
+        let message = self.handoff.slot_rpc(self.which, false);
+        let deadline = Instant::now() + RPC_TIMEOUT;
+        let answer = rpc::request(&self.handoff.runtime, &self.to, &message, deadline).await?;
         answer.map_err(|why| Stop::Held(format!("{}: {why}", self.to)))?;
-        self.said = Some(Instant::now());
+        self.renewed_at = Some(Instant::now());
         Ok(())
     }
 }
@@ -212,13 +213,13 @@ impl Sending<'_> {
 impl Drop for Sending<'_> {
     fn drop(&mut self) {
         self.handoff.transfers().rest(self.which);
-        // There is no tokio runtime any more when the node stops.
-        if let (Ok(tasks), Some(_)) = (tokio::runtime::Handle::try_current(), self.said) {
+        // The tokio runtime is already gone when the node stops.
+        if let (Ok(tasks), Some(_)) = (tokio::runtime::Handle::try_current(), self.renewed_at) {
             let runtime = Arc::clone(&self.handoff.runtime);
-            let (to, release) = (self.to.clone(), self.handoff.word_of(self.which, true));
+            let (to, release) = (self.to.clone(), self.handoff.slot_rpc(self.which, true));
             tasks.spawn(async move {
-                let deadline = Instant::now() + ANSWER_WITHIN;
-                // If this is lost, the permit expires instead.
+                let deadline = Instant::now() + RPC_TIMEOUT;
+                // If the release is lost, the slot expires instead.
                 drop(rpc::request(&runtime, &to, &release, deadline).await);
             });
         }

@@ -1,4 +1,4 @@
-//! What operators see of everything that is on its way in the cluster: each transfer as the node knows it that makes it.
+//! The status of the cluster's transfers for operators, as reported by the node that runs each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
@@ -15,77 +15,77 @@ use crate::resize::Resizer;
 use crate::transfers::{Phase, Transfer};
 use crate::{HandoffManager, aliases, partition_sizes, trim};
 
-/// Where the ids of hints begin among those of transfers.
+/// The first transfer id used for hinted handoffs.
 const HINT_IDS: u64 = 1 << 48;
-/// Where those of repairs do.
+/// The first transfer id used for repairs.
 const REPAIR_IDS: u64 = 1 << 49;
 
-/// Everything that is on its way in the cluster.
+/// All transfers in the cluster.
 #[derive(Debug)]
 pub struct ClusterTransfers {
-    /// Each as the node knows it that makes it.
+    /// Each transfer, as reported by the node that runs it.
     pub all: Vec<TransferStatus>,
-    /// Members that are up and did not say what they move.
+    /// Members that are up but did not report their transfers.
     pub silent: Vec<NodeName>,
 }
 
-/// Whether rows move.
+/// Whether a transfer is running or waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TransferState {
-    /// They do.
+    /// The transfer is moving rows.
     Running,
-    /// Not now; the reason says why.
+    /// The transfer is not moving rows; see its `reason`.
     Waiting,
 }
 
-/// One transfer, as it is shown.
+/// The status of one transfer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TransferStatus {
-    /// Tells it apart from all others of its sender.
+    /// Unique among the sender's transfers.
     pub id: u64,
-    /// Why its rows move.
+    /// The kind of transfer.
     pub kind: Kind,
-    /// Of which service they are; none for all at once.
+    /// The service whose rows move; `None` for all services.
     pub service: Option<String>,
-    /// None for a node that divides or joins its own rows.
+    /// The partition that moves; `None` for a resize, which is local to the node.
     pub partition: Option<PartitionId>,
     /// The size of the ring before a resize.
     pub from_size: Option<RingSize>,
-    /// The size after it.
+    /// The size of the ring after a resize.
     pub to_size: Option<RingSize>,
-    /// Who sends.
+    /// The sending node.
     pub from: NodeName,
-    /// Who receives.
+    /// The destination node.
     pub to: NodeName,
-    /// Whether rows move.
+    /// Whether the transfer is running or waiting.
     pub state: TransferState,
-    /// How far it is.
+    /// The current phase.
     pub phase: Phase,
-    /// The same from 0 to 1.
+    /// Progress, from 0 to 1.
     pub done_ratio: f64,
-    /// Rows to move, if that is known.
+    /// Rows to move, if known.
     pub objects: Option<u64>,
-    /// Their bytes.
+    /// Bytes to move, if known.
     pub bytes: Option<u64>,
-    /// Rows that have arrived.
+    /// Rows delivered so far.
     pub moved_objects: u64,
-    /// Their bytes.
+    /// Bytes delivered so far.
     pub moved_bytes: u64,
-    /// Of late.
+    /// The recent transfer rate.
     pub rate_bytes_per_second: f64,
-    /// Until all rows are there, at that rate.
+    /// Estimated time until all rows are delivered, at the recent rate.
     pub eta_seconds: Option<f64>,
-    /// Why it waits.
+    /// Why the transfer is waiting.
     pub reason: Option<String>,
-    /// Since when it is in its phase, as RFC 3339.
+    /// When the current phase began, as RFC 3339.
     pub since: Option<String>,
-    /// When it is tried again, as RFC 3339.
+    /// When the transfer will be retried, as RFC 3339.
     pub next_try: Option<String>,
 }
 
 impl TransferStatus {
-    /// One that was not tried yet.
+    /// The status of a transfer that has not been attempted yet.
     fn waiting(id: u64, which: Which, (from, to): (&NodeName, &NodeName)) -> TransferStatus {
         TransferStatus {
             id,
@@ -111,18 +111,18 @@ impl TransferStatus {
         }
     }
 
-    fn holding(mut self, held: Amount) -> TransferStatus {
+    fn with_size(mut self, held: Amount) -> TransferStatus {
         (self.objects, self.bytes) = (Some(held.objects), Some(held.bytes));
         self
     }
 
-    fn because(mut self, reason: Option<String>) -> TransferStatus {
+    fn with_reason(mut self, reason: Option<String>) -> TransferStatus {
         self.reason = reason;
         self
     }
 
-    /// With how far it is, once it was tried.
-    fn tried(self, transfer: Option<&Transfer>, now: u64) -> TransferStatus {
+    /// Adds the progress of `transfer`, if it has been attempted.
+    fn with_progress(self, transfer: Option<&Transfer>, now: u64) -> TransferStatus {
         let Some(one) = transfer else {
             return self;
         };
@@ -147,7 +147,7 @@ impl TransferStatus {
     }
 }
 
-/// RFC 3339.
+/// Formats Unix milliseconds as RFC 3339.
 fn time(ms: u64) -> String {
     let at = UNIX_EPOCH + Duration::from_millis(ms);
     humantime::format_rfc3339_millis(at).to_string()
@@ -170,40 +170,41 @@ impl<'a> TransferReport<'a> {
         }
     }
 
-    /// Asks all nodes what they move. Of one that does not answer it is shown what the cluster has agreed on.
+    /// Queries all nodes for their transfers. For a node that does not reply, lists its pending
+    /// transfers from the cluster map.
     pub async fn cluster_transfers(&self) -> ClusterTransfers {
         let view = self.runtime.view();
         let members = view.map().members().keys();
         let others = members.filter(|node| *node != view.me() && view.is_seen(node));
         let others: Vec<&NodeName> = others.collect();
-        let asked = others
+        let queries = others
             .iter()
             .map(|node| rpc::query(self.runtime, node, &Rpc::Transfers));
-        let said: Vec<Option<Vec<TransferStatus>>> = join_all(asked.collect()).await;
-        let mut told = BTreeSet::from([view.me()]);
+        let replies: Vec<Option<Vec<TransferStatus>>> = join_all(queries.collect()).await;
+        let mut reported = BTreeSet::from([view.me()]);
         let mut found = ClusterTransfers {
             all: self.transfers_here(),
             silent: Vec::new(),
         };
-        for (node, said) in others.into_iter().zip(said) {
-            match said {
-                Some(said) => {
-                    told.insert(node);
-                    found.all.extend(said);
+        for (node, replies) in others.into_iter().zip(replies) {
+            match replies {
+                Some(replies) => {
+                    reported.insert(node);
+                    found.all.extend(replies);
                 }
                 None => found.silent.push(node.clone()),
             }
         }
         for (partition, pending) in view.map().transfers() {
             let from = view.ring().owner(*partition);
-            if !told.contains(from) {
+            if !reported.contains(from) {
                 let (which, ends) = (Which::ownership(*partition), (from, &pending.to));
                 let one = TransferStatus::waiting(pending.attempt, which, ends);
                 let reason = match view.is_seen(from) {
                     true => format!("{from}, which owns it, does not answer"),
                     false => format!("{from}, which owns it, is unreachable"),
                 };
-                found.all.push(one.because(Some(reason)));
+                found.all.push(one.with_reason(Some(reason)));
             }
         }
         found
@@ -212,13 +213,13 @@ impl<'a> TransferReport<'a> {
         found
     }
 
-    /// What this node moves, or is to move.
+    /// This node's running and pending transfers.
     pub fn transfers_here(&self) -> Vec<TransferStatus> {
         let (view, now) = (self.runtime.view(), self.runtime.clock.steady_ms());
         let hints = hints::due(self.runtime);
         let mine = view.map().transfers().iter();
         let mine = mine.filter(|(partition, _)| view.ring().owner(**partition) == view.me());
-        // Counted before the lock is taken.
+        // Measure the partitions before locking the transfer table.
         let held: BTreeMap<_, _> = mine
             .clone()
             .map(|(one, _)| (*one, partition_sizes::local_size(self.runtime, *one)))
@@ -234,8 +235,8 @@ impl<'a> TransferReport<'a> {
                 true => aliases::FILLING.into(),
                 false => reason(&view, &pending.to, held.objects),
             };
-            let one = one.holding(held).because(Some(reason));
-            all.push(one.tried(transfers.all().get(&which), now));
+            let one = one.with_size(held).with_reason(Some(reason));
+            all.push(one.with_progress(transfers.all().get(&which), now));
         }
         // The ring may be resized at any moment.
         let hints = hints
@@ -248,18 +249,18 @@ impl<'a> TransferReport<'a> {
                 objects: hint.objects,
                 bytes: hint.bytes,
             };
-            let mut one = TransferStatus::waiting(id, which, (view.me(), owner)).holding(held);
+            let mut one = TransferStatus::waiting(id, which, (view.me(), owner)).with_size(held);
             one.service = Some(hint.service.name().to_owned());
-            // It may not have been looked at yet.
+            // The hinted handoff task may not have seen this hint yet.
             let away = (!view.is_seen(owner)).then(|| format!("{owner} is not up"));
-            one.because(away).tried(transfers.all().get(&which), now)
+            one.with_reason(away).with_progress(transfers.all().get(&which), now)
         }));
         let repairs = transfers.all().iter();
         let repairs = repairs.filter(|(which, _)| which.kind == Kind::Repair);
         all.extend(repairs.map(|(which, repair)| {
             let id = REPAIR_IDS + u64::from(which.partition.number());
             let ends = (&repair.from, &repair.to);
-            TransferStatus::waiting(id, *which, ends).tried(Some(repair), now)
+            TransferStatus::waiting(id, *which, ends).with_progress(Some(repair), now)
         }));
         let mut waiting = self.runtime.replica_state.incomplete();
         waiting.retain(|partition| !transfers.all().contains_key(&repair(*partition)));
@@ -269,14 +270,14 @@ impl<'a> TransferReport<'a> {
         let why = why.unwrap_or_else(|| "the partition is incomplete and queued for repair".into());
         all.extend(waiting.into_iter().map(|partition| {
             let id = REPAIR_IDS + u64::from(partition.number());
-            TransferStatus::waiting(id, repair(partition), here).because(Some(why.clone()))
+            TransferStatus::waiting(id, repair(partition), here).with_reason(Some(why.clone()))
         }));
         all.extend(self.trim_status(&view));
         all.extend(self.resize_status(&view, now));
         all
     }
 
-    /// The vnodes here that hold more ranges than their service's `n`.
+    /// The status of the local vnodes that hold more ranges than their service's `n`.
     fn trim_status(&self, view: &View) -> impl Iterator<Item = TransferStatus> {
         trim::pending(self.handoff)
             .into_iter()
@@ -296,7 +297,7 @@ impl<'a> TransferReport<'a> {
             })
     }
 
-    /// How far this node is with a resize.
+    /// This node's progress in the current resize.
     fn resize_status(&self, view: &View, now: u64) -> Option<TransferStatus> {
         let resize = view.map().resize()?;
         let me = view.me();
@@ -336,7 +337,7 @@ impl<'a> TransferReport<'a> {
     }
 }
 
-/// How far this node is with a resize, and for whom it waits.
+/// This node's phase in a resize, and what it is waiting for.
 fn resize_phase(view: &View, resize: &Resize) -> (Phase, Option<String>) {
     let me = view.me();
     match &resize.stage {
@@ -361,7 +362,7 @@ fn resize_phase(view: &View, resize: &Resize) -> (Phase, Option<String>) {
     }
 }
 
-/// Why a partition that was not tried yet is still here.
+/// Why the handoff of a partition has not started yet.
 fn reason(view: &View, to: &NodeName, objects: u64) -> String {
     match objects {
         _ if !view.is_seen(to) => format!("{to}, the new owner, is unreachable"),

@@ -1,9 +1,10 @@
 //! Restores the causal replicas of dead members on spare nodes.
 //!
-//! A fallback holds only the writes that came while it stood in. Once the map calls the owner dead,
-//! the fallback becomes its *substitute* and also copies the range's older rows. They are hints like
-//! the rest, so [`hinted`](crate::hinted) returns and removes them when the partition has an owner
-//! that is up. Nothing is recorded: after a restart, hash trees show that nothing is missing.
+//! A fallback holds only the writes that it accepted while the owner was down. Once the map marks
+//! the owner as dead, the fallback becomes its *substitute* and also copies the range's older rows.
+//! They are ordinary hints, so [`hinted`](crate::hinted) returns and removes them when the
+//! partition has an owner that is up. Progress is not persisted: after a restart, hash trees show
+//! that no rows are missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +49,7 @@ pub async fn fill(handoff: Arc<HandoffManager>) {
                     filled.insert(partition, ranges);
                     handoff.unfilled.fetch_sub(1, Ordering::Relaxed);
                 }
-                Err(why) => tracing::debug!(%partition, why, "a substitute is not filled yet"),
+                Err(why) => tracing::debug!(%partition, why, "cannot copy a dead member's partition yet; retrying"),
             }
             if handoff.runtime.view().map().dead() != view.map().dead() {
                 break;
@@ -62,8 +63,8 @@ pub async fn fill(handoff: Arc<HandoffManager>) {
     }
 }
 
-/// What this node substitutes for. That depends on the map alone, so that nothing is copied because
-/// another node restarts.
+/// The ranges that this node substitutes for. They depend only on the map, so that another node's
+/// restart causes no copying.
 fn wanted(handoff: &HandoffManager, view: &View) -> BTreeMap<PartitionId, Ranges> {
     let (map, mut wanted) = (view.map(), BTreeMap::<_, Ranges>::new());
     if map.dead().is_empty() || map.is_dead(view.me()) {
@@ -74,7 +75,7 @@ fn wanted(handoff: &HandoffManager, view: &View) -> BTreeMap<PartitionId, Ranges
     let planned = View::new(view.me().clone(), Arc::clone(map), &alive, None);
     for service in handoff.runtime.causal_services() {
         for range in view.ring().size().partitions() {
-            // Primaries come first. A second copy on one node would protect nothing.
+            // Owners come first in the list. A second copy on one node would add no redundancy.
             let holders = planned.preferred(range, service.n());
             let first_here = holders.iter().find(|holder| planned.is_here(holder));
             if let Some(holder) = first_here.filter(|holder| !holder.is_primary()) {
@@ -100,7 +101,7 @@ async fn copy(
         return Err("the partition is being repaired".into());
     }
     let survey = survey(handoff).await?;
-    // From then on, every write reaches this node.
+    // Once all members agree on the view, every write reaches this node.
     survey.check_agreement()?;
     let mut all = Vec::new();
     for service in runtime.causal_services() {
@@ -126,7 +127,7 @@ async fn copy(
     })
 }
 
-/// The other vnodes that may have rows of a range: its primaries, and earlier substitutes.
+/// The other vnodes that may have rows of a range: its owners, and earlier substitutes.
 fn sources(
     survey: &Survey,
     service: &Arc<Service>,

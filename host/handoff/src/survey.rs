@@ -10,7 +10,7 @@ use vnode_runtime::replication::state::{Report, ServiceReport, Survey};
 use crate::rows::may_have_rows;
 use crate::{HandoffManager, trim};
 
-/// Asks every member that is up. Fails if one does not answer.
+/// Requests a report from every member that is up. Fails if any of them does not reply.
 pub async fn survey(handoff: &HandoffManager) -> Result<Survey, String> {
     let view = handoff.runtime.view();
     let members: Vec<_> = view
@@ -31,7 +31,7 @@ pub async fn survey(handoff: &HandoffManager) -> Result<Survey, String> {
     Ok(Survey { view, reports })
 }
 
-/// The report of one member; `None` if its release has none.
+/// The report of one member; `None` if its release does not support reports.
 pub(crate) async fn report_of(
     handoff: &HandoffManager,
     member: &NodeName,
@@ -50,7 +50,8 @@ pub fn report(handoff: &HandoffManager) -> Report {
         || !hints::due(&handoff.runtime).is_empty()
         // A conversion gathers only `n` replicas, so a surplus must reach them first.
         || trim::pending(handoff).iter().any(|(service, _)| service.mode() == Mode::Converting);
-    // Before the services, so that one which is installed meanwhile is in either.
+    // Read the unserved services first, so that a service installed meanwhile appears in at least
+    // one of the two lists.
     report.unserved = handoff.unserved().services().clone();
     for service in handoff.runtime.causal_services() {
         let occupied = handoff

@@ -1,7 +1,8 @@
-//! What is on its way between this node and others: how far it is, how fast, and why it waits.
+//! The table of this node's transfers: progress, rate, limits and reasons for waiting.
 //!
-//! Plain state. Whoever moves rows asks here for leave, and says here what he has done; whoever wants to know is shown it. It sends
-//! nothing and knows no clock: times are handed in, in milliseconds of a clock that does not jump.
+//! Pure state. Tasks that move rows acquire slots and record progress here, and status reports read
+//! it. It does no I/O and reads no clock: callers pass the time in milliseconds of a monotonic
+//! clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,33 +12,34 @@ use vnode_ring::{NodeName, RingSize, TransferLimits};
 use vnode_runtime::replication::throttle::{Rate, Throttle};
 use vnode_runtime::replication::transfer::{Amount, Kind, Limits, Which};
 
-/// A sender that has said nothing for that long sends no more.
+/// An incoming slot expires unless the sender renews it within this many milliseconds.
 const LEASE: u64 = 3_000;
-/// First wait after a transfer failed, milliseconds; doubled each time.
+/// Initial backoff after a failed transfer, in milliseconds. It doubles with each failure.
 const PAUSE_MIN: u64 = 250;
-/// Longest wait after a failure, milliseconds. A try costs one small request, and a network that heals is not always seen to.
+/// Maximum backoff, in milliseconds. It is short because a retry costs one small request, and a
+/// network can recover without a view change.
 const PAUSE_MAX: u64 = 5_000;
-/// Wait of one that found the receiver busy: there may be room any moment.
+/// Retry delay when the receiver is busy, in milliseconds. A slot may become free at any moment.
 const BUSY_PAUSE: u64 = 100;
 
-/// How far a transfer is.
+/// The phase of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// It has not begun, or was stopped.
+    /// The transfer has not started, or was interrupted.
     Waiting,
     /// All rows are sent, page by page.
     Copying,
-    /// Both nodes have the rows: what changes is found by hash trees and sent after.
+    /// Both nodes have the rows. Hash trees find later changes, which are then sent.
     Dual,
-    /// Commands wait while the rest is sent and the cluster agrees on the new owner.
+    /// Commands wait while the last changes are sent and the cluster commits the new owner.
     Flip,
-    /// What was sent is removed here, row by row as its owner has confirmed it.
+    /// The sender removes each row once its owner has confirmed it.
     Cleanup,
 }
 
 impl Phase {
-    /// As it is shown.
+    /// The name shown to operators.
     pub fn as_str(self) -> &'static str {
         match self {
             Phase::Waiting => "waiting",
@@ -49,32 +51,32 @@ impl Phase {
     }
 }
 
-/// A transfer that this node sends, or a repair that it makes.
+/// An outgoing transfer, or a repair that this node runs.
 #[derive(Clone, Debug)]
 pub struct Transfer {
-    /// From whom.
+    /// The sending node.
     pub from: NodeName,
-    /// To whom.
+    /// The destination node.
     pub to: NodeName,
-    /// Which try of the map's transfer it belongs to; 0 for other kinds.
+    /// The attempt number of the ownership transfer in the map; 0 for other kinds.
     pub attempt: u64,
-    /// How far it is.
+    /// The current phase.
     pub phase: Phase,
-    /// What there is to move, as far as known.
+    /// The amount to move, as far as known.
     pub total: Amount,
-    /// What has arrived.
+    /// The amount delivered so far.
     pub moved: Amount,
-    /// Where the copy of each service goes on; none when it is done.
+    /// Where the copy of each service resumes; `None` once that service is done.
     pub cursors: BTreeMap<u16, Option<Vec<u8>>>,
-    /// Why it waits, if it does.
+    /// Why the transfer is waiting, if it is.
     pub reason: Option<String>,
-    /// Since when it is in this phase.
+    /// When the current phase began.
     pub since_ms: u64,
-    /// When it is tried again, if it waits for a time.
+    /// When the transfer will be retried, if it is backing off.
     pub next_try_ms: Option<u64>,
-    /// How much is done, where that is not told by what has arrived.
+    /// The fraction done, for transfers whose progress is not measured in rows.
     share: Option<f64>,
-    /// Whether it counts as being sent.
+    /// Whether the transfer holds an outgoing slot.
     sending: bool,
     failures: u32,
     rate: Rate,
@@ -100,7 +102,7 @@ impl Transfer {
         }
     }
 
-    /// How much of it is done, from 0 to 1.
+    /// The fraction done, from 0 to 1.
     #[allow(clippy::cast_precision_loss, reason = "a share is an estimate")]
     pub fn done_ratio(&self) -> f64 {
         if let Some(share) = self.share {
@@ -115,20 +117,20 @@ impl Transfer {
         }
     }
 
-    /// Bytes a second of late.
+    /// The recent rate in bytes per second.
     pub fn rate(&self, now: u64) -> f64 {
         self.rate.at(now)
     }
 
-    /// Seconds until its rows are there, at the present rate.
-    #[allow(clippy::cast_precision_loss, reason = "a guess")]
+    /// Estimated seconds until all rows are delivered, at the recent rate.
+    #[allow(clippy::cast_precision_loss, reason = "an ETA is an estimate")]
     pub fn eta(&self, now: u64) -> Option<f64> {
         let left = self.total.bytes.saturating_sub(self.moved.bytes);
         let rate = self.rate(now);
         (self.phase == Phase::Copying && rate >= 1.0).then(|| left as f64 / rate)
     }
 
-    /// Whether rows move.
+    /// Whether the transfer is in any phase but `Waiting`.
     pub fn is_running(&self) -> bool {
         self.phase != Phase::Waiting
     }
@@ -145,32 +147,32 @@ impl Transfer {
     }
 }
 
-/// All transfers that a node has to do with.
+/// A node's outgoing and incoming transfers.
 #[derive(Debug)]
 pub struct Transfers {
     settings: Limits,
     own: TransferLimits,
     cluster: TransferLimits,
     all: BTreeMap<Which, Transfer>,
-    /// What other nodes send here, and until when each has its place.
+    /// Incoming transfers, and when each one's slot expires.
     incoming: BTreeMap<(NodeName, Which), u64>,
     throttle: Throttle,
     totals: BTreeMap<Kind, Totals>,
 }
 
-/// What has been sent since the node started.
+/// Totals of outgoing transfers since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Rows and bytes.
+    /// Rows and bytes sent.
     pub sent: Amount,
-    /// Transfers that came to their end.
+    /// Transfers that finished.
     pub finished: u64,
-    /// Tries that failed.
+    /// Attempts that failed.
     pub failed: u64,
 }
 
 impl Transfers {
-    /// None yet, under these limits.
+    /// Creates an empty table with the configured limits.
     pub fn new(settings: Limits) -> Transfers {
         Transfers {
             settings,
@@ -183,19 +185,19 @@ impl Transfers {
         }
     }
 
-    /// What holds now.
+    /// The effective limits: this node's overrides, else the cluster's, else the configured ones.
     pub fn limits(&self) -> Limits {
-        let said = self.own.or(self.cluster);
+        let overrides = self.own.or(self.cluster);
         Limits {
-            out_max: said.out_max.unwrap_or(self.settings.out_max),
-            in_max: said.in_max.unwrap_or(self.settings.in_max),
-            bytes_per_second: said
+            out_max: overrides.out_max.unwrap_or(self.settings.out_max),
+            in_max: overrides.in_max.unwrap_or(self.settings.in_max),
+            bytes_per_second: overrides
                 .bytes_per_second
                 .unwrap_or(self.settings.bytes_per_second),
         }
     }
 
-    /// Who has paused transfers, if somebody has.
+    /// If transfers are paused, a message that says where and how to resume them.
     pub fn paused(&self) -> Option<&'static str> {
         match (self.own.paused, self.cluster.paused) {
             (_, true) => Some("transfers are paused in the whole cluster; `host transfers resume`"),
@@ -204,38 +206,38 @@ impl Transfers {
         }
     }
 
-    /// What this node's operator has said.
+    /// The limits that an operator has set for this node.
     pub fn own_limits(&self) -> TransferLimits {
         self.own
     }
 
-    /// This node's operator says something else.
+    /// Sets the operator's limits for this node.
     pub fn set_own_limits(&mut self, limits: TransferLimits) {
         self.own = limits;
     }
 
-    /// The cluster's operator says something else.
+    /// Sets the operator's limits for the whole cluster.
     pub fn set_cluster_limits(&mut self, limits: TransferLimits) {
         self.cluster = limits;
     }
 
-    /// Every transfer that was tried and is not over.
+    /// Every transfer that was attempted and has not finished.
     pub fn all(&self) -> &BTreeMap<Which, Transfer> {
         &self.all
     }
 
-    /// What others send here.
+    /// The incoming transfers whose slots have not expired.
     pub fn incoming(&self, now: u64) -> impl Iterator<Item = &(NodeName, Which)> {
         let live = self.incoming.iter().filter(move |(_, until)| **until > now);
         live.map(|(name, _)| name)
     }
 
-    /// What was sent of each kind.
+    /// The totals for one kind of transfer.
     pub fn totals(&self, kind: Kind) -> Totals {
         self.totals.get(&kind).copied().unwrap_or_default()
     }
 
-    /// How many of a kind run, and how many wait.
+    /// The numbers of running and of waiting transfers of one kind.
     pub fn count(&self, kind: Kind) -> (u64, u64) {
         let of_kind = self.all.iter().filter(|(which, _)| which.kind == kind);
         of_kind.fold((0, 0), |(run, wait), (_, one)| match one.is_running() {
@@ -244,24 +246,24 @@ impl Transfers {
         })
     }
 
-    /// Milliseconds since which the one waits that waits longest; 0 if none does.
+    /// How long the longest-waiting transfer has waited, in milliseconds; 0 if none is waiting.
     pub fn oldest_wait(&self, now: u64) -> u64 {
         let waiting = self.all.values().filter(|one| !one.is_running());
         let oldest = waiting.map(|one| one.since_ms).min();
         oldest.map_or(0, |since| now.saturating_sub(since))
     }
 
-    /// Whether it may be tried now: it does not run, and the time for its next try has come.
+    /// Whether a transfer may be attempted now: it holds no slot and its backoff has elapsed.
     pub fn is_due(&self, which: Which, now: u64) -> bool {
         self.all.get(&which).is_none_or(|transfer| {
             !transfer.sending && transfer.next_try_ms.is_none_or(|next| next <= now)
         })
     }
 
-    /// Takes a place among those that send at once, unless it has one, or says why there is none.
+    /// Acquires an outgoing slot for a transfer, unless it already has one.
     ///
     /// # Errors
-    /// The reason, with which the transfer waits from now on.
+    /// Why no slot is available. The transfer is marked as waiting with that reason.
     pub fn begin(
         &mut self,
         which: Which,
@@ -285,12 +287,12 @@ impl Transfers {
             .or_insert_with(|| Transfer::new(from.clone(), to.clone(), attempt, now));
         transfer.from = from.clone();
         if transfer.to != *to || transfer.attempt != attempt {
-            // What was sent to somebody else does not count.
+            // Progress of another attempt, or towards another node, does not count.
             *transfer = Transfer::new(from.clone(), to.clone(), attempt, now);
         }
         transfer.total = total;
         if let Some(why) = why {
-            // It may have had a place until just now.
+            // Release any slot that the transfer held.
             transfer.sending = false;
             transfer.enter(Phase::Waiting, now);
             transfer.reason = Some(why.clone());
@@ -300,7 +302,7 @@ impl Transfers {
         Ok(())
     }
 
-    /// It waits until whoever it is for is up.
+    /// Marks a transfer as waiting for its destination to come up.
     pub fn await_up(
         &mut self,
         which: Which,
@@ -318,13 +320,13 @@ impl Transfers {
         transfer.reason = Some(format!("{to} is not up"));
     }
 
-    /// It gets further. True when that is news.
+    /// Moves a transfer to `phase`. Returns whether the phase changed.
     pub fn enter(&mut self, which: Which, phase: Phase, now: u64) -> bool {
         let transfer = self.all.get_mut(&which);
         transfer.is_some_and(|transfer| transfer.enter(phase, now))
     }
 
-    /// So many of its steps are done.
+    /// Records a transfer's progress as `done` out of `of` steps.
     #[allow(clippy::cast_precision_loss, reason = "a share is an estimate")]
     pub fn share(&mut self, which: Which, done: usize, of: usize) {
         if let Some(transfer) = self.all.get_mut(&which) {
@@ -332,14 +334,14 @@ impl Transfers {
         }
     }
 
-    /// Why it does not go on by itself.
+    /// Sets the reason shown for a transfer that is not making progress.
     pub fn explain(&mut self, which: Which, why: &str) {
         if let Some(transfer) = self.all.get_mut(&which) {
             transfer.reason = Some(why.to_owned());
         }
     }
 
-    /// So much has arrived, up to this place.
+    /// Records that `amount` was delivered, up to `cursor`.
     pub fn moved(
         &mut self,
         which: Which,
@@ -358,10 +360,10 @@ impl Transfers {
         self.throttle.take(amount.bytes, per_second, now);
     }
 
-    /// How long to wait before more is sent, as operators want it now.
+    /// How long to wait before sending more, under the current rate limit.
     ///
     /// # Errors
-    /// Why no more is to be sent.
+    /// Transfers are paused.
     pub fn wait(&self, now: u64) -> Result<Duration, String> {
         if let Some(why) = self.paused() {
             return Err(why.to_owned());
@@ -370,21 +372,21 @@ impl Transfers {
         Ok(Duration::from_millis(self.throttle.owes(per_second, now)))
     }
 
-    /// Where the copy of a service begins, or goes on; none when there is nothing left to copy.
+    /// Where the copy of a service starts or resumes; `None` if it is complete.
     pub fn cursor(&self, which: Which, service: u16) -> Option<Vec<u8>> {
         let transfer = self.all.get(&which)?;
         let cursor = transfer.cursors.get(&service);
         cursor.cloned().unwrap_or_else(|| Some(Vec::new()))
     }
 
-    /// It sends no more for now. Its place is free.
+    /// Releases a transfer's outgoing slot.
     pub fn rest(&mut self, which: Which) {
         if let Some(transfer) = self.all.get_mut(&which) {
             transfer.sending = false;
         }
     }
 
-    /// It waits because somebody has no room for it, and is tried again soon.
+    /// Marks a transfer as held back by a limit, and schedules a prompt retry.
     pub fn hold(&mut self, which: Which, why: String, now: u64) {
         if let Some(transfer) = self.all.get_mut(&which) {
             transfer.enter(Phase::Waiting, now);
@@ -393,7 +395,7 @@ impl Transfers {
         }
     }
 
-    /// It failed, and is tried again after a while that gets longer each time.
+    /// Marks a transfer as failed, and schedules a retry with exponential backoff.
     pub fn fail(&mut self, which: Which, why: String, now: u64) {
         self.totals.entry(which.kind).or_default().failed += 1;
         if let Some(transfer) = self.all.get_mut(&which) {
@@ -405,22 +407,23 @@ impl Transfers {
         }
     }
 
-    /// Nothing that failed has to wait any longer: the cluster looks different.
+    /// Cancels all backoffs. Called when the cluster's view has changed.
     pub fn hurry(&mut self) {
         for transfer in self.all.values_mut() {
             transfer.next_try_ms = None;
         }
     }
 
-    /// It has come to its end.
+    /// Removes a transfer and counts it as finished.
     pub fn finish(&mut self, which: Which) -> Option<Transfer> {
         let over = self.all.remove(&which)?;
         self.totals.entry(which.kind).or_default().finished += 1;
         Some(over)
     }
 
-    /// Those of a kind that are not to happen any more. One that is being sent comes to its end first: whoever sends it would take the
-    /// next one of that name for his own.
+    /// The obsolete transfers of one kind: those for which `goes` is false. A transfer that holds a
+    /// slot is left out, because its task would mistake a later transfer with the same key for its
+    /// own.
     pub fn moot(&self, kind: Kind, goes: impl Fn(&Which, &Transfer) -> bool) -> Vec<Which> {
         let moot = |(which, one): &(&Which, &Transfer)| {
             which.kind == kind && !one.sending && !goes(which, one)
@@ -429,7 +432,7 @@ impl Transfers {
         moot.map(|(which, _)| *which).collect()
     }
 
-    /// Forgets the transfers of a kind, whose task starts over.
+    /// Removes all transfers of one kind, when their task restarts.
     pub(crate) fn reset(&mut self, kind: Kind) {
         self.all.retain(|which, _| which.kind != kind);
     }
@@ -441,16 +444,16 @@ impl Transfers {
             .retain(|(_, which), _| size.contains(which.partition));
     }
 
-    /// It is not to happen any more.
+    /// Removes a transfer without counting it as finished.
     pub fn forget(&mut self, which: Which) -> Option<Transfer> {
         self.all.remove(&which)
     }
 
-    /// Another node sends, or goes on sending. Nothing of a partition comes while something of it goes: what goes is removed here, and
-    /// that must not be what has just come.
+    /// Grants or renews an incoming slot. A partition is never received while it is being sent:
+    /// sent rows are removed here, and that could remove rows that have just arrived.
     ///
     /// # Errors
-    /// Why it may not.
+    /// Why the slot was refused.
     pub fn receive(&mut self, from: &NodeName, which: Which, now: u64) -> Result<(), String> {
         self.incoming.retain(|_, until| *until > now);
         if let Some(why) = self.paused() {
@@ -471,7 +474,7 @@ impl Transfers {
         Ok(())
     }
 
-    /// Another node sends no more.
+    /// Releases an incoming slot.
     pub fn received(&mut self, from: &NodeName, which: Which) {
         self.incoming.remove(&(from.clone(), which));
     }

@@ -1,7 +1,7 @@
 //! Opens and closes the cells of partitions whose owner or number changes.
 //!
-//! A partition that arrives is opened before the view says so, and one that leaves is closed after,
-//! so a request that is turned away always finds a newer view.
+//! An incoming partition is opened before the new view is published, and an outgoing one is closed
+//! afterwards, so a rejected request always finds a newer view.
 
 use std::sync::Arc;
 
@@ -15,11 +15,12 @@ use crate::resize::placement;
 use crate::transfers::Phase;
 use crate::{HandoffManager, hooks};
 
-/// The ring has flipped: whoever has commands for the old partitions finds the cells of the new ones, where they wait.
+/// Switches to the resized ring. Commands for the old partitions are rerouted to the new cells,
+/// where they wait until those are filled.
 pub fn flip(handoff: &HandoffManager, old: RingSize, view: Arc<View>) {
     let size = view.ring().size();
     if let Err(error) = placement::open_cells(&handoff.runtime, size) {
-        tracing::error!(%error, "no commands are served");
+        tracing::error!(%error, "cannot open the resized ring; no commands are served");
     }
     for partition in size.partitions() {
         let owned = view.owns(partition);
@@ -51,7 +52,7 @@ pub fn flip(handoff: &HandoffManager, old: RingSize, view: Arc<View>) {
     failpoint("resize-flipped");
 }
 
-/// A partition comes: its commands may run.
+/// Takes ownership of a partition, so that its commands can run.
 pub fn take_over(handoff: &HandoffManager, partition: PartitionId) {
     for number in handoff.runtime.scheduler.cells_of(partition) {
         if let Some(mut cell) = handoff.runtime.scheduler.cells().lock(number) {
@@ -62,7 +63,8 @@ pub fn take_over(handoff: &HandoffManager, partition: PartitionId) {
     failpoint("taken-over");
 }
 
-/// A partition went to another owner. Its rows are kept for a while if that one has them all.
+/// Releases a partition to its new owner. If all rows were handed off, they are kept here for the
+/// retention time.
 pub fn give_up(handoff: &HandoffManager, partition: PartitionId, owner: &NodeName) {
     let which = Which::ownership(partition);
     let flips = handoff.transfers().all().get(&which).map(|one| one.phase);

@@ -1,6 +1,6 @@
-//! Trims the *surplus*: rows of ranges that a partition no longer replicates, or for which it is an
-//! idle alias. A surplus row may be the only copy of a write, so it is removed only once every
-//! remaining replica, or the keeper, has it on disk.
+//! Trims *surplus* rows: those of ranges that a partition no longer replicates, or for which it is
+//! an idle alias. A surplus row may be the only copy of a write, so it is removed only once every
+//! remaining replica, or the alias's backing replica, has it on disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,18 +23,18 @@ use crate::{HandoffManager, aliases};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Trims for as long as the node runs.
+/// Trims surplus rows until the node stops.
 pub async fn run(handoff: Arc<HandoffManager>) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         if let Err(Stop::Held(why) | Stop::Failed(why)) = round(&handoff).await {
-            tracing::debug!(why, "surplus rows stay for now");
+            tracing::debug!(why, "cannot trim surplus rows yet; retrying");
         }
     }
 }
 
-/// The owned vnodes that hold a surplus, or are about to. That of other vnodes goes to their owners
-/// as hints.
+/// The owned vnodes that have surplus rows, or soon will. Surplus rows of other vnodes go to their
+/// owners as hints.
 pub(crate) fn pending(handoff: &HandoffManager) -> Vec<(&Arc<Service>, PartitionId)> {
     let (runtime, view) = (&*handoff.runtime, handoff.runtime.view());
     let mut pending = Vec::new();
@@ -54,7 +54,7 @@ fn has_surplus(runtime: &Runtime, service: &Service, partition: PartitionId) -> 
     cell.is_some_and(|cell| cell.has_surplus())
 }
 
-/// To operators a trim is a hinted transfer: rows go where they belong.
+/// The transfer key of a trim, which operators see as a hinted transfer.
 pub(crate) fn transfer(service: &Service, partition: PartitionId) -> Which {
     Which {
         kind: Kind::Hinted,
@@ -67,12 +67,12 @@ pub(crate) fn transfer(service: &Service, partition: PartitionId) -> Which {
 /// correct with fewer replicas.
 ///
 /// # Errors
-/// What is in the way.
+/// A member is down, does not reply, or is still catching up.
 pub async fn check_ready(handoff: &HandoffManager) -> Result<(), String> {
     check_caught_up(&survey(handoff).await?)
 }
 
-/// The same for a survey that has been taken.
+/// Like [`check_ready`], for an existing survey.
 pub(crate) fn check_caught_up(survey: &Survey) -> Result<(), String> {
     for node in survey.view.nodes() {
         match survey.reports.get(node) {
@@ -109,7 +109,8 @@ async fn round(handoff: &HandoffManager) -> Result<(), Stop> {
     agreed.map(drop).map_err(Stop::Held)
 }
 
-/// The view, if all members are up and agree: one node with a mistyped `--n` must not drop anything.
+/// Returns the view if all members are up and agree, so that one node with a mistyped `--n` cannot
+/// drop rows.
 async fn agreed_view(handoff: &HandoffManager) -> Result<Arc<View>, String> {
     let survey = survey(handoff).await?;
     survey.check_agreement()?;
@@ -119,7 +120,7 @@ async fn agreed_view(handoff: &HandoffManager) -> Result<Arc<View>, String> {
     }
 }
 
-/// Trims the rows of aliases, and those beyond `n` if that `is_agreed`.
+/// Trims the rows of idle aliases and, if `is_agreed`, the rows of replicas beyond `n`.
 async fn trim(
     handoff: &HandoffManager,
     (view, is_agreed): (&View, bool),
@@ -133,10 +134,10 @@ async fn trim(
         .cell(service.index.into(), partition);
     let mut cursor = Vec::new();
     while view.owns(partition) {
-        while !handoff.may_go_on().await? {}
+        while !handoff.await_throttle().await? {}
         let (page, next) =
             replicas::local_rows(&handoff.runtime, service, partition, &cursor).await?;
-        // The replicas that take the rows of a range, if those are surplus.
+        // The replicas that must receive a range's rows; empty if the rows are not surplus.
         let holders_of = |range| match service.gaps.alias(partition, range) {
             Some(alias) if alias.state == AliasState::Idle => vec![alias.keeper],
             None if is_agreed && position(size, partition, range) >= n && service.n() <= n => {
@@ -153,7 +154,7 @@ async fn trim(
                 let owner = To::Vnode(view.ring().owner(replica), replica, Role::Primary);
                 replicas::entrust(&handoff.runtime, service, range, owner, rows.as_bytes()).await?;
             }
-            // Checked with the vnode in hand: these rows may count as a replica again by now.
+            // Check again with the vnode locked: the rows may have become a live replica meanwhile.
             let may_go = || holders_of(range) == replicas;
             let discard = |vnode: &mut Vnode| may_go().then(|| vnode.discard(&rows));
             let Some(discarded) = vnodes::with_vnode(&handoff.runtime, cell, discard).await? else {

@@ -12,11 +12,11 @@ use vnode_runtime::{Runtime, join_all};
 use crate::HandoffManager;
 use crate::survey::report_of;
 
-/// The storage names of those services.
+/// The storage names of the services that this node does not run.
 pub(crate) struct Unserved(BTreeSet<String>);
 
 impl Unserved {
-    /// Those with rows in the store, at the start of the node.
+    /// Finds the unserved services that have rows in the store. Called at startup.
     pub(crate) fn find(runtime: &Runtime) -> Unserved {
         let engine = &runtime.engine;
         let stored = engine.partitions();
@@ -25,7 +25,7 @@ impl Unserved {
             .map(|(name, partition)| (name.as_str(), *partition));
         let is_served = |name| runtime.registry.stored_as(name).is_some();
         let mut others: Vec<_> = stored.filter(|(name, _)| !is_served(*name)).collect();
-        // A partition that does not open may have rows.
+        // A partition that cannot be opened is assumed to have rows.
         if !others.is_empty()
             && let Ok(stores) = engine.open_all(&others)
         {
@@ -46,8 +46,8 @@ impl Unserved {
         found
     }
 
-    /// Those of them that have been neither installed nor purged since, and the services that the
-    /// node is still fetching.
+    /// The services found at startup that have not been installed or purged since, plus those that
+    /// the node is still fetching.
     pub(crate) fn now(&self, runtime: &Runtime) -> Unserved {
         let view = runtime.view();
         let services = view.map().services();
@@ -74,8 +74,8 @@ impl Unserved {
     }
 }
 
-/// Why a plan would leave rows behind, if a member says so. One that does not answer holds up its
-/// own transfers later.
+/// Why a plan would leave rows behind, if any member reports an unserved service. A member that
+/// does not reply is skipped; it blocks its own transfers later.
 pub async fn objection(handoff: &HandoffManager, plan: &Plan) -> Option<String> {
     let view = handoff.runtime.view();
     let resizes = plan

@@ -4,7 +4,8 @@ use super::*;
 use crate::Repository;
 use crate::lines::tests::object;
 
-/// Written by version 1, with an empty component in place of the guest. Its files never change.
+/// A backup written in format version 1, with an empty component as its guest. Its files never
+/// change.
 fn golden() -> Repository {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/backup");
     Repository::open(path, false, |_| None).unwrap()

@@ -10,30 +10,31 @@ use object_store::{Certificate, ClientOptions, RetryConfig};
 use super::unusable;
 use crate::Error;
 
-/// The default time for one request. Most carry about 1 MiB.
+/// The default timeout of one request. Most requests carry about 1 MiB.
 const REQUEST_WITHIN: Duration = Duration::from_secs(60);
-/// A request is retried for this many of its timeouts.
+/// A request is retried for this multiple of its timeout.
 const RETRY_FOR_TIMEOUTS: u32 = 5;
-/// More than fit into that time, since the pauses grow to 15 s.
+/// More retries than fit into the retry period, since the backoff grows to 15 s.
 const RETRIES_MAX: usize = 1000;
-/// The retries that tell a wrong address from an outage take about a second.
+/// Retries of the probe that distinguishes a wrong address from an outage. They take about a
+/// second.
 const PROBE_RETRIES: usize = 3;
 
 /// The clients of a bucket.
 pub(super) struct Bucket {
-    /// Retries for minutes.
+    /// The main client, which retries for minutes.
     pub(super) store: AmazonS3,
-    /// Gives up soon.
+    /// A client that gives up quickly.
     pub(super) probe: AmazonS3,
     pub(super) prefix: Path,
 }
 
-/// Opens `BUCKET[/PREFIX]`. This sends nothing.
+/// Opens `BUCKET[/PREFIX]`, without making a network request.
 pub(super) fn open(url: &str, env: &impl Fn(&str) -> Option<String>) -> Result<Bucket, Error> {
     let (bucket, prefix) = url.split_once('/').unwrap_or((url, ""));
     let prefix = Path::parse(prefix).ok().filter(|_| is_name(bucket));
     let prefix = prefix.ok_or_else(|| unusable("the bucket or the prefix is invalid"))?;
-    // It is installed already if this fails.
+    // This fails only if a provider is already installed.
     drop(rustls::crypto::ring::default_provider().install_default());
     let timeout = timeout(env)?;
     let builder = configure(env, timeout)?.with_bucket_name(bucket);
@@ -65,7 +66,8 @@ fn configure(
     env: &impl Fn(&str) -> Option<String>,
     timeout: Duration,
 ) -> Result<AmazonS3Builder, Error> {
-    // The first of these variables that is set. The library panics on an invalid header or URL.
+    // Reads and validates the first of these variables that is set. The library panics on an
+    // invalid header or URL.
     let read = |names: &[&str], is_valid: fn(&str) -> bool, next| {
         let found = names.iter().find_map(|name| Some((name, env(name)?)));
         match found {
@@ -168,7 +170,7 @@ mod tests {
 
     use super::*;
 
-    /// One setting of a client that is never built.
+    /// Reads one setting from the client builder, without building the client.
     fn configured(variables: &[(&str, &str)], key: AmazonS3ConfigKey) -> Result<String, String> {
         let keys = [("AWS_ACCESS_KEY_ID", "k"), ("AWS_SECRET_ACCESS_KEY", "s")];
         let env = |name: &str| {

@@ -1,17 +1,18 @@
-//! Under which incarnation a run of the node begins.
+//! Chooses the incarnation number with which each run of the node starts.
 
 use super::{Cluster, ClusterError};
 
-/// Incarnations that a millisecond has. A run begins with the first of its own, and takes further ones as it objects to being
-/// called down: so many in a millisecond that it stays behind the clock. A later run then has a higher one also if all that the
-/// node had written down is lost.
+/// Incarnation numbers per millisecond. A run starts at its wall-clock time multiplied by this, and
+/// uses further numbers to refute suspicions, too few to overtake the clock. A later run therefore
+/// has a higher incarnation even if the node has lost its data directory.
 const PER_MS: u64 = 1 << 20;
 
 impl Cluster {
-    /// An incarnation for this run, higher than any that the node has had: from its wall clock, or more if that was set back.
+    /// Returns an incarnation for this run that is higher than any earlier one. It is derived from
+    /// the wall clock, or from the stored incarnation if the clock was set back.
     ///
     /// # Errors
-    /// When it cannot be written down for the next run.
+    /// When the incarnation cannot be persisted.
     pub fn next_incarnation(&self, now_ms: u64) -> Result<u64, ClusterError> {
         let mut standing = self.standing();
         let unused = standing.now().incarnation.saturating_add(PER_MS);

@@ -1,4 +1,4 @@
-//! Bringing an event into the log of all nodes, from whichever node.
+//! Proposes map events to the Raft log, from any node.
 
 use std::time::Duration;
 
@@ -8,44 +8,45 @@ use tokio::time::{Instant, timeout_at};
 use vnode_ring::{MapError, MapEvent, NodeName};
 
 use super::Cluster;
-use crate::ask::{Answer, Ask};
+use crate::rpc::{Answer, ControlRequest};
 use crate::failpoint::failpoint;
 use crate::peers::PeerError;
 use crate::raft::Proposal;
 
-/// Time for a change of the map to be agreed on.
+/// Time limit for committing a change of the map.
 pub(crate) const PROPOSE_WITHIN: Duration = Duration::from_secs(5);
-/// Time for whoever leads to confirm a change: two elections. Then it is proposed again, since another node may lead.
+/// Time limit for the leader to confirm a change: two elections. The change is then proposed again,
+/// since the leader may have changed.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
-/// Bytes of a request to join. Anybody may send one, and all nodes keep what it says.
+/// Maximum size of a join request. Any node can send one, and every member stores its contents.
 pub(super) const JOIN_BYTES_MAX: usize = 16 * 1024;
-/// Pause before another try to find out who leads.
+/// Delay between attempts to find the leader.
 const LEADER_PAUSE: Duration = Duration::from_millis(50);
 
-/// Why a change was not made.
+/// Why a proposal failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ProposeError {
-    /// The map does not allow it.
+    /// The map rejected the change.
     #[error(transparent)]
     Refused(#[from] MapError),
-    /// Nobody decides. It was not made.
+    /// There is no leader. The change was not made.
     #[error(
-        "no claimant within {PROPOSE_WITHIN:?}: a majority of the voters has to be up for changes; commands go on meanwhile"
+        "no claimant within {PROPOSE_WITHIN:?}: a majority of the voters has to be up for changes; commands are still served"
     )]
     NoClaimant,
-    /// No answer came.
+    /// No confirmation arrived in time. The change may still be committed.
     #[error(
-        "the change was not confirmed within {PROPOSE_WITHIN:?} and may be made yet; look at `host cluster status` before trying again"
+        "the change was not confirmed within {PROPOSE_WITHIN:?} and may still be applied; check `host cluster status` before trying again"
     )]
     Unknown,
 }
 
-/// What became of a proposal.
+/// The outcome of one attempt to propose a change.
 enum Proposed {
     Done(Result<u64, MapError>),
-    /// It may have been made, or may be made yet.
+    /// The change may be committed already, or later.
     Unknown,
-    /// It was not made: another node leads, if one is known to.
+    /// The change was not made, because this node is not the leader. Names the leader, if known.
     Elsewhere(Option<NodeName>),
 }
 
@@ -54,21 +55,21 @@ impl From<Proposed> for Answer {
         match proposed {
             Proposed::Done(outcome) => Answer::Proposed(outcome),
             Proposed::Unknown => Answer::Unknown,
-            Proposed::Elsewhere(_) => Answer::Failed("this node does not lead".into()),
+            Proposed::Elsewhere(_) => Answer::Failed("this node is not the Raft leader".into()),
         }
     }
 }
 
 impl Cluster {
-    /// Has a change of the map agreed on, whoever leads, and whoever stops leading meanwhile. Returns the epoch after it.
+    /// Commits a change of the map, retrying across leader changes. Returns the resulting epoch.
     ///
     /// # Errors
     /// See [`ProposeError`].
     pub async fn propose(&self, event: MapEvent) -> Result<u64, ProposeError> {
-        self.have_agreed_on(&self.proposal(event)).await
+        self.commit_proposal(&self.proposal(event)).await
     }
 
-    /// A change to propose, as often as it takes.
+    /// Gives an event a random id, so that it can safely be proposed more than once.
     pub(crate) fn proposal(&self, event: MapEvent) -> Proposal {
         let mut rng = self.rng.lock();
         Proposal {
@@ -77,7 +78,7 @@ impl Cluster {
         }
     }
 
-    async fn have_agreed_on(&self, proposal: &Proposal) -> Result<u64, ProposeError> {
+    async fn commit_proposal(&self, proposal: &Proposal) -> Result<u64, ProposeError> {
         let deadline = Instant::now() + PROPOSE_WITHIN;
         let mut may_be_made = false;
         for turn in 0.. {
@@ -108,8 +109,9 @@ impl Cluster {
         })
     }
 
-    /// Has somebody else bring a change to the claimant, whom this node does not reach: the way may be cut, and one that is back at
-    /// another address hears of nobody until the others know that. Each turn asks another one.
+    /// Relays a proposal through another member when this node cannot reach the claimant: the link
+    /// may be cut, or this node may have a new address that its peers do not know yet. Each `turn`
+    /// tries a different member.
     async fn propose_through(&self, turn: usize, proposal: &Proposal, until: Instant) -> Proposed {
         let map = self.map();
         let others = map.iter().flat_map(|map| self.may_be_up(map));
@@ -117,26 +119,27 @@ impl Cluster {
         let turn = turn.checked_rem(others.len()).unwrap_or_default();
         match others.get(turn) {
             Some(other) => {
-                let ask = Ask::PassOn(Box::new(proposal.clone()));
-                self.ask_for_change(other, &ask, until).await
+                let rpc = ControlRequest::PassOn(Box::new(proposal.clone()));
+                self.send_proposal(other, &rpc, until).await
             }
             None => Proposed::Elsewhere(None),
         }
     }
 
-    /// Answers a node that wants a change agreed on and takes this one for the claimant, or is no member yet and knows nobody else.
+    /// Serves a proposal from a member that takes this node for the claimant, or from a joining
+    /// node that knows no other member.
     pub(super) async fn answer_proposal(
         &self,
         from: &NodeName,
         proposal: &Proposal,
         bytes: usize,
     ) -> Answer {
-        // Also one that is listed already: it may have been let in and not have heard so, and asks again. Not a member that brings what
-        // another node wants: it looks for the claimant itself.
+        // A node that is already listed may ask to join again, if the first response was lost. A
+        // member that relays another node's join is not joining, and finds the claimant itself.
         let joins = matches!(&proposal.event, MapEvent::JoinStaged { node, .. } if node == from);
         if !joins {
             if !self.has_member(from) {
-                return no_member(from);
+                return not_a_member(from);
             }
             let until = Instant::now() + CONFIRMED_WITHIN;
             return self.propose_here(proposal, until).await.into();
@@ -144,10 +147,10 @@ impl Cluster {
         if bytes > JOIN_BYTES_MAX {
             return too_long(from);
         }
-        let Ok(_stays) = self.joining.try_read() else {
+        let Ok(_no_join_in_progress) = self.joining.try_read() else {
             return Answer::Failed("this node is joining a cluster itself".into());
         };
-        match self.have_agreed_on(proposal).await {
+        match self.commit_proposal(proposal).await {
             Ok(epoch) => Answer::Proposed(Ok(epoch)),
             Err(ProposeError::Refused(error)) => Answer::Proposed(Err(error)),
             Err(ProposeError::Unknown) => Answer::Unknown,
@@ -155,10 +158,10 @@ impl Cluster {
         }
     }
 
-    /// Answers a member that does not reach the claimant.
+    /// Relays a proposal for a member that cannot reach the claimant.
     pub(super) async fn pass_on(&self, from: &NodeName, proposal: &Proposal) -> Answer {
         if !self.has_member(from) {
-            return no_member(from);
+            return not_a_member(from);
         }
         let until = Instant::now() + CONFIRMED_WITHIN;
         let proposed = match self.propose_here(proposal, until).await {
@@ -176,11 +179,11 @@ impl Cluster {
     async fn propose_here(&self, proposal: &Proposal, until: Instant) -> Proposed {
         let consensus = self.consensus();
         if let Some(outcome) = consensus.outcome(proposal.id) {
-            // It took longer than somebody had the patience for.
+            // An earlier attempt was committed after it had timed out.
             return Proposed::Done(outcome);
         }
-        if consensus.is_left_alone() {
-            // Its log would only grow.
+        if consensus.has_lost_quorum() {
+            // A leader without a quorum cannot commit, so appending would only grow its log.
             return Proposed::Elsewhere(None);
         }
         let led = consensus.leads();
@@ -197,26 +200,27 @@ impl Cluster {
                 }
                 Proposed::Done(response.data)
             }
-            // It was taken out of this node's log, and another one that has it may lead next.
+            // The entry was removed from this node's log, but a node that has it may become the
+            // next leader.
             Ok(Err(_)) if led => Proposed::Unknown,
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
                 let leader = forward.leader_node.map(|peer| peer.name);
                 Proposed::Elsewhere(leader.and_then(|name| NodeName::new(&name).ok()))
             }
             Ok(Err(error)) => {
-                tracing::error!(%error, "the consensus of this node does not work");
+                tracing::error!(%error, "Raft rejected a write on this node");
                 Proposed::Elsewhere(None)
             }
         }
     }
 
     async fn propose_at(&self, leader: &NodeName, proposal: &Proposal, until: Instant) -> Proposed {
-        let ask = Ask::Propose(Box::new(proposal.clone()));
-        self.ask_for_change(leader, &ask, until).await
+        let rpc = ControlRequest::Propose(Box::new(proposal.clone()));
+        self.send_proposal(leader, &rpc, until).await
     }
 
-    async fn ask_for_change(&self, node: &NodeName, ask: &Ask, until: Instant) -> Proposed {
-        match self.ask(node, ask, until).await {
+    async fn send_proposal(&self, node: &NodeName, rpc: &ControlRequest, until: Instant) -> Proposed {
+        match self.rpc(node, rpc, until).await {
             Ok(Answer::Proposed(outcome)) => Proposed::Done(outcome),
             Ok(Answer::Unknown) | Err(PeerError::Timeout { .. } | PeerError::Lost { .. }) => {
                 Proposed::Unknown
@@ -228,10 +232,10 @@ impl Cluster {
 
 pub(super) fn too_long(node: &NodeName) -> Answer {
     Answer::Failed(format!(
-        "{node} says more of itself than {JOIN_BYTES_MAX} bytes; it may serve fewer guests"
+        "the join request of {node} exceeds {JOIN_BYTES_MAX} bytes; start it with fewer guests"
     ))
 }
 
-fn no_member(node: &NodeName) -> Answer {
-    Answer::Failed(format!("{node} is no member of this cluster"))
+fn not_a_member(node: &NodeName) -> Answer {
+    Answer::Failed(format!("{node} is not a member of this cluster"))
 }

@@ -11,17 +11,17 @@ use tokio::time::{Instant, sleep};
 use vnode_ring::NodeName;
 
 use super::Cluster;
-use crate::ask::{Answer, Ask};
+use crate::rpc::{Answer, ControlRequest};
 use crate::raft::memory::{Memory, Record, Report, file};
 use crate::{FeatureLevel, simulation};
 
-/// The interval between a voter's marks. Peers recognise any copy that is older than two.
+/// The interval between a voter's marks. Peers detect any restored copy older than two intervals.
 const MARK_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Treats the data directory as an older copy. Call it before the node takes part.
+    /// Treats the data directory as restored from an older copy. Call it before Raft participates.
     #[doc(hidden)]
     pub fn assume_restored(&self) {
         self.update_memory(Memory::assume_restored);
@@ -80,7 +80,7 @@ impl Cluster {
         has_compared()
     }
 
-    /// Runs for as long as the node is a member.
+    /// Advances, stores and exchanges marks for as long as the node is a member.
     pub(crate) async fn keep_marks(&self) {
         let mut next_mark = Instant::now();
         loop {
@@ -113,7 +113,8 @@ impl Cluster {
         }
     }
 
-    /// A slow disk must not hold up the control runtime, which would make the node seem dead.
+    /// Writes on the blocking pool: a slow disk must not stall the control runtime, which would
+    /// make the node seem dead.
     #[allow(clippy::disallowed_methods, reason = "not in the simulator")]
     async fn store_marks(&self, record: Record) {
         let (directory, memory) = (self.directory.clone(), Arc::clone(&self.memory));
@@ -128,8 +129,8 @@ impl Cluster {
     }
 
     async fn exchange_marks(&self, peer: &NodeName) {
-        let request = Ask::Marks(Box::new(self.memory_report()));
-        match self.ask(peer, &request, Instant::now() + RPC_TIMEOUT).await {
+        let request = ControlRequest::Marks(Box::new(self.memory_report()));
+        match self.rpc(peer, &request, Instant::now() + RPC_TIMEOUT).await {
             Ok(Answer::Marks(report)) => self.hear_marks(peer, *report),
             Ok(Answer::Failed(_)) if self.feature_level() < FeatureLevel::V3 => {
                 let number = self.number_of(peer).unwrap_or_default();

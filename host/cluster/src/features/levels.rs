@@ -60,7 +60,7 @@ impl Levels {
         }
     }
 
-    /// Catches up with what any of these members has reached.
+    /// Adopts the highest levels that any of these members has reached.
     pub(super) fn adopt(mut self, some_members: &[Levels]) -> Levels {
         for other in some_members {
             self.prepared = self.prepared.max(other.prepared.min(self.supported));

@@ -76,7 +76,7 @@ impl FeatureStore {
         lock(&self.versions).get(node).cloned()
     }
 
-    /// Members of `map` that did not answer keep their last version.
+    /// Records the reported versions. Members of `map` that did not answer keep their last version.
     pub(super) fn record_versions(&self, map: &ClusterMap, reports: &Reports) {
         let mut versions = lock(&self.versions);
         versions.retain(|node, _| map.members().contains_key(node));

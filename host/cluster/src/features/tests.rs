@@ -79,7 +79,7 @@ async fn nodes_agree_on_the_lowest_protocol_that_both_allow() {
 }
 
 #[tokio::test]
-async fn old_joiners_are_refused_once_a_level_is_prepared_and_old_members_once_it_is_active() {
+async fn prepared_level_refuses_old_joiners_and_active_level_refuses_old_members() {
     assert_eq!(refusal_of_old_host(&node("b", V1, V1), None).await, None);
     let prepared = node("b", V2, V1);
     assert!(refusal_of_old_host(&prepared, None).await.is_some());

@@ -1,9 +1,9 @@
-//! Agreeing on a protocol number, which keeps hosts below the cluster's feature level out.
+//! Negotiates the protocol number, which keeps out hosts below the cluster's feature level.
 //!
 //! The dialler proposes the lowest protocol that its feature level allows, so an older host sees a
 //! hello that it knows. A listener that needs a higher one sends a refusal and then an offer. An
-//! older dialler shows the refusal and hangs up; one that supports the offer echoes it and is
-//! welcomed. Nobody ever negotiates downwards.
+//! older dialler shows the refusal and hangs up; a dialler that supports the offer echoes it and is
+//! accepted. The protocol is never negotiated downwards.
 
 use tokio::io::AsyncWriteExt;
 
@@ -21,7 +21,7 @@ pub(super) async fn require_level(
 ) -> Result<(), String> {
     let level = match hello.cluster {
         Some(_) => me.levels().active,
-        // It may want to join.
+        // A node without a cluster may be about to join.
         None => me.levels().prepared,
     };
     if hello.protocol >= level.protocol() {

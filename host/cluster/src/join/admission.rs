@@ -8,7 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use vnode_ring::{ClusterMap, MapEvent, NodeName};
 
-use crate::ask::{Answer, Ask};
+use crate::rpc::{Answer, ControlRequest};
 use crate::cluster::{Cluster, Vnodes};
 
 /// A user's credentials, in a form that [`Vnodes::admit`] understands. They are never printed.
@@ -24,17 +24,17 @@ impl fmt::Debug for JoinCredentials {
 /// Why credentials do not admit a node.
 #[derive(Debug)]
 pub enum NotAdmitted {
-    /// They are wrong, or not an admin's.
+    /// The credentials are wrong, or not an admin's.
     Denied(String),
-    /// They were not checked, and may be later.
+    /// The credentials could not be checked now; a retry may succeed.
     NotYet(String),
 }
 
 /// Whether a request would give `from` a membership that it does not have yet.
-fn asks_for_admission(map: &ClusterMap, from: &NodeName, ask: &Ask) -> bool {
-    let number = match ask {
-        Ask::Replace(replacement) => replacement.card.number,
-        Ask::Propose(proposal) => match &proposal.event {
+fn asks_for_admission(map: &ClusterMap, from: &NodeName, rpc: &ControlRequest) -> bool {
+    let number = match rpc {
+        ControlRequest::Replace(replacement) => replacement.card.number,
+        ControlRequest::Propose(proposal) => match &proposal.event {
             MapEvent::JoinStaged { node, card, .. } if node == from => card.number,
             _ => return false,
         },
@@ -45,26 +45,27 @@ fn asks_for_admission(map: &ClusterMap, from: &NodeName, ask: &Ask) -> bool {
 }
 
 impl Cluster {
-    /// Decodes a request and checks the credentials that it needs. An error is the answer.
+    /// Decodes a request and checks the credentials that it needs. The error is the response to
+    /// send.
     pub(crate) async fn admit(
         &self,
         from: &NodeName,
         request: &[u8],
         vnodes: &impl Vnodes,
-    ) -> Result<Ask, Answer> {
+    ) -> Result<ControlRequest, Answer> {
         let decode =
-            |bytes: &[u8]| Ask::decode(bytes).map_err(|error| Answer::Failed(error.to_string()));
-        let (credentials, ask) = match decode(request)? {
-            Ask::WithCredentials(credentials, ask) => (Some(credentials), decode(&ask)?),
-            ask => (None, ask),
+            |bytes: &[u8]| ControlRequest::decode(bytes).map_err(|error| Answer::Failed(error.to_string()));
+        let (credentials, rpc) = match decode(request)? {
+            ControlRequest::WithCredentials(credentials, rpc) => (Some(credentials), decode(&rpc)?),
+            rpc => (None, rpc),
         };
         let map = self.map().filter(|map| !map.users().is_empty());
-        if !map.is_some_and(|map| asks_for_admission(&map, from, &ask)) {
-            return Ok(ask);
+        if !map.is_some_and(|map| asks_for_admission(&map, from, &rpc)) {
+            return Ok(rpc);
         }
         let credentials = credentials.ok_or(Answer::Denied("no credentials were given".into()))?;
         match vnodes.admit(from, credentials).await {
-            Ok(()) => Ok(ask),
+            Ok(()) => Ok(rpc),
             Err(NotAdmitted::Denied(why)) => Err(Answer::Denied(why)),
             Err(NotAdmitted::NotYet(why)) => Err(Answer::Failed(why)),
         }
@@ -75,13 +76,13 @@ impl Cluster {
         *self.join_credentials.lock() = credentials;
     }
 
-    /// A request to join the cluster of `map`, with the credentials if that needs them.
-    pub(super) fn with_credentials(&self, ask: Ask, map: &ClusterMap) -> Ask {
+    /// Wraps a join request with this node's credentials, if the cluster of `map` has users.
+    pub(super) fn with_credentials(&self, rpc: ControlRequest, map: &ClusterMap) -> ControlRequest {
         match self.join_credentials.lock().clone() {
             Some(credentials) if !map.users().is_empty() => {
-                Ask::WithCredentials(credentials, ask.encode())
+                ControlRequest::WithCredentials(credentials, rpc.encode())
             }
-            _ => ask,
+            _ => rpc,
         }
     }
 }

@@ -21,15 +21,15 @@ use vnode_ring::{HashId, NodeName, RingSize};
 
 use super::JoinError;
 use super::probe::{Introduction, Prober, Reply, Role, Survey};
-use crate::ask::{Answer, Ask};
+use crate::rpc::{Answer, ControlRequest};
 use crate::hello::Me;
-use crate::keeper::BACKOFF_MAX;
+use crate::reconnect::BACKOFF_MAX;
 use crate::net::TcpListener;
 use crate::peers::{Doors, Peers};
 use crate::tls::Tls;
 
-/// How long nothing may speak against founding. A cluster that misses this node dials or probes
-/// it sooner, even if each attempt first waits for a dead address.
+/// How long founding must remain unopposed. A cluster that lists this node dials or probes it
+/// within this time, even if each attempt first waits for a dead address.
 const QUIET_PERIOD: Duration = BACKOFF_MAX.saturating_mul(3);
 /// A caller that has stopped probing is forgotten after this time, so that it cannot block forever.
 const CALLER_EXPIRY: Duration = Duration::from_secs(30);
@@ -41,7 +41,7 @@ pub enum Decision {
     Join(Target),
     /// Found a new cluster.
     Found,
-    /// Probe again. The text tells operators why.
+    /// Probe again, for the reason given to operators.
     Wait(String),
 }
 
@@ -188,7 +188,7 @@ impl Discovery {
 
     fn answer(&self, request: &[u8]) -> Answer {
         let mut state = self.state();
-        let (Ok(Ask::Introduce(caller)), false) = (Ask::decode(request), state.decided) else {
+        let (Ok(ControlRequest::Introduce(caller)), false) = (ControlRequest::decode(request), state.decided) else {
             return Answer::Failed("it is still starting".into());
         };
         let is_relevant = match &caller.role {

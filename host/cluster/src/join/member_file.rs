@@ -1,7 +1,8 @@
-//! A file beside the data directory which says that the directory belongs to a member.
+//! A file beside the data directory that records that the directory belongs to a cluster member.
 //!
 //! It outlives an emptied or unmounted directory. A node that finds it beside a directory with no
-//! record of that cluster is an [orphan](super::orphan) from its start, whenever its peers call.
+//! record of that cluster is an [orphan](super::orphan) from startup, without waiting for its peers
+//! to dial it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -13,20 +14,20 @@ use std::{fs, io};
 
 use vnode_ring::{ClusterId, ClusterMap, NodeName};
 
-use super::door::{ABOUT_WITHIN, Door};
-use crate::ask::{Answer, Ask};
+use super::remote::{ABOUT_TIMEOUT, RemoteNode};
+use crate::rpc::{Answer, ControlRequest};
 use crate::cluster::Cluster;
 use crate::standing::StandingFile;
 
 const SUFFIX: &str = ".member";
 const HEADER: &str = "# The data directory of this name belongs to a member of a cluster. If it is \
                       emptied, the node\n# refuses commands until it rejoins or this file is deleted.\n";
-/// Room for the most members that a cluster can have.
+/// Large enough for the maximum number of members.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// How often an orphan checks whether it may serve after all.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What the file says.
+/// The contents of the member file.
 struct Content {
     cluster: ClusterId,
     node: NodeName,
@@ -130,7 +131,7 @@ impl MemberFile {
             );
             let node = &self.cluster.name;
             let now = match caller.filter(|_| self.cluster.is_orphaned()) {
-                // So that it is an orphan after a restart too.
+                // Record the calling cluster, so that the node is still an orphan after a restart.
                 Some(cluster) => Some(Content {
                     cluster,
                     node: node.clone(),
@@ -175,7 +176,7 @@ impl MemberFile {
         tokio::task::spawn_blocking(store).await.ok().flatten()
     }
 
-    /// Returns the membership that the node has lost, and lets it serve only if there is none.
+    /// Returns the membership that the node has lost, if any, and updates the orphan flag to match.
     fn check(&self) -> Option<Content> {
         let cluster = &self.cluster;
         let is_lost = |content: &Content| {
@@ -200,8 +201,8 @@ impl MemberFile {
         lost
     }
 
-    /// Forgets a cluster whose members all had their directories beside this one, and have all lost
-    /// them. That is how a cluster on one machine is started over.
+    /// Removes the member files of a cluster whose members all had their directories beside this
+    /// one, and have all lost them. This lets a single-machine cluster be started afresh.
     fn remove_if_all_emptied(&self, lost: &Content) -> bool {
         let entries = self
             .path
@@ -240,9 +241,9 @@ impl MemberFile {
         let (mut is_unlisted, mut all_left) = (false, !lost.others.is_empty());
         for address in lost.others.values() {
             let answer = async {
-                Door::open(address, name, tls)
+                RemoteNode::open(address, name, tls)
                     .await?
-                    .ask(&Ask::About, ABOUT_WITHIN)
+                    .rpc(&ControlRequest::About, ABOUT_TIMEOUT)
                     .await
             };
             match answer.await {

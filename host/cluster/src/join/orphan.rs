@@ -1,9 +1,9 @@
-//! Noticing that this node has lost its membership together with its data directory.
+//! Detects that this node has lost its membership together with its data directory.
 //!
-//! Started on an empty directory without seeds, a node founds a cluster of one. If members of
-//! another cluster then dial it by name, it is an *orphan*: clients take it for part of that
-//! cluster, but it has none of their data and nobody would see what they write to it. Its
-//! [member file](super::member_file) tells it the same before anybody calls.
+//! Started on an empty directory without seeds, a node founds a one-node cluster. If members of
+//! another cluster then dial it by name, it is an *orphan*: clients treat it as part of that
+//! cluster, but it has none of the data, and no other node would see writes made to it. The [member
+//! file](super::member_file) reveals the same before any peer dials.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,14 +16,14 @@ use crate::cluster::Cluster;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Cluster {
-    /// Whether another cluster counts this node as a member and the node has no record of that.
-    /// It stays so until the node joins a cluster or restarts.
+    /// Whether another cluster counts this node as a member and the node has no record of that. The
+    /// state lasts until the node joins a cluster or restarts.
     #[inline]
     pub fn is_orphaned(&self) -> bool {
         self.orphaned.load(Ordering::Relaxed) || self.lost_membership.load(Ordering::Relaxed)
     }
 
-    /// Waits up to `period` for members of another cluster to call, which makes this node an orphan.
+    /// Waits up to `period` for a member of another cluster to dial this node, making it an orphan.
     #[doc(hidden)]
     pub async fn await_former_peers(&self, period: Duration) {
         let end = Instant::now() + period;

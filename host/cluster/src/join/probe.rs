@@ -1,6 +1,6 @@
-//! Probing an address: two nodes tell each other who and where they are.
+//! Probes: two nodes exchange their names, addresses and roles.
 //!
-//! Starting nodes probe to find a cluster, members to find members that have moved.
+//! Starting nodes probe to find a cluster; members probe to find members that have moved.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use vnode_ring::{ClusterId, ClusterMap, NodeName};
 
 use super::JoinError;
-use super::door::{ABOUT_WITHIN, Door};
-use crate::ask::{Answer, Ask};
+use super::remote::{ABOUT_TIMEOUT, RemoteNode};
+use crate::rpc::{Answer, ControlRequest};
 use crate::hello::Me;
 
-/// What a node says about itself, both in a probe and in the reply.
+/// A node's description of itself, sent in a probe and in the reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Introduction {
-    /// Its advertised peer address.
+    /// The node's advertised peer address.
     pub(super) address: String,
     /// Further addresses that are worth probing.
     pub(super) referrals: Vec<String>,
@@ -96,23 +96,23 @@ impl Prober {
         let is_starting = |node: &Introduction| matches!(node.role, Role::Starting { .. });
         let (name, tls) = (self.me.name(), self.me.tls());
         // Diagnosing a failure takes time, and only a starting node reports it.
-        let door = match is_starting(&self.introduction) {
-            true => Door::find(address, name, tls).await?,
-            false => Door::open(address, name, tls).await?,
+        let remote = match is_starting(&self.introduction) {
+            true => RemoteNode::find(address, name, tls).await?,
+            false => RemoteNode::open(address, name, tls).await?,
         };
-        let request = Ask::Introduce(self.introduction.clone());
-        let introduction = match door.ask(&request, ABOUT_WITHIN).await? {
+        let request = ControlRequest::Introduce(self.introduction.clone());
+        let introduction = match remote.rpc(&request, ABOUT_TIMEOUT).await? {
             Answer::Introduced(introduction) => Some(introduction),
             _ => None,
         };
         let needs_map =
             is_starting(&self.introduction) && !introduction.as_ref().is_some_and(is_starting);
         let map = match needs_map {
-            true => Some(door.about().await?.map),
+            true => Some(remote.about().await?.map),
             false => None,
         };
         Ok(Reply {
-            node: door.node().clone(),
+            node: remote.node().clone(),
             address: address.to_owned(),
             introduction,
             map,

@@ -11,7 +11,7 @@ use parking_lot::{Mutex, MutexGuard};
 use vnode_ring::{ClusterMap, Member, NodeName};
 
 use super::probe::{Introduction, Prober, Role, Survey};
-use crate::ask::Answer;
+use crate::rpc::Answer;
 use crate::cluster::Cluster;
 
 /// Peer addresses that are newer than those in the map.
@@ -122,7 +122,8 @@ impl Cluster {
         let is_that_member = matches!(introduction.role, Role::Member { cluster, number, .. }
             if cluster == map.cluster() && number == member.card.number);
         let address = &introduction.address;
-        // A working link is kept: the other node may run on a copy of the member's directory.
+        // Never replace a working link: the prober may be running on a copy of the member's
+        // directory.
         if is_that_member
             && !self.peers.is_open(node)
             && self.relocations.address_of(node, member) != *address

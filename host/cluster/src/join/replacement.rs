@@ -1,8 +1,8 @@
-//! Letting a member that has lost its data directory take its old place.
+//! Lets a member that has lost its data directory take its old place.
 //!
 //! The node has lost its Raft log and its vote, so it must not act under its old id: it could vote
 //! twice in a term, or help to elect a leader that lacks committed entries. It gets a new id
-//! instead. The leader then adds that id as a learner and retires the old one, like any other.
+//! instead. The leader then adds that id as a learner and retires the old one in the usual way.
 //!
 //! With two voters the survivor has no majority for that change. But it was part of every majority,
 //! so its log holds all committed entries, and it can make itself the only voter without loss.
@@ -16,7 +16,7 @@ use vnode_ring::{
     Card, HashId, MapError, MapEvent, Member, MemberStatus, NodeName, RingSize, View,
 };
 
-use crate::ask::Answer;
+use crate::rpc::Answer;
 use crate::cluster::{Cluster, ProposeError};
 use crate::features::FeatureLevel;
 use crate::hello;
@@ -42,7 +42,7 @@ impl LostVoter {
 }
 
 impl Cluster {
-    /// Handles a request for replacement. After `Answer::NotYet` the node should ask again.
+    /// Handles a replacement request. After `Answer::NotYet` the caller should retry.
     pub(crate) async fn answer_replacement(
         &self,
         node: &NodeName,
@@ -72,7 +72,8 @@ impl Cluster {
         if self.is_only_survivor(old.card.number) {
             *self.lost_voter.slot() = Some(old.card.number);
         }
-        // After the step above, without which a cluster of two could not mark the member down.
+        // Check this only after reporting the lost voter, without which a two-node cluster could
+        // not mark the member down.
         let n = self.replicas_under(view.map()).into_values().min();
         let n = n.unwrap_or_else(|| view.map().n());
         if old.status != MemberStatus::Down && holds_only_copy(view.ring().owners(), node, n) {
@@ -104,7 +105,7 @@ impl Cluster {
         let consensus = self.consensus();
         let config = consensus.metrics().membership_config;
         let voter_sets = config.membership().get_joint_config();
-        // The log of a node that is still catching up names the voters of an earlier time.
+        // The log of a node that is still catching up lists outdated voters.
         self.awaits().is_empty() && is_only_survivor(voter_sets, consensus.number(), lost)
     }
 

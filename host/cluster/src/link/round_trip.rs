@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The smaller of the last two samples, so that one pause of either node does not count.
+/// Estimates the round-trip time as the smaller of the last two samples, to ignore a single stall
+/// of either node.
 #[derive(Debug, Default)]
 pub(super) struct RoundTrip {
     /// When the oldest unanswered ping was sent.

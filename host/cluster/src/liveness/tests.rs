@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 use rand::SeedableRng;
 
-use super::objections::OBJECT_EVERY;
+use super::refutations::REFUTE_INTERVAL;
 use super::*;
 use crate::hello::Me;
 
@@ -9,7 +9,7 @@ fn name(text: &str) -> NodeName {
     text.parse().unwrap()
 }
 
-fn looker(me: &str) -> Looker {
+fn detector(me: &str) -> Detector {
     let (peers, _) = Peers::new(
         Arc::new(Me::new(name(me), None, None)),
         SmallRng::seed_from_u64(1),
@@ -20,27 +20,27 @@ fn looker(me: &str) -> Looker {
     };
     let foca = Foca::new(identity, config(), SmallRng::seed_from_u64(2), PacketCodec);
     let damping = Damping::default();
-    let outside = Outside {
+    let runtime = FocaRuntime {
         peers,
         damping,
-        objections: Objections::default(),
+        refutations: Refutations::default(),
         broken: BTreeMap::new(),
-        agenda: BTreeMap::new(),
-        agenda_last: 0,
+        timers: BTreeMap::new(),
+        last_timer_id: 0,
         changed: false,
     };
     let (show, _) = watch::channel(Sight {
         up: BTreeSet::new(),
         since: BTreeMap::new(),
     });
-    Looker {
+    Detector {
         foca,
-        outside,
+        runtime,
         show,
     }
 }
 
-/// Keeps what a node sends.
+/// Records the packets that a node sends.
 #[derive(Default)]
 struct Sent(Vec<Vec<u8>>);
 
@@ -52,9 +52,9 @@ impl foca::Runtime<Identity> for &mut Sent {
     fn submit_after(&mut self, _: Timer<Identity>, _: Duration) {}
 }
 
-/// Packets as node b sends them to a, with news of c.
+/// Packets that node b sends to node a, with updates about node c.
 fn packets() -> Vec<Vec<u8>> {
-    let mut b = looker("b");
+    let mut b = detector("b");
     let mut sent = Sent::default();
     let others = ["a", "c"].map(|node| {
         Member::alive(Identity {
@@ -82,7 +82,7 @@ fn packets() -> Vec<Vec<u8>> {
 
 proptest! {
     #[test]
-    fn packets_with_changed_bytes_harm_nothing(
+    fn corrupted_packets_do_not_panic(
         which in any::<prop::sample::Index>(),
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
         length in any::<prop::sample::Index>(),
@@ -93,9 +93,9 @@ proptest! {
             let at = at.index(packet.len());
             packet[at] = byte;
         }
-        let mut a = looker("a");
+        let mut a = detector("a");
         for length in [packet.len(), length.index(packet.len())] {
-            let _ = a.foca.handle_data(&packet[..length], &mut a.outside);
+            let _ = a.foca.handle_data(&packet[..length], &mut a.runtime);
         }
     }
 }
@@ -118,7 +118,7 @@ fn a_full_packet_holds_64_members_with_the_longest_names() {
     assert!(packet.len() + 1024 < LIVENESS_BYTES_MAX, "{}", packet.len());
 }
 
-/// What a node says to an identity of a.
+/// Builds a packet from node `from` to the identity `dst`.
 fn packet(from: &str, dst: &Identity, message: foca::Message<Identity>) -> Vec<u8> {
     let src = Identity {
         node: name(from),
@@ -135,39 +135,39 @@ fn packet(from: &str, dst: &Identity, message: foca::Message<Identity>) -> Vec<u
     packet
 }
 
-/// Has b call a down, and a do what is due then. Returns whether it objected.
-fn is_called_down(a: &mut Looker) -> bool {
+/// Delivers a down verdict from b to a, and runs a's due actions. Returns whether a refuted it.
+fn refutes_down_verdict(a: &mut Detector) -> bool {
     let before = a.foca.identity().clone();
     a.take(&packet("b", &before, foca::Message::TurnUndead));
-    while let Some(due) = a.outside.take_due(Instant::now()) {
+    while let Some(due) = a.runtime.take_due(Instant::now()) {
         a.act(due);
     }
     *a.foca.identity() != before
 }
 
 #[test]
-fn a_node_that_is_called_down_without_end_objects_at_its_pace() {
-    let (mut a, start) = (looker("a"), Instant::now());
-    let mut objections = 0;
-    while start.elapsed() < OBJECT_EVERY * 4 {
-        objections += u32::from(is_called_down(&mut a));
+fn refutations_are_rate_limited_under_constant_down_verdicts() {
+    let (mut a, start) = (detector("a"), Instant::now());
+    let mut refutations = 0;
+    while start.elapsed() < REFUTE_INTERVAL * 4 {
+        refutations += u32::from(refutes_down_verdict(&mut a));
     }
-    // The last one may have been late.
-    assert!((2..=5).contains(&objections), "{objections}");
-    assert!(a.outside.agenda.len() < 32, "{}", a.outside.agenda.len());
+    // The last refutation may have been delayed.
+    assert!((2..=5).contains(&refutations), "{refutations}");
+    assert!(a.runtime.timers.len() < 32, "{}", a.runtime.timers.len());
 }
 
 #[test]
-fn a_node_that_waits_to_object_does_not_listen() {
-    let mut a = looker("a");
-    assert!(is_called_down(&mut a), "at once");
-    assert!(!is_called_down(&mut a), "it waits");
-    let hears = |a: &mut Looker| {
+fn packets_are_ignored_while_a_refutation_is_pending() {
+    let mut a = detector("a");
+    assert!(refutes_down_verdict(&mut a), "the first refutation is immediate");
+    assert!(!refutes_down_verdict(&mut a), "the second refutation is delayed");
+    let handles_packet = |a: &mut Detector| {
         let me = a.foca.identity().clone();
         a.take(&packet("c", &me, foca::Message::Announce));
         a.member(&name("c")).is_some()
     };
-    assert!(!hears(&mut a));
-    a.object();
-    assert!(hears(&mut a));
+    assert!(!handles_packet(&mut a));
+    a.refute();
+    assert!(handles_packet(&mut a));
 }

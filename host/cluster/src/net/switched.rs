@@ -261,7 +261,7 @@ impl OwnedWriteHalf {
     }
 }
 
-/// Tokio's half gives access to socket options in this way.
+/// Mirrors tokio's write half, which exposes socket options through `as_ref`.
 impl AsRef<Self> for OwnedWriteHalf {
     fn as_ref(&self) -> &Self {
         self

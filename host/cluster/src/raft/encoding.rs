@@ -1,10 +1,10 @@
-//! How values become bytes, on disk and between nodes: bincode, and nothing may be left over.
+//! The encoding used on disk and between nodes: bincode, with trailing bytes rejected.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-/// Far above any map. A length inside foreign bytes must not make us allocate more.
+/// Far larger than any map. Limits the allocation that an untrusted length can cause.
 const DECODED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const CONFIG: bincode::config::Configuration<
@@ -13,38 +13,38 @@ const CONFIG: bincode::config::Configuration<
     bincode::config::Limit<DECODED_BYTES_MAX>,
 > = bincode::config::standard().with_limit::<DECODED_BYTES_MAX>();
 
-/// Bytes that are not what was asked for.
+/// Why a value could not be encoded or decoded.
 #[derive(Debug, Error)]
 pub enum EncodingError {
-    /// The value has no encoding. Nothing was written.
+    /// The value could not be encoded. Nothing was written.
     #[error("cannot encode a {what}")]
     Encode {
-        /// What the value is.
+        /// The kind of value.
         what: &'static str,
-        /// Why.
+        /// The encoder's error.
         #[source]
         source: bincode::error::EncodeError,
     },
-    /// Not an encoded value of this kind, or of another version.
+    /// The bytes are not a value of this kind, or come from another version.
     #[error("cannot decode a {what}; do both sides run the same version?")]
     Decode {
-        /// What was expected.
+        /// The expected kind of value.
         what: &'static str,
-        /// Why.
+        /// The decoder's error.
         #[source]
         source: bincode::error::DecodeError,
     },
-    /// A value, and then more.
+    /// Extra bytes follow the value.
     #[error("{extra} bytes follow a {what}; do both sides run the same version?")]
     Trailing {
-        /// What was expected.
+        /// The expected kind of value.
         what: &'static str,
-        /// How many bytes are too much.
+        /// The number of extra bytes.
         extra: usize,
     },
 }
 
-/// The bytes of `value`; `what` names it in an error.
+/// Encodes `value`; `what` names it in an error.
 pub(crate) fn encode<T: Serialize>(
     what: &'static str,
     value: &T,
@@ -53,7 +53,7 @@ pub(crate) fn encode<T: Serialize>(
         .map_err(|source| EncodingError::Encode { what, source })
 }
 
-/// The value in `bytes`, which must end with it; `what` names it in an error.
+/// Decodes a value that must fill all of `bytes`; `what` names it in an error.
 pub(crate) fn decode<T: DeserializeOwned>(
     what: &'static str,
     bytes: &[u8],
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_may_follow_or_be_missing() {
+    fn truncated_input_and_trailing_bytes_are_rejected() {
         let bytes = encode("pair", &(7_u64, String::from("x"))).unwrap();
         assert_eq!(
             decode::<(u64, String)>("pair", &bytes).unwrap(),

@@ -1,8 +1,9 @@
-//! Keeps the consensus after a recovery apart from the one before it.
+//! Separates the Raft group after a forced recovery from the one before it.
 //!
-//! A recovery breaks Raft's rule that what a majority has agreed on stays: the voters that were given up have another log, and should
-//! they come back they are a majority again. So each request names its *era*, the epoch to which the last recovery has led (0 before
-//! any), and is heard in no other one.
+//! A recovery breaks Raft's rule that committed entries are never lost: the abandoned voters have a
+//! different log, and would form a majority again if they returned. Each request therefore carries
+//! its *era*, or recovery epoch: the map epoch that the last recovery produced (0 before any).
+//! Requests from another era are rejected.
 
 use std::sync::Arc;
 
@@ -12,20 +13,20 @@ use serde::{Deserialize, Serialize};
 use super::floor::Floor;
 use super::memory::Memory;
 
-/// The era of a node.
+/// A node's recovery epoch and address.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Era {
-    /// The epoch with which it began.
+    /// The map epoch that the last recovery produced.
     pub(crate) epoch: u64,
-    /// Where the node is reached, which those of an earlier era may not know.
+    /// The node's peer address, which nodes of an earlier recovery epoch may not know.
     pub(crate) address: String,
 }
 
-/// Stands between the consensus of this node and those of other eras.
+/// Filters this node's Raft traffic, keeping out other recovery epochs.
 #[derive(Debug, Default)]
 pub struct Fence {
     pub(crate) own: Era,
-    /// Of this era's log.
+    /// The lower bound on the committed index in this recovery epoch.
     pub(super) floor: Floor,
     pub(super) memory: Arc<Mutex<Memory>>,
     later: Mutex<Option<Era>>,
@@ -40,14 +41,14 @@ impl Fence {
         }
     }
 
-    /// Another node is in that era.
+    /// Records another node's recovery epoch, if it is later than this node's.
     pub(crate) fn hear_of(&self, other: Era) {
         if other.epoch > self.own.epoch {
             *self.later.lock() = Some(other);
         }
     }
 
-    /// A later era, if a node has told of one since this was last asked.
+    /// Takes the later recovery epoch that a peer has reported since the last call, if any.
     pub(crate) fn take_later(&self) -> Option<Era> {
         self.later.lock().take()
     }

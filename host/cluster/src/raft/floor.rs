@@ -1,8 +1,8 @@
 //! Keeps a candidate from being elected if it is known to lack committed entries.
 //!
-//! Raft guarantees that by itself only while no voter forgets. One that was restored from a backup
-//! does, and would vote for a log that ends before entries which it had acknowledged. Members also
-//! learn maps from each other, outside the log, and each such map proves how long the log is.
+//! Raft guarantees that only while no voter loses state. A voter restored from a backup has, and
+//! would vote for a log that lacks entries which it had acknowledged. Members also learn maps from
+//! each other, outside the log, and each such map gives a lower bound on the log's length.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,16 +13,17 @@ use openraft::raft::VoteRequest;
 pub(super) struct Floor(AtomicU64);
 
 impl Floor {
-    /// Notes that epoch `known` is committed, and that the log leads to no higher epoch than
-    /// `applied` up to `index`. An entry raises the epoch by one at most, except in a recovery.
+    /// Raises the bound, given that epoch `known` is committed and that the log up to `index`
+    /// reaches at most epoch `applied`. An entry raises the epoch by at most one, except in a
+    /// recovery.
     pub(super) fn raise(&self, (index, applied): (u64, u64), known: u64) {
         let floor = index + known.saturating_sub(applied);
         self.0.fetch_max(floor, Ordering::Relaxed);
     }
 
-    /// The request with an empty log in place of one that ends below the floor, so that voters
-    /// refuse it in the ordinary way. A candidate that got no answers would not back off, and its
-    /// rising term would keep deposing leaders.
+    /// Clears the request's last log id if it is below the floor, so that voters reject it in the
+    /// ordinary way. A candidate that got no answers would not back off, and its rising term would
+    /// keep deposing leaders.
     pub(super) fn screen(&self, mut request: VoteRequest<u64>) -> VoteRequest<u64> {
         let floor = self.0.load(Ordering::Relaxed);
         request.last_log_id.take_if(|last| last.index < floor);

@@ -1,8 +1,9 @@
-//! A file of frames with checksums that is only ever appended to, or replaced as a whole.
+//! A file of checksummed frames that is only ever appended to, or replaced as a whole.
 //!
-//! Each append is one frame, synced, and then followed by a mark: an empty frame. So whatever has a sound frame behind it
-//! was synced once. An unreadable frame with nothing sound behind it is what a crash left of the last append, and is cut
-//! off; one with something sound behind it is damage, and an error. The mark itself is not synced: losing it loses nothing.
+//! Each append writes one frame, syncs it, and then writes a *mark*: an empty frame. Any frame that
+//! is followed by a valid frame was therefore synced. An unreadable frame with no valid frame after
+//! it is a torn append, and is truncated; one with a valid frame after it is corruption, and an
+//! error. The mark itself is not synced, since losing it loses no data.
 
 use crate::failpoint::fails;
 use std::fs::{self, File, OpenOptions};
@@ -12,53 +13,53 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Names the format and its version.
+/// Identifies the format and its version.
 const FILE_HEADER: [u8; 8] = *b"vnfrm\x00\x00\x01";
 const FRAME_MAGIC: [u8; 4] = *b"\xf5FRM";
 /// Magic, length, checksum.
 const FRAME_HEADER_BYTES: usize = 4 + 4 + 8;
-/// Far above any file of this kind; keeps a foreign file from filling the memory.
+/// Far larger than any real file; keeps an unrelated file from exhausting memory.
 const FILE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
-/// A file that cannot be used.
+/// Why a frame file cannot be used.
 #[derive(Debug, Error)]
 pub enum FrameError {
-    /// The system refused.
+    /// An I/O operation failed.
     #[error("cannot {action} {}", path.display())]
     Io {
-        /// What was attempted.
+        /// The operation.
         action: &'static str,
-        /// On which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// Why not.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// The file is not what was written.
+    /// The file is corrupt.
     #[error(
         "{} is damaged at byte {offset}: {what}; restore the file from a backup, or empty the node's directory and let it join again",
         path.display()
     )]
     Damaged {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// Where the first unreadable byte may be.
+        /// The earliest offset at which the damage may start.
         offset: usize,
-        /// What is wrong there.
+        /// A description of the damage.
         what: String,
     },
-    /// An earlier write failed, and what is on disk is not known.
-    #[error("{} is not written to after a failed write; free space or replace the disk", path.display())]
+    /// An earlier write failed, so the file's contents are unknown.
+    #[error("cannot write to {} after an earlier write failed; free space or replace the disk", path.display())]
     Broken {
-        /// Which file.
+        /// The file.
         path: PathBuf,
     },
-    /// More than a file may hold.
+    /// The data exceeds the size limit of a file or frame.
     #[error("{bytes} bytes are too many for {}", path.display())]
     TooLarge {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// How many were to be written, or found.
+        /// The size that was found or was to be written.
         bytes: u64,
     },
 }
@@ -72,17 +73,17 @@ pub(crate) struct Frames {
     broken: bool,
 }
 
-/// A file's frames and where each starts.
+/// The offset and payload of each frame in a file.
 pub(crate) type Payloads = Vec<(usize, Vec<u8>)>;
 
 impl Frames {
-    /// Replaces the file at `path`, or makes it. A crash leaves the old file or the new one.
-    /// It starts with one frame, `payload`, which is not empty.
+    /// Atomically creates or replaces the file at `path`, with the non-empty `payload` as its first
+    /// frame.
     pub(crate) fn replace(path: &Path, payload: &[u8]) -> Result<Self, FrameError> {
         Self::replace_with(path, |_| payload)
     }
 
-    /// The same with a payload that depends on the new file.
+    /// Like `replace`, with a payload that depends on the new file's metadata.
     pub(crate) fn replace_with<P: AsRef<[u8]>>(
         path: &Path,
         payload: impl FnOnce(&fs::Metadata) -> P,
@@ -108,8 +109,8 @@ impl Frames {
         })
     }
 
-    /// Opens the file at `path` and cuts off what a crash left unfinished. `None` when there is no file. What was read may not be
-    /// durable; [`Frames::rewrite`] makes it so.
+    /// Opens the file at `path` and truncates a torn append. Returns `None` if there is no file.
+    /// The data read may not be durable until [`Frames::rewrite`] is called.
     pub(crate) fn open(path: &Path) -> Result<Option<(Self, Payloads)>, FrameError> {
         let Some(bytes) = read(path)? else {
             return Ok(None);
@@ -124,7 +125,7 @@ impl Frames {
                 path = %path.display(),
                 from = found.end,
                 bytes = bytes.len() - found.end,
-                "cut off an append that a crash left unfinished"
+                "truncated an append that a crash left unfinished"
             );
             file.set_len(found.end as u64)
                 .map_err(io_error("shorten", path))?;
@@ -140,7 +141,7 @@ impl Frames {
         Ok(Some((frames, payloads)))
     }
 
-    /// Appends one frame. It is durable when this returns; after an error the file takes no more.
+    /// Appends one frame durably. After an error, all further writes fail.
     pub(crate) fn append(&mut self, payload: &[u8]) -> Result<(), FrameError> {
         if self.broken {
             return Err(FrameError::Broken {
@@ -159,7 +160,8 @@ impl Frames {
         self.write(&[])
     }
 
-    /// Replaces the whole content. After an error it is not known which of the two a restart finds, and the file takes no more.
+    /// Replaces the whole content. After an error, a restart may find either version, and all
+    /// further writes fail.
     pub(crate) fn rewrite(&mut self, payload: &[u8]) -> Result<(), FrameError> {
         if self.broken {
             return Err(FrameError::Broken {
@@ -182,7 +184,8 @@ impl Frames {
     }
 }
 
-/// The frames of a file that was written whole: nothing of it may be missing. `None` when there is no file.
+/// Reads a file that was written in one piece, and so must not be truncated. Returns `None` if
+/// there is no file.
 pub(crate) fn read_whole(path: &Path) -> Result<Option<Payloads>, FrameError> {
     let Some(bytes) = read(path)? else {
         return Ok(None);
@@ -194,12 +197,12 @@ pub(crate) fn read_whole(path: &Path) -> Result<Option<Payloads>, FrameError> {
     Ok(Some(found.payloads(&bytes)))
 }
 
-/// Makes the names in a directory durable.
+/// Makes a directory's entries durable.
 pub(crate) fn sync_directory(path: &Path) -> Result<(), FrameError> {
     crate::directory::sync(path).map_err(io_error("sync the directory", path))
 }
 
-/// Adds what was attempted to an error of the system.
+/// Adds the operation and the path to an I/O error.
 pub(crate) fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FrameError {
     let path = path.to_path_buf();
     move |source| FrameError::Io {
@@ -229,11 +232,11 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, FrameError> {
     }
 }
 
-/// The sound part of a file.
+/// The valid part of a file.
 struct Scan {
     payloads: Vec<(usize, Range<usize>)>,
     end: usize,
-    /// The last frame is a mark.
+    /// Whether the last frame is a mark.
     marked: bool,
 }
 
@@ -247,7 +250,8 @@ impl Scan {
 }
 
 fn scan(path: &Path, bytes: &[u8]) -> Result<Scan, FrameError> {
-    // The file came into being by a rename after a sync, so no crash explains a bad start, here or in the first frame.
+    // The file was synced before it was renamed into place, so a crash cannot explain a bad header
+    // or first frame.
     if !bytes.starts_with(&FILE_HEADER) {
         return Err(damaged(path, 0, "it does not start like a file of frames"));
     }
@@ -266,10 +270,11 @@ fn scan(path: &Path, bytes: &[u8]) -> Result<Scan, FrameError> {
             }
             continue;
         }
-        let sound = |later: &usize| payload_at(bytes, *later).is_some();
-        match (at + 1..bytes.len()).find(sound) {
+        let is_valid = |later: &usize| payload_at(bytes, *later).is_some();
+        match (at + 1..bytes.len()).find(is_valid) {
             None => break,
-            // Only a mark has this length, and it says nothing that the sound frame behind it does not.
+            // Only a mark has this length. Skip it: the valid frame after it proves as much as the
+            // mark.
             Some(later) if later - at == FRAME_HEADER_BYTES => found.end = later,
             Some(later) => {
                 let what =
@@ -284,7 +289,7 @@ fn scan(path: &Path, bytes: &[u8]) -> Result<Scan, FrameError> {
     Ok(found)
 }
 
-/// Where the payload of the frame at `at` is, when it is sound.
+/// The position of the payload of the frame at `at`, if the frame is valid.
 fn payload_at(bytes: &[u8], at: usize) -> Option<Range<usize>> {
     let (magic, rest) = bytes.get(at..)?.split_first_chunk()?;
     if *magic != FRAME_MAGIC {
@@ -312,7 +317,7 @@ fn frame(path: &Path, at: usize, payload: &[u8]) -> Result<Vec<u8>, FrameError> 
     Ok(frame)
 }
 
-/// The place is part of it, so that a frame is sound only where it was written.
+/// The checksum covers the offset, so that a frame is valid only where it was written.
 fn checksum(at: usize, len: u32, payload: &[u8]) -> u64 {
     xxh3_64_with_seed(payload, (at as u64) << 32 | u64::from(len))
 }

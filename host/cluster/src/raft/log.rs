@@ -1,11 +1,11 @@
-//! The log of the consensus on disk, with the node's vote.
+//! The Raft log and the node's vote, on disk.
 //!
-//! One file of frames (see [`super::frames`]): what is appended are entries, votes and how far the log is committed. Removing
-//! entries at either end writes the file anew, which is rare. All entries are in memory as well; there are few, and small:
-//! only changes of the cluster map, never user data.
+//! They are stored in one frame file (see [`super::frames`]), to which entries, votes and the
+//! committed index are appended. Removing entries at either end rewrites the file, which is rare.
+//! All entries are also in memory; they are few and small, being only changes of the cluster map.
 //!
-//! Files are written on the task that calls. They are tiny, openraft needs the result before it goes on, and under
-//! simulation there are no other threads.
+//! Writes run on the calling task: they are tiny, openraft waits for the result anyway, and a
+//! simulation has no other threads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -25,45 +25,45 @@ use super::frames::{FrameError, Frames};
 use super::memory::{Progress, rank};
 use super::{Entry, LogId, StorageError, TypeConfig, Vote};
 
-/// The file's name in the directory of the consensus.
+/// The name of the log file in the Raft directory.
 pub const LOG_FILE: &str = "log";
 
-/// A log that cannot be used. What is on disk is left as it is.
+/// Why the log cannot be used. The files on disk are left unchanged.
 #[derive(Debug, Error)]
 pub enum LogError {
     /// The file could not be read or written, or is damaged.
     #[error(transparent)]
     Frames(#[from] FrameError),
-    /// A sound frame holds something else than a record.
+    /// A valid frame does not contain a log record.
     #[error("the record at byte {offset} of {} is not readable", path.display())]
     Record {
-        /// Which file.
+        /// The log file.
         path: PathBuf,
-        /// Where the frame starts.
+        /// The offset of the frame.
         offset: usize,
-        /// Why.
+        /// The decoding error.
         #[source]
         source: EncodingError,
     },
-    /// A record could not be made.
+    /// A record could not be encoded.
     #[error(transparent)]
     Encoding(#[from] EncodingError),
-    /// Entries that do not follow each other.
-    #[error("in {} entry {found} follows where entry {expected} should", path.display())]
+    /// The entries' indexes are not consecutive.
+    #[error("{} has a gap: expected entry {expected}, found entry {found}", path.display())]
     Gap {
-        /// Which file.
+        /// The log file.
         path: PathBuf,
-        /// The index that comes next.
+        /// The expected index.
         expected: u64,
-        /// The index that came.
+        /// The index that was found.
         found: u64,
     },
 }
 
-/// What one frame of the file holds.
+/// The contents of one frame of the log file.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Record {
-    /// The first of a file: all there was when it was written.
+    /// The first record of a file: the complete state when the file was written.
     Start {
         vote: Option<Vote>,
         committed: Option<LogId>,
@@ -75,17 +75,17 @@ pub(super) enum Record {
     Committed(Option<LogId>),
 }
 
-/// What the file says.
+/// The state recorded in the log file.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Content {
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
-    /// The last entry that was removed from the front.
+    /// The last entry purged from the front.
     pub(crate) purged: Option<LogId>,
     pub(crate) entries: BTreeMap<u64, Entry>,
 }
 
-/// The log of one node. Clones are the same log.
+/// One node's Raft log. Clones share the same log.
 #[derive(Debug, Clone)]
 pub struct Log {
     open: Arc<Mutex<Open>>,
@@ -96,7 +96,7 @@ struct Open {
     path: PathBuf,
     frames: Frames,
     content: Content,
-    /// The file still has entries that were removed from the front.
+    /// Whether the file still contains purged entries.
     holds_purged: bool,
 }
 
@@ -121,14 +121,15 @@ impl Log {
             content.take(record);
         }
         let log = Self::over(path, frames, content);
-        // After a sync has failed, what was read may be in the system's cache alone, and no other sync brings it to the disk.
+        // Rewrite the file: after a failed sync, the data just read may exist only in the page
+        // cache, and a later sync would not write it to disk.
         log.replace(log.content())?;
         Ok(Some(log))
     }
 
-    /// Keeps node `me` from leading in its old term again, which openraft would have it do at once.
-    /// A log that was restored from a copy lacks entries of that term, and the node would write
-    /// others under the same ids. `voters` are those of the snapshot; a sole voter keeps its term.
+    /// Keeps node `me` from resuming as leader of its old term, which openraft would do at once. A
+    /// log restored from a copy lacks entries of that term, and the node would write different ones
+    /// under the same ids. `voters` are those of the snapshot; a sole voter keeps its term.
     pub(crate) fn step_down(&self, me: u64, voters: &BTreeSet<u64>) {
         let content = &mut self.lock().content;
         let mut entries = content.entries.values().rev();
@@ -144,7 +145,7 @@ impl Log {
         }
     }
 
-    /// Makes an empty log in `directory`, or replaces the one there.
+    /// Creates an empty log in `directory`, replacing any existing one.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -167,13 +168,13 @@ impl Log {
         }
     }
 
-    /// The last entry that was removed from the front.
+    /// The last entry purged from the front.
     #[must_use]
     pub fn purged(&self) -> Option<LogId> {
         self.lock().content.purged
     }
 
-    /// Its vote and its end, with the voter sets of its last change of membership, if it has one.
+    /// The vote and the last log id, and the voter sets of the log's last membership entry, if any.
     pub(crate) fn progress(&self) -> (Progress, Option<Vec<BTreeSet<u64>>>) {
         let content = &self.lock().content;
         let progress = Progress {
@@ -195,12 +196,13 @@ impl Log {
         self.lock().content.clone()
     }
 
-    /// Replaces all in one step: a crash leaves the old content or the new one.
+    /// Atomically replaces the whole log.
     pub(crate) fn replace(&self, content: Content) -> Result<(), LogError> {
         self.lock().replace(content)
     }
 
-    /// Begins behind what a snapshot includes, if the log ends before that: it was on its way when the node stopped.
+    /// Restarts the log after the snapshot's last entry, `included`, if the log ends before it.
+    /// That happens if the node stopped while installing a snapshot.
     pub(crate) fn catch_up(&self, included: LogId) -> Result<(), LogError> {
         let mut content = self.content();
         match content.catch_up(included) {
@@ -223,7 +225,7 @@ impl Log {
         Ok(())
     }
 
-    /// No code panics while it holds the lock; if one did, what is on disk is still whole.
+    /// Locks the log. A panic under the lock would leave the file intact.
     fn lock(&self) -> MutexGuard<'_, Open> {
         self.open.lock()
     }
@@ -239,9 +241,9 @@ impl Open {
 }
 
 impl Content {
-    /// See [`Log::catch_up`]. True when something has changed.
+    /// See [`Log::catch_up`]. Returns whether the content changed.
     pub(crate) fn catch_up(&mut self, included: LogId) -> bool {
-        // By their places: an entry that was never agreed on may be of a later term.
+        // Compare indexes, not log ids: an uncommitted entry may have a later term.
         let behind = self.last().is_none_or(|last| last.index < included.index);
         if behind {
             self.entries.clear();
@@ -256,7 +258,7 @@ impl Content {
             return Ok(());
         };
         let indexes = entries.iter().map(|entry| entry.log_id.index);
-        // The first may replace what is there; see `take`.
+        // The first new entry may overwrite existing ones; see `take`.
         let first = indexes.clone().next().unwrap_or_default();
         let next = self.last().map_or(first, |id| id.index + 1);
         for (expected, found) in (first.min(next)..).zip(indexes) {
@@ -290,7 +292,7 @@ impl Content {
             Record::Vote(vote) => self.vote = Some(vote),
             Record::Committed(committed) => self.committed = committed,
             Record::Entries(entries) => {
-                // As in Raft: an entry replaces the one in its place and all behind it.
+                // As in Raft, an entry replaces the one at its index and all later ones.
                 if let Some(first) = entries.first() {
                     self.entries.split_off(&first.log_id.index);
                 }
@@ -300,7 +302,7 @@ impl Content {
         }
     }
 
-    /// The last entry there is or was.
+    /// The id of the last entry, even if it has been purged.
     pub(crate) fn last(&self) -> Option<LogId> {
         let present = self.entries.last_key_value().map(|(_, entry)| entry.log_id);
         present.or(self.purged)
@@ -322,7 +324,7 @@ impl RaftLogReader<TypeConfig> for Log {
         &mut self,
         range: R,
     ) -> Result<Vec<Entry>, StorageError> {
-        // A range that ends before it starts holds nothing; a BTreeMap would panic.
+        // `span` handles a range that ends before it starts, on which a `BTreeMap` would panic.
         let open = self.lock();
         let within = |(_, entry): (&u64, &Entry)| entry.clone();
         Ok(match span(&range) {
@@ -404,8 +406,9 @@ impl RaftLogStorage<TypeConfig> for Log {
             .map_err(|error| failed(ErrorSubject::Log(from), &error))
     }
 
-    /// On disk they go with the next write. Of a snapshot from the leader openraft asks for this before it is on disk, and lets
-    /// nothing else be written until it is: a crash in between must find the log as it was.
+    /// Purged entries leave the file only with the next write. When installing the leader's
+    /// snapshot, openraft purges before the snapshot is on disk and writes nothing else until it
+    /// is. A crash in between must find the log unchanged.
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
         let mut open = self.lock();
         open.content.entries.retain(|index, _| *index > upto.index);
@@ -415,7 +418,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 }
 
-/// Openraft stops the node on such an error; nothing else is safe.
+/// Builds a storage error, on which openraft stops: continuing would be unsafe.
 fn failed(subject: ErrorSubject<u64>, error: &LogError) -> StorageError {
     openraft::StorageIOError::new(subject, ErrorVerb::Write, AnyError::new(error)).into()
 }

@@ -1,7 +1,7 @@
 //! The replicated state machine: applies committed proposals and publishes each new map.
 //!
-//! The state is in memory. On disk are snapshots of it; a restart takes the newest one and openraft applies the committed
-//! entries behind it again.
+//! The state is in memory, with snapshots on disk. A restart loads the newest snapshot, and
+//! openraft reapplies the committed entries after it.
 
 use super::encoding::{EncodingError, decode, encode};
 use super::log::{Log, LogError};
@@ -19,25 +19,26 @@ use thiserror::Error;
 use tokio::sync::watch;
 use vnode_ring::{ClusterMap, MapError};
 
-/// A directory of the consensus that cannot be used. What is on disk is left as it is.
+/// Why the Raft directory cannot be used. The files on disk are left unchanged.
 #[derive(Debug, Error)]
 pub enum OpenError {
     /// The log is unusable.
-    #[error("cannot open the log of the consensus")]
+    #[error("cannot open the Raft log")]
     Log(#[from] LogError),
     /// The snapshots are unusable.
     #[error("cannot open the snapshots of the cluster map")]
     Snapshots(#[from] SnapshotError),
-    /// The directory cannot be made.
-    #[error("cannot make the directory {}", path.display())]
+    /// The directory cannot be created.
+    #[error("cannot create the directory {}", path.display())]
     Directory {
-        /// Which one.
+        /// The directory.
         path: PathBuf,
-        /// Why not.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// There are snapshots, so there was a log; with it the vote is lost, and voting twice could elect two leaders.
+    /// Snapshots exist but the log is missing. The vote was lost with it, and voting twice could
+    /// elect two leaders.
     #[error(
         "{} has snapshots but no log; restore it from a backup, or empty it and let the node join again",
         path.display()
@@ -48,10 +49,10 @@ pub enum OpenError {
     },
 }
 
-/// Opens what a node's directory holds of the consensus, or starts it there.
+/// Opens the Raft log and state machine in `directory`, creating them if needed.
 ///
 /// # Errors
-/// Something is damaged or missing; see [`OpenError`]. The node must not start then.
+/// A file is damaged or missing; see [`OpenError`]. The node must not start then.
 pub fn open(directory: &Path) -> Result<(Log, Machine), OpenError> {
     crate::directory::create(directory).map_err(|source| OpenError::Directory {
         path: directory.to_path_buf(),
@@ -104,18 +105,19 @@ impl Machine {
         })
     }
 
-    /// Follows the map. A slow reader sees the latest one and may miss some in between.
+    /// Watches the map. A slow reader sees the latest one and may miss some in between.
     #[must_use]
     pub fn maps(&self) -> watch::Receiver<Option<Arc<ClusterMap>>> {
         self.maps.subscribe()
     }
 
-    /// Follows what becomes of proposals.
+    /// Watches the outcomes of recent proposals.
     pub(super) fn outcomes(&self) -> watch::Receiver<Outcomes> {
         self.outcomes.subscribe()
     }
 
-    /// Follows who votes, as is agreed on. While one change of that is under way those who vote before it and after it.
+    /// Watches the committed voters. During a joint configuration, these are the voters in both
+    /// sets.
     #[must_use]
     pub fn voters(&self) -> watch::Receiver<BTreeSet<u64>> {
         self.voters.subscribe()
@@ -163,7 +165,7 @@ impl From<Snapshot> for Applied {
     }
 }
 
-/// Writes a snapshot of the state as it was when the builder was made.
+/// Writes a snapshot of the state as it was when the builder was created.
 #[derive(Debug)]
 pub struct Builder {
     applied: Applied,
@@ -177,7 +179,7 @@ impl openraft::RaftSnapshotBuilder<TypeConfig> for Builder {
             meta: SnapshotMeta {
                 last_log_id: last,
                 last_membership: self.applied.membership.clone(),
-                // The same entries give the same bytes, so their last one identifies it.
+                // The same entries give the same bytes, so the last entry identifies the snapshot.
                 snapshot_id: last.map_or_else(|| "empty".into(), |id| id.to_string()),
             },
             state: self.applied.state.clone(),
@@ -242,7 +244,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-/// The snapshot as it travels: what it includes, and the bytes of the state.
+/// Encodes a snapshot for transfer to another node.
 fn transferable(snapshot: Snapshot) -> Result<openraft::Snapshot<TypeConfig>, EncodingError> {
     let bytes = encode("snapshot", &snapshot.state)?;
     Ok(openraft::Snapshot {
@@ -251,7 +253,7 @@ fn transferable(snapshot: Snapshot) -> Result<openraft::Snapshot<TypeConfig>, En
     })
 }
 
-/// Openraft stops the node on such an error; nothing else is safe.
+/// Builds a storage error, on which openraft stops: continuing would be unsafe.
 fn failed(verb: ErrorVerb, error: &(impl Error + 'static)) -> StorageError {
     let subject = ErrorSubject::Snapshot(None);
     openraft::StorageIOError::new(subject, verb, AnyError::new(error)).into()

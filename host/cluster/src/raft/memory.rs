@@ -1,9 +1,10 @@
-//! Decides whether this node's Raft log is an older copy, and what the node may do then.
+//! Detects that this node's Raft log was restored from an older copy, and limits what the node may
+//! do then.
 //!
-//! Raft is safe only while no voter forgets its vote or its entries. A restored node finds out that
-//! it has: its [record](Record) is not the file that it wrote, or a peer has seen a later [`Mark`]
-//! of it. It then stays out of Raft until it has heard from a voter of every possible majority.
-//! The furthest of their votes and logs is its floor, and covers whatever it may have promised.
+//! Raft is safe only while no voter loses its vote or its entries. A node detects a restore when
+//! its [record](Record) is not the file that it wrote, or a peer has seen a later [`Mark`] of it.
+//! It then stays out of Raft until it has heard from a voter of every possible majority. The
+//! highest of their votes and logs is its *floor*, which covers anything that it may have promised.
 
 pub(crate) mod file;
 #[cfg(test)]
@@ -16,7 +17,8 @@ use vnode_ring::NodeName;
 
 use super::{LogId, Vote};
 
-/// A point in a voter's life. It is on the voter's disk before any peer hears of it.
+/// A voter's progress counter, which reveals restores. It is on the voter's disk before any peer
+/// sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
     /// Rises with every start, and every few seconds after it.
@@ -25,17 +27,17 @@ pub(crate) struct Mark {
     run: u64,
 }
 
-/// What a node stores about restores.
+/// The state that a node stores to detect restores.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// The member number that all of this belongs to.
+    /// The member number that this record belongs to.
     pub(crate) number: u64,
     mark: Mark,
     /// The latest marks of other voters, by member number.
     seen: BTreeMap<u64, Mark>,
     /// The log was restored and has not reached its floor yet.
     log_is_restored: bool,
-    /// The same for the rows, until the data plane has caught up.
+    /// The rows were restored, and the data plane has not caught up yet.
     rows_are_restored: bool,
 }
 
@@ -52,15 +54,15 @@ impl Record {
     }
 }
 
-/// What a node has promised in Raft.
+/// A node's Raft vote and last log id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
-    /// The term and the candidate of its vote.
+    /// The term and the candidate of the vote.
     pub(crate) vote: (u64, u64),
     pub(crate) last: Option<LogId>,
 }
 
-/// The order of votes, whether or not they have won.
+/// The sort key of a vote, ignoring whether it is committed.
 pub(crate) fn rank(vote: &Vote) -> (u64, u64) {
     (vote.leader_id.term, vote.leader_id.node_id)
 }
@@ -70,18 +72,19 @@ pub(crate) fn rank(vote: &Vote) -> (u64, u64) {
 pub(crate) struct RaftState {
     pub(crate) era: u64,
     pub(crate) progress: Progress,
-    /// Two sets while the voters change.
+    /// The voter sets: two during a joint configuration.
     pub(crate) voters: Vec<BTreeSet<u64>>,
 }
 
-/// What two nodes tell each other before they talk Raft, and voters regularly.
+/// The state that two nodes exchange before any Raft traffic, and that voters exchange
+/// periodically.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Report {
     record: Record,
     raft: RaftState,
 }
 
-/// What one run of a node knows about its own past.
+/// The restore detection state of one run of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     record: Record,
@@ -90,7 +93,7 @@ pub(crate) struct Memory {
     found: Option<u64>,
     /// The highest count that a peer has seen of this node.
     furthest: u64,
-    /// The latest report of each peer; `None` from a host that sends none.
+    /// The latest report of each peer; `None` for an old host that sends none.
     reports: BTreeMap<NodeName, (u64, Option<Report>)>,
     /// Peers that want this node's marks before they answer its Raft requests.
     refusing: BTreeSet<NodeName>,
@@ -100,7 +103,7 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// The memory of a member that has run before.
+    /// The state for a member that has run before.
     pub(crate) fn resumed(record: Record, run: u64) -> Memory {
         Memory {
             found: Some(record.mark.count),
@@ -111,7 +114,7 @@ impl Memory {
         }
     }
 
-    /// Follows the node into a new Raft log. A new member has nothing to forget.
+    /// Resets the state for a new Raft log. A new member has no earlier state to lose.
     pub(crate) fn begin(&mut self, number: u64) {
         if number != self.record.number {
             (self.record, self.found) = (Record::new(number), None);
@@ -125,7 +128,7 @@ impl Memory {
         Report { record, raft }
     }
 
-    /// Takes a peer's report. Returns whether it is the first evidence of a restore.
+    /// Processes a peer's report. Returns whether it is the first evidence of a restore.
     pub(crate) fn hear(&mut self, peer: &NodeName, report: Report, own: &RaftState) -> bool {
         let (number, mark) = (report.record.number, report.record.mark);
         let mine = report.record.seen.get(&self.record.number).copied();
@@ -167,12 +170,12 @@ impl Memory {
         self.is_dirty = true;
     }
 
-    /// Whether the peer has had its chance to show that this node has forgotten.
+    /// Whether marks have been compared with the peer, so that it could have revealed a restore.
     pub(crate) fn has_compared_with(&self, peer: &NodeName) -> bool {
         self.reports.contains_key(peer) || self.found.is_none()
     }
 
-    /// Whether the node is known to be restored and has heard from nobody since.
+    /// Whether the node is known to be restored and has had no report from any peer since.
     pub(crate) fn is_restored_and_alone(&self) -> bool {
         self.record.log_is_restored && self.reports.is_empty()
     }
@@ -213,7 +216,8 @@ impl Memory {
                 states.extend(report.as_ref().map(|report| &report.raft));
             }
         }
-        // Had the voters changed since the furthest log, one of these would have a further one.
+        // If the voters had changed after the longest log, one of these nodes would have a longer
+        // one.
         let furthest = states.iter().max_by_key(|state| state.progress.last)?;
         let is_covered = |set: &BTreeSet<u64>| {
             set.is_subset(&answered) || set.difference(&intact).count() <= set.len() / 2
@@ -231,7 +235,8 @@ impl Memory {
         Some(Vote::new(term, candidate))
     }
 
-    /// Whether a candidate whose log ends at `last` has all that this node may have acknowledged.
+    /// Whether a candidate whose log ends at `last` has every entry that this node may have
+    /// acknowledged.
     pub(crate) fn is_long_enough(&self, last: Option<LogId>) -> bool {
         self.floor.is_none_or(|floor| last >= floor.last)
     }
@@ -244,7 +249,7 @@ impl Memory {
         self.is_dirty |= std::mem::take(&mut self.record.rows_are_restored);
     }
 
-    /// The record to store, if there is reason to. With `advance` it has the next mark, unless that
+    /// The record to store, if it has changed. With `advance` it has the next mark, unless that
     /// would hide a restore from the peers.
     pub(crate) fn take_due(&mut self, advance: bool, members: &BTreeSet<u64>) -> Option<Record> {
         self.record
@@ -262,7 +267,7 @@ impl Memory {
         (std::mem::take(&mut self.is_dirty) || advance).then_some(record)
     }
 
-    /// Peers may now hear of the mark in `record`, which is on disk.
+    /// Records that `record` is on disk, so that its mark may be sent to peers.
     pub(crate) fn note_stored(&mut self, record: &Record) {
         if record.number == self.record.number {
             self.record.mark = record.mark;

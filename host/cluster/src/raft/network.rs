@@ -1,9 +1,9 @@
-//! What the consensus says to other nodes: three requests and their answers.
+//! Raft's transport: its three RPCs and their responses.
 
 use super::encoding::{EncodingError, decode, encode};
 use super::era::Fence;
 use super::{HEARTBEAT_MS, Peer, RPC_TIMEOUT_MIN, Raft, TypeConfig};
-use crate::ask::{self, Ask};
+use crate::rpc::{self, ControlRequest};
 use crate::peers::{PeerError, Peers};
 use openraft::error::{
     InstallSnapshotError, RPCError, RaftError, RemoteError, SnapshotMismatch, Unreachable,
@@ -20,11 +20,11 @@ use thiserror::Error;
 use tokio::time::Instant;
 use vnode_ring::NodeName;
 
-/// How long to wait before an unreachable node is tried again. Shorter than an election timeout, or one lost connection
-/// would start an election.
+/// The delay before an unreachable node is retried. It is shorter than an election timeout, so that
+/// one lost connection does not start an election.
 const RETRY_AFTER: Duration = Duration::from_millis(HEARTBEAT_MS);
 
-/// What one node asks another. New kinds are added at the end; a node refuses kinds it does not know.
+/// A Raft request. New kinds are added at the end; a node refuses kinds that it does not know.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
     AppendEntries(AppendEntriesRequest<TypeConfig>),
@@ -32,14 +32,14 @@ pub(super) enum Request {
     InstallSnapshot(InstallSnapshotRequest<TypeConfig>),
 }
 
-/// Why a node neither votes nor follows.
+/// The refusal sent by a possibly restored node. Peers compare this text, so it must not change.
 pub(crate) const MAY_BE_RESTORED: &str = "the node's log may be an older copy";
 
 impl Request {
-    /// The request as this node may act on it, or the refusal.
+    /// Adjusts the request for what a restored node may have promised, or returns the refusal.
     fn screen(self, fence: &Fence) -> Result<Request, Answer> {
         let memory = fence.memory.lock();
-        // A leader that hears of a higher vote steps down, and the next one has a higher term.
+        // A leader that sees a higher vote steps down, and the next leader has a higher term.
         match self {
             _ if memory.awaits_voters() => Err(Answer::Failed(MAY_BE_RESTORED.into())),
             Request::AppendEntries(ref request) => match memory.higher_vote(&request.vote) {
@@ -63,19 +63,19 @@ impl Request {
     }
 }
 
-/// What comes back.
+/// A Raft response.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Answer {
     AppendEntries(AppendEntriesResponse<u64>),
     Vote(VoteResponse<u64>),
     InstallSnapshot(InstallSnapshotResponse<u64>),
-    /// The pieces of the snapshot did not fit together: start again.
+    /// The snapshot's chunks did not match, so the leader must start again.
     SnapshotMismatch(SnapshotMismatch),
-    /// The other node cannot, and why.
+    /// The request failed, for this reason.
     Failed(String),
 }
 
-/// A request without a usable answer.
+/// Why a Raft RPC has no usable response.
 #[derive(Debug, Error)]
 enum CallError {
     #[error(transparent)]
@@ -84,11 +84,11 @@ enum CallError {
     Encoding(#[from] EncodingError),
     #[error("{name} cannot answer: {reason}")]
     Failed { name: String, reason: String },
-    #[error("{name} answered another question")]
+    #[error("unexpected Raft response type from {name}")]
     Unexpected { name: String },
 }
 
-/// Makes links for the consensus.
+/// Creates Raft's clients for other nodes.
 #[derive(Clone)]
 pub struct Network {
     peers: Arc<Peers>,
@@ -96,7 +96,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// Over `peers`, to those of them that are in the same era.
+    /// Uses the links of `peers`, to reach nodes in the same recovery epoch.
     #[must_use]
     pub fn new(peers: Arc<Peers>, fence: Arc<Fence>) -> Self {
         Self { peers, fence }
@@ -116,7 +116,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// The way to one other node.
+/// Raft's client for one other node.
 pub struct Link {
     peers: Arc<Peers>,
     fence: Arc<Fence>,
@@ -143,15 +143,15 @@ impl Link {
             &request.ok_or_else(|| failed(MAY_BE_RESTORED.into()))?,
         )?;
         let (to, era) = (self.id, self.fence.own.clone());
-        let request = Ask::Raft { to, era, request }.encode();
+        let request = ControlRequest::Raft { to, era, request }.encode();
         let answer = self.peers.call(&node, request, deadline).await?;
-        let answer = match ask::Answer::decode(&answer) {
-            ask::Answer::Raft(answer) => answer,
-            ask::Answer::OtherEra(other) => {
+        let answer = match rpc::Answer::decode(&answer) {
+            rpc::Answer::Raft(answer) => answer,
+            rpc::Answer::OtherEra(other) => {
                 self.fence.hear_of(other);
-                return Err(failed("only one of both nodes knows of a recovery".into()));
+                return Err(failed("the nodes are in different recovery epochs".into()));
             }
-            ask::Answer::Failed(reason) => {
+            rpc::Answer::Failed(reason) => {
                 if reason == MAY_BE_RESTORED {
                     self.fence.memory.lock().note_refusal(node);
                 }
@@ -174,7 +174,7 @@ impl Link {
 
 type CallResult<T, E> = Result<T, RPCError<u64, Peer, E>>;
 
-/// All failures count as unreachable: openraft repeats other kinds without a pause.
+/// Reports every failure as unreachable, because openraft retries other kinds without a delay.
 fn unreachable<E: std::error::Error>(error: &CallError) -> RPCError<u64, Peer, E> {
     RPCError::Unreachable(Unreachable::new(error))
 }
@@ -226,19 +226,19 @@ impl RaftNetwork<TypeConfig> for Link {
     }
 }
 
-/// Answers a request of another node. Bytes that are no request are answered with a refusal.
+/// Serves a Raft request from another node. Undecodable requests get a failure response.
 pub async fn answer(raft: &Raft, request: &[u8]) -> Vec<u8> {
     answer_behind(raft, &Fence::default(), request).await
 }
 
-/// The same for the requests that `fence` lets through.
+/// Like [`answer`], but passes the request through `fence` first.
 pub(super) async fn answer_behind(raft: &Raft, fence: &Fence, request: &[u8]) -> Vec<u8> {
     let answer = match decode::<Request>("request", request).map(|request| request.screen(fence)) {
         Ok(Ok(request)) => perform(raft, request).await,
         Ok(Err(refusal)) => refusal,
         Err(error) => Answer::Failed(reason(&error)),
     };
-    // No bytes are no answer: the other side reports that it cannot decode them.
+    // If encoding fails, send an empty response, which the caller reports as undecodable.
     encode("answer", &answer).unwrap_or_default()
 }
 
@@ -262,7 +262,7 @@ async fn perform(raft: &Raft, request: Request) -> Answer {
     }
 }
 
-/// An error and what caused it.
+/// Formats an error with its chain of causes.
 fn reason(error: &dyn std::error::Error) -> String {
     match error.source() {
         Some(source) => format!("{error}: {}", reason(source)),

@@ -1,4 +1,5 @@
-//! A new cluster from what one stopped node has, for when the majority of the voters is lost for good.
+//! Forces a new Raft group from one stopped node's log, after a majority of voters is permanently
+//! lost.
 
 use super::log::{Content, Log, LogError};
 use super::snapshots::{Snapshot, SnapshotError, Snapshots};
@@ -10,16 +11,16 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use vnode_ring::MapEvent;
 
-/// Why there is no new cluster. The directory is as it was.
+/// Why the recovery failed. The directory is unchanged.
 #[derive(Debug, Error)]
 pub enum RecoverError {
     /// The log is unusable.
-    #[error("cannot use the log of the consensus")]
+    #[error("cannot use the Raft log")]
     Log(#[from] LogError),
     /// The snapshots are unusable.
     #[error("cannot use the snapshots of the cluster map")]
     Snapshots(#[from] SnapshotError),
-    /// There is no map.
+    /// The directory holds no cluster map.
     #[error("{} holds no cluster map; is it the directory of a node that was part of a cluster?", path.display())]
     Nothing {
         /// The directory.
@@ -27,22 +28,24 @@ pub enum RecoverError {
     },
 }
 
-/// What the new cluster starts from.
+/// The starting point of the recovered cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Recovered {
-    /// The epoch of the map, after its leap.
+    /// The map's epoch after the recovery.
     pub epoch: u64,
-    /// How many of the last entries this node did not know to be agreed on. They are kept: some may have been acknowledged.
+    /// How many trailing entries this node did not know to be committed. They are kept, since some
+    /// may have been acknowledged.
     pub uncertain: u64,
 }
 
-/// Makes the node the only voter of a new cluster, with the last map it had. The node must be stopped.
+/// Makes the node the only voter of a new Raft group, with its latest map. The node must be
+/// stopped.
 ///
-/// Given up is what the lost voters agreed on and this node had not yet received. The epoch leaps beyond all of that, to
-/// that of the new [era](super::era).
+/// Entries that the lost voters committed and this node never received are lost. The epoch jumps
+/// past all of them, to the new [recovery epoch](super::era).
 ///
 /// # Errors
-/// There is nothing to start from, or it is damaged. After a failed write, call it again: it is done in one step.
+/// The log is missing or damaged. The change is atomic, so a failed write can be retried.
 pub(crate) fn force_new_cluster(
     directory: &Path,
     id: u64,
@@ -60,7 +63,8 @@ pub(crate) fn force_new_cluster(
     Ok(recovered)
 }
 
-/// Adds the entries that make this node the only voter and have the epoch leap. `None` when there is no map.
+/// Appends the entries that make this node the only voter and advance the epoch. Returns `None` if
+/// there is no map.
 fn take_over(
     content: &mut Content,
     snapshot: Option<Snapshot>,
@@ -82,7 +86,7 @@ fn take_over(
         .map(|(_, entry)| entry)
     {
         if let EntryPayload::Normal(proposal) = &entry.payload {
-            // A refused change is refused again when the node starts.
+            // Ignore rejected changes, which are rejected again when the node starts.
             drop(state.take(proposal));
         }
     }
@@ -91,7 +95,7 @@ fn take_over(
     let term = last.leader_id.term.max(voted) + 1;
     let only = Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, me)]));
     let leap = Proposal {
-        // As good as drawn, since the number of the membership was.
+        // Effectively random, because the member number is.
         id: !(id ^ last.index),
         event: MapEvent::Recovered(era),
     };

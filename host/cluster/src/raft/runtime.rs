@@ -15,7 +15,7 @@ thread_local! {
     static SEEDED: RefCell<Option<StdRng>> = const { RefCell::new(None) };
 }
 
-/// Makes the randomness of the consensus on this thread a function of `seed`; `None` makes it real again.
+/// Seeds Raft's random numbers on this thread; `None` restores real randomness.
 ///
 /// Only a simulator calls this. All nodes that run on the thread share the one sequence.
 pub fn seed_this_thread(seed: Option<u64>) {
@@ -52,7 +52,8 @@ impl RngCore for ThreadRandom {
     }
 }
 
-/// Tokio, with [`ThreadRandom`], supervised tasks and a lower bound on RPC timeouts.
+/// Openraft's async runtime: tokio, with [`ThreadRandom`], supervised tasks and a lower bound on
+/// RPC timeouts.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Runtime;
 
@@ -84,7 +85,7 @@ impl AsyncRuntime for Runtime {
         tokio::time::sleep_until(deadline)
     }
 
-    /// Openraft limits its RPCs with this. Its own timers use the other functions.
+    /// Openraft uses this function only for RPC timeouts; its timers use the other functions.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         duration: Duration,
         future: F,

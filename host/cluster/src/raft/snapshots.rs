@@ -17,57 +17,57 @@ use super::{LogId, SnapshotMeta};
 pub(crate) const SNAPSHOTS_KEPT: usize = 3;
 const PREFIX: &str = "snapshot-";
 
-/// Snapshots that cannot be used.
+/// Why the snapshots cannot be used.
 #[derive(Debug, Error)]
 pub enum SnapshotError {
     /// A file could not be read or written, or is damaged.
     #[error(transparent)]
     Frames(#[from] FrameError),
-    /// A snapshot could not be made, or holds something else.
+    /// A snapshot could not be encoded or decoded.
     #[error(transparent)]
     Encoding(#[from] EncodingError),
-    /// The frame of a snapshot is sound, but what it holds is not a snapshot.
+    /// A valid frame does not contain a snapshot.
     #[error("{} does not hold a snapshot", path.display())]
     Content {
-        /// Which file.
+        /// The snapshot file.
         path: PathBuf,
-        /// Why.
+        /// The decoding error.
         #[source]
         source: EncodingError,
     },
-    /// A file should hold one frame.
+    /// A snapshot file does not have exactly one frame.
     #[error("{} holds {frames} frames instead of one", path.display())]
     Frame {
-        /// Which file.
+        /// The snapshot file.
         path: PathBuf,
         /// How many frames were found.
         frames: usize,
     },
-    /// The log starts behind the newest snapshot that is readable, so entries in between are lost.
+    /// The log starts after the newest readable snapshot, so the entries in between are lost.
     #[error(
-        "no snapshot in {} reaches the log, which starts behind entry {purged}; \
+        "no snapshot in {} reaches the log, which starts after entry {purged}; \
          restore the directory from a backup, or empty it and let the node join again",
         directory.display()
     )]
     Unreachable {
-        /// Where the snapshots are.
+        /// The snapshot directory.
         directory: PathBuf,
-        /// The last entry that the log no longer has.
+        /// The last entry purged from the log.
         purged: LogId,
-        /// What is wrong with the newest one.
+        /// Why the newest snapshot is unreadable, if it is.
         #[source]
         source: Option<Box<SnapshotError>>,
     },
 }
 
-/// A state, and which entries and members it includes.
+/// The replicated state, with the last entry and the membership that it includes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Snapshot {
     pub(super) meta: SnapshotMeta,
     pub(super) state: State,
 }
 
-/// The snapshots in a directory. Clones are the same.
+/// The snapshots in a directory. Clones share the same state.
 #[derive(Debug, Clone)]
 pub(super) struct Snapshots {
     directory: PathBuf,
@@ -75,8 +75,8 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Finds the newest readable snapshot. An unreadable one is set aside if the log, which starts behind `purged`, still
-    /// reaches back to an older one.
+    /// Finds the newest readable snapshot. Unreadable ones are renamed if the log, which starts
+    /// after `purged`, still reaches back to an older snapshot.
     pub(super) fn open(directory: &Path, purged: Option<LogId>) -> Result<Self, SnapshotError> {
         let mut unreadable = Vec::new();
         let mut newest = None;
@@ -114,7 +114,7 @@ impl Snapshots {
         })
     }
 
-    /// Whether `directory` holds any, readable or not.
+    /// Whether `directory` holds any snapshot, readable or not.
     pub(super) fn exist(directory: &Path) -> Result<bool, SnapshotError> {
         Ok(!files(directory)?.is_empty())
     }
@@ -123,9 +123,9 @@ impl Snapshots {
         self.lock().clone()
     }
 
-    /// Writes a snapshot and removes those that are too many. It is durable when this returns.
+    /// Writes a snapshot durably, and removes the oldest ones beyond the limit.
     pub(super) fn save(&self, snapshot: Snapshot) -> Result<(), SnapshotError> {
-        // The lock is held meanwhile: a snapshot may be built while another is installed.
+        // Hold the lock throughout: one snapshot may be built while another is installed.
         let mut newest = self.lock();
         let path = self.directory.join(name(snapshot.meta.last_log_id));
         Frames::replace(&path, &encode("snapshot", &snapshot)?)?;
@@ -141,13 +141,13 @@ impl Snapshots {
         Ok(())
     }
 
-    /// No code panics while it holds the lock; if one did, the newest is still a snapshot.
+    /// Locks the newest snapshot. A panic under the lock would leave it valid.
     fn lock(&self) -> MutexGuard<'_, Option<Snapshot>> {
         self.newest.lock()
     }
 }
 
-/// The name sorts by the last entry that the snapshot includes.
+/// A snapshot's file name, which sorts by the last entry that it includes.
 fn name(last: Option<LogId>) -> String {
     let entries = last.map_or(0, |id| id.index + 1);
     format!("{PREFIX}{entries:020}")
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_three_are_kept_and_an_older_one_does_not_become_the_newest() {
+    fn three_newest_snapshots_are_kept_whatever_the_order_of_saving() {
         let directory = tempfile::tempdir().unwrap();
         let snapshots = Snapshots::open(directory.path(), None).unwrap();
         for index in [2, 4, 6, 8, 7] {
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_one_is_passed_over_only_if_the_log_reaches_back() {
+    fn damaged_snapshot_is_skipped_only_if_the_log_reaches_an_older_one() {
         for at in 0_usize.. {
             let directory = tempfile::tempdir().unwrap();
             let snapshots = Snapshots::open(directory.path(), None).unwrap();
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shortened_one_is_noticed() {
+    fn truncated_snapshot_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let snapshots = Snapshots::open(directory.path(), None).unwrap();
         snapshots.save(snapshot(4)).unwrap();

@@ -1,4 +1,4 @@
-//! What the log leads to: the cluster map, and what became of the last proposals.
+//! The replicated state: the cluster map and the outcomes of recent proposals.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,20 +6,21 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use vnode_ring::{ClusterMap, MapError, MapEvent};
 
-/// Outcomes that are remembered. The entries of one proposal are as far apart as its proposer is patient, which is seconds.
+/// The number of outcomes remembered for deduplication. A proposal is retried for only a few
+/// seconds.
 const OUTCOMES_KEPT: usize = 1000;
 
-/// A change of the map as the log has it. Whoever does not hear that it was agreed on proposes it again with the same id: it may be in
-/// the log twice, and happens once.
+/// A change of the map, as stored in the log. A proposer that gets no confirmation retries with the
+/// same id, so a proposal may be in the log twice but is applied once.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Proposal {
-    /// Drawn by the proposer, for this change alone.
+    /// A random id, unique to this change.
     pub id: u64,
     /// The change.
     pub event: MapEvent,
 }
 
-/// The same on each node that has applied the same entries.
+/// The replicated state, identical on all nodes that have applied the same entries.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct State {
     /// None until a cluster is founded.
@@ -27,7 +28,7 @@ pub(super) struct State {
     pub(super) outcomes: Outcomes,
 }
 
-/// What became of the last proposals: the epochs to which they led, or why the map did not allow them.
+/// The outcomes of recent proposals: the resulting epoch, or why the map rejected the change.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Outcomes(Arc<VecDeque<(u64, Result<u64, MapError>)>>);
 
@@ -47,7 +48,8 @@ impl Outcomes {
 }
 
 impl State {
-    /// Lets a proposal happen to the map, unless it has already. Returns the epoch after it, or why the map does not allow it.
+    /// Applies a proposal to the map, unless it was applied before. Returns the resulting epoch, or
+    /// why the map rejected it.
     pub(super) fn take(&mut self, proposal: &Proposal) -> Result<u64, MapError> {
         if let Some(outcome) = self.outcomes.of(proposal.id) {
             return outcome;
@@ -82,7 +84,7 @@ mod tests {
     use crate::raft::tests::proposal;
 
     #[test]
-    fn a_proposal_that_is_agreed_on_again_has_the_outcome_of_the_first_time() {
+    fn duplicate_proposal_returns_its_first_outcome() {
         let mut state = State::default();
         for index in 0..3 {
             assert_eq!(state.take(&proposal(index)), Ok(index + 1));
@@ -96,7 +98,7 @@ mod tests {
             assert_eq!(state.take(&refused), Err(MapError::NotTheBeginning));
         }
         assert_eq!(state.epoch(), 3);
-        // One that comes back after as many others is another change.
+        // Once its outcome has been evicted, a repeated proposal is applied as a new change.
         for index in 3..OUTCOMES_KEPT as u64 + 3 {
             state.take(&proposal(index)).unwrap();
         }

@@ -1,4 +1,4 @@
-//! Notices a panic in any task of one Raft instance.
+//! Detects a panic in any task of one Raft instance.
 //!
 //! Openraft reports storage errors in its metrics, but not panics: after one in its core, timer,
 //! state machine or a replication stream, the node would look healthy and make no progress. All of

@@ -26,12 +26,13 @@ fn name() -> NodeName {
     "only".parse().unwrap()
 }
 
-/// The place of an entry in the log.
+/// The log id of the entry at `index`.
 pub(super) fn id(index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(1, 1), index)
 }
 
-/// The first founds a cluster, each other one changes its map once: entry `index` leads to epoch `index + 1`.
+/// Proposal 0 founds a cluster, and each later one changes its map once, so entry `index` produces
+/// epoch `index + 1`.
 pub(super) fn proposal(index: u64) -> Proposal {
     Proposal {
         id: index,
@@ -73,6 +74,6 @@ fn network() -> Network {
 }
 
 #[test]
-fn the_settings_agree_with_each_other() {
+fn raft_settings_are_valid() {
     super::config("any").unwrap();
 }

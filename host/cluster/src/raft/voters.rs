@@ -1,7 +1,8 @@
-//! Which members vote in the consensus. Pure: a function from what is known to the next change to make.
+//! Chooses the Raft voters. Pure: a function from the known state to the next membership change.
 //!
-//! Up to five valid members vote, spread over the locations; all others learn. Voters stay voters as long as that is fine.
-//! One change is made at a time, and none that the voters who are up could not carry through, or could not go on after.
+//! Up to five valid members vote, spread over the locations; all others are learners. Voters are
+//! changed only when necessary, one at a time, and only if a majority is reachable both before and
+//! after the change.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,68 +10,68 @@ use std::time::Duration;
 
 use vnode_ring::MemberStatus;
 
-/// How many members vote at most. Five go on when two are lost; more would only make each change slower.
+/// The maximum number of voters. Five survive two failures; more would only slow each change.
 pub const VOTERS_MAX: usize = 5;
-/// A dead voter that nobody can replace is dropped only down to this number. Two voters survive no
-/// failure either, and its return could not restore their majority.
+/// A dead voter without a replacement is removed only while there are more voters than this. Two
+/// voters survive no failure either, and the dead voter's return could not restore their majority.
 const VOTERS_MIN: usize = 3;
-/// After this time without contact a voter's vote goes to another member, if there is one. Its status stays as it is: only an
-/// operator calls a member down.
+/// After this time without contact, a voter is replaced by another member, if there is one. Its
+/// status is unchanged: only an operator marks a member as down.
 pub const VOTER_UNREACHABLE_MAX: Duration = Duration::from_mins(10);
 
-/// Whether a member is there, as the leader sees it.
+/// A member's reachability, as the leader sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Contact {
-    /// It answers and has about all of the log.
+    /// The member responds, and its log is nearly up to date.
     Current,
-    /// It answers, and the log is still being sent to it.
+    /// The member responds, but is still catching up on the log.
     Behind,
-    /// It has not answered for this time.
+    /// The member has not responded for this long.
     Lost(Duration),
 }
 
-/// What matters of a member here.
+/// The facts about a member that decide whether it votes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its status in the map.
+    /// The member's status in the map.
     pub status: MemberStatus,
-    /// What it would fail together with. Members without one count as being at one place.
+    /// The member's failure domain. All members without one share a location.
     pub location: Option<String>,
-    /// Whether it is there.
+    /// The member's reachability.
     pub contact: Contact,
 }
 
-/// Who takes part in the consensus now.
+/// The current Raft membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seats {
-    /// The voter that leads, and makes the change.
+    /// The leader, which makes the change.
     pub leader: u64,
-    /// Who votes.
+    /// The voters.
     pub voters: BTreeSet<u64>,
-    /// Who gets the log without voting.
+    /// The learners, which receive the log without voting.
     pub learners: BTreeSet<u64>,
-    /// Those of both who are no members any more, and answer.
+    /// The voters and learners that are no longer cluster members but still respond.
     pub strangers: BTreeSet<u64>,
 }
 
-/// One change of who takes part.
+/// One change of the Raft membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// This member begins to learn.
+    /// Add this member as a learner.
     Learn(u64),
-    /// These vote from now on. At most one comes and at most one goes, which then learns.
+    /// Set the voters. At most one is added and at most one is removed, which becomes a learner.
     Vote(BTreeSet<u64>),
-    /// This node is no member any more, and stops learning.
+    /// Remove this learner, which is no longer a cluster member.
     Forget(u64),
 }
 
-/// The next change to make; `None` when all is well, or nothing can be done now.
+/// The next change to make; `None` if no change is needed or possible now.
 #[must_use]
 pub fn next_change(seats: &Seats, members: &BTreeMap<u64, Member>) -> Option<Change> {
     next_change_without(seats, members, &[])
 }
 
-/// The same where the map has `dead` members, which lose their votes at once.
+/// Like [`next_change`], but the `dead` members lose their votes at once.
 pub(crate) fn next_change_without(
     seats: &Seats,
     members: &BTreeMap<u64, Member>,
@@ -81,7 +82,7 @@ pub(crate) fn next_change_without(
         members,
         dead,
     };
-    if !view.majority_is_there(&seats.voters) {
+    if !view.majority_is_reachable(&seats.voters) {
         return None;
     }
     view.vote()
@@ -99,78 +100,82 @@ impl View<'_> {
     fn vote(&self) -> Option<Change> {
         self.retire()
             .or_else(|| self.replace_dead())
-            .or_else(|| self.relieve())
+            .or_else(|| self.replace_unreachable())
             .or_else(|| self.resize())
             .or_else(|| self.spread())
             .map(Change::Vote)
     }
 
-    /// Takes the vote from one that may not vote, and gives it to another if one is ready or about to be.
+    /// Removes a voter that is no longer eligible, replacing it if a candidate is ready. Waits if
+    /// one is catching up.
     fn retire(&self) -> Option<BTreeSet<u64>> {
         let unfit = |id: &&u64| !self.may_vote(**id);
-        // Those that are gone first, since they count against the majority. The leader last: it makes the changes.
-        let order = |id: &&u64| (**id == self.seats.leader, self.is_there(**id));
+        // Remove unreachable voters first, since they count against the majority, and the leader
+        // last, since it makes the changes.
+        let order = |id: &&u64| (**id == self.seats.leader, self.is_reachable(**id));
         let leaving = *self.seats.voters.iter().filter(unfit).min_by_key(order)?;
         if let Some(coming) = self.candidate(Some(leaving)) {
-            return self.sound(Some(leaving), Some(coming));
+            return self.voters_after(Some(leaving), Some(coming));
         }
-        if self.someone_gets_ready() {
+        if self.has_pending_candidate() {
             return None;
         }
-        self.sound(Some(leaving), None)
+        self.voters_after(Some(leaving), None)
     }
 
-    /// Gives a dead voter's vote to another member. Without one it is dropped, since it would only
-    /// count against the majority at the next failure.
+    /// Replaces a dead voter with another member. Without a candidate the voter is removed, since
+    /// it would only count against the majority at the next failure.
     fn replace_dead(&self) -> Option<BTreeSet<u64>> {
-        let is_gone = |id: &&u64| self.seats.voters.contains(id) && !self.is_there(**id);
+        let is_gone = |id: &&u64| self.seats.voters.contains(id) && !self.is_reachable(**id);
         let dead = Some(*self.dead.iter().find(is_gone)?);
         match self.candidate(dead) {
-            None if self.someone_gets_ready() || self.seats.voters.len() <= VOTERS_MIN => None,
-            coming => self.sound(dead, coming),
+            None if self.has_pending_candidate() || self.seats.voters.len() <= VOTERS_MIN => None,
+            coming => self.voters_after(dead, coming),
         }
     }
 
-    /// Gives the vote of one that has been lost for long to another. The number of votes stays.
-    fn relieve(&self) -> Option<BTreeSet<u64>> {
+    /// Replaces a voter that has been unreachable for a long time. The number of voters is
+    /// unchanged.
+    fn replace_unreachable(&self) -> Option<BTreeSet<u64>> {
         let lost_for = |id: &u64| match self.members.get(id)?.contact {
             Contact::Lost(time) if time >= VOTER_UNREACHABLE_MAX => Some((time, Reverse(*id))),
             _ => None,
         };
         let (_, Reverse(lost)) = self.seats.voters.iter().filter_map(lost_for).max()?;
         let coming = self.candidate(Some(lost))?;
-        self.sound(Some(lost), Some(coming))
+        self.voters_after(Some(lost), Some(coming))
     }
 
-    /// Adds a voter where one is missing, or removes one that is too many.
+    /// Adds a voter if there are too few, or removes one if there are too many.
     fn resize(&self) -> Option<BTreeSet<u64>> {
         if self.seats.voters.len() < VOTERS_MAX {
-            return self.sound(None, Some(self.candidate(None)?));
+            return self.voters_after(None, Some(self.candidate(None)?));
         }
         if self.seats.voters.len() > VOTERS_MAX {
-            return self.sound(Some(self.crowded()?), None);
+            return self.voters_after(Some(self.most_redundant()?), None);
         }
         None
     }
 
-    /// Moves one vote to a location with at least two fewer.
+    /// Moves one vote to a location that has at least two fewer voters.
     fn spread(&self) -> Option<BTreeSet<u64>> {
-        let crowded = self.crowded()?;
-        let coming = self.candidate(Some(crowded))?;
-        let votes = self.votes_at(coming, None) + 2 <= self.votes_at(crowded, None);
+        let most_redundant = self.most_redundant()?;
+        let coming = self.candidate(Some(most_redundant))?;
+        let votes = self.votes_at(coming, None) + 2 <= self.votes_at(most_redundant, None);
         if votes {
-            self.sound(Some(crowded), Some(coming))
+            self.voters_after(Some(most_redundant), Some(coming))
         } else {
             None
         }
     }
 
-    /// Also one that exits: it has to know who leads, to say that it has gone.
+    /// Adds a reachable member as a learner. Exiting members are included, since they must know the
+    /// leader to report that they have left.
     fn learn(&self) -> Option<Change> {
-        let outside = |id: &&u64| !self.takes_part(**id) && self.is_there(**id);
+        let is_missing = |id: &&u64| !self.takes_part(**id) && self.is_reachable(**id);
         self.members
             .keys()
-            .find(outside)
+            .find(is_missing)
             .copied()
             .map(Change::Learn)
     }
@@ -185,7 +190,8 @@ impl View<'_> {
             .map(Change::Forget)
     }
 
-    /// Who should vote next when `leaving` no longer does: where the fewest votes are.
+    /// The learner to promote once `leaving` has stopped voting: an up-to-date one in the location
+    /// with the fewest voters.
     fn candidate(&self, leaving: Option<u64>) -> Option<u64> {
         let ready = |id: &&u64| self.may_vote(**id) && self.contact(**id) == Some(Contact::Current);
         let order = |id: &u64| (self.votes_at(*id, leaving), *id);
@@ -197,26 +203,27 @@ impl View<'_> {
             .min_by_key(order)
     }
 
-    /// Whether a candidate will be there soon, so that it is better to wait.
-    fn someone_gets_ready(&self) -> bool {
+    /// Whether an eligible non-voter is reachable, and so worth waiting for.
+    fn has_pending_candidate(&self) -> bool {
         let on_its_way =
-            |id: &u64| self.may_vote(*id) && self.is_there(*id) && !self.seats.voters.contains(id);
+            |id: &u64| self.may_vote(*id) && self.is_reachable(*id) && !self.seats.voters.contains(id);
         self.members.keys().any(on_its_way)
     }
 
-    /// A voter, not the leader, where the most votes are. Of those one that is not there, if any.
-    fn crowded(&self) -> Option<u64> {
+    /// A voter other than the leader in the location with the most voters, preferably an
+    /// unreachable one.
+    fn most_redundant(&self) -> Option<u64> {
         let others = self
             .seats
             .voters
             .iter()
             .copied()
             .filter(|id| *id != self.seats.leader);
-        others.max_by_key(|id| (self.votes_at(*id, None), !self.is_there(*id), *id))
+        others.max_by_key(|id| (self.votes_at(*id, None), !self.is_reachable(*id), *id))
     }
 
-    /// The voters after a change, if the change can be made and they can go on after it.
-    fn sound(&self, leaving: Option<u64>, coming: Option<u64>) -> Option<BTreeSet<u64>> {
+    /// The voters after a change, if a majority of them is reachable.
+    fn voters_after(&self, leaving: Option<u64>, coming: Option<u64>) -> Option<BTreeSet<u64>> {
         let stay = self
             .seats
             .voters
@@ -224,15 +231,15 @@ impl View<'_> {
             .copied()
             .filter(|id| Some(*id) != leaving);
         let voters: BTreeSet<u64> = stay.chain(coming).collect();
-        self.majority_is_there(&voters).then_some(voters)
+        self.majority_is_reachable(&voters).then_some(voters)
     }
 
-    fn majority_is_there(&self, voters: &BTreeSet<u64>) -> bool {
-        let there = voters.iter().filter(|id| self.is_there(**id)).count();
-        there * 2 > voters.len()
+    fn majority_is_reachable(&self, voters: &BTreeSet<u64>) -> bool {
+        let reachable = voters.iter().filter(|id| self.is_reachable(**id)).count();
+        reachable * 2 > voters.len()
     }
 
-    /// Votes at the location of `id`, but for the one of `leaving`.
+    /// The number of voters in the location of `id`, not counting `leaving`.
     fn votes_at(&self, id: u64, leaving: Option<u64>) -> usize {
         let location = |id: u64| {
             self.members
@@ -256,8 +263,8 @@ impl View<'_> {
         self.members.get(&id).map(|member| member.contact)
     }
 
-    /// The leader is there whatever it says of itself.
-    fn is_there(&self, id: u64) -> bool {
+    /// The leader always counts as reachable, whatever its own `Contact`.
+    fn is_reachable(&self, id: u64) -> bool {
         let answers = matches!(self.contact(id), Some(Contact::Current | Contact::Behind));
         answers || id == self.seats.leader || self.seats.strangers.contains(&id)
     }

@@ -1,4 +1,4 @@
-//! The rules for voters, as cases and as properties of random clusters.
+//! Example and property tests of the rules for choosing voters.
 
 use super::*;
 use proptest::prelude::*;
@@ -36,7 +36,7 @@ fn votes(voters: &[u64]) -> Option<Change> {
 }
 
 #[test]
-fn a_new_member_learns_and_then_votes() {
+fn new_member_becomes_a_learner_and_then_a_voter() {
     let members = cluster([valid(""), valid("")]);
     assert_eq!(
         next_change(&seats(&[1], &[]), &members),
@@ -73,7 +73,7 @@ fn a_dead_voter_is_replaced_or_dropped_down_to_three() {
 }
 
 #[test]
-fn a_sixth_member_only_learns() {
+fn sixth_member_stays_a_learner() {
     let members = cluster((0..6).map(|_| valid("")));
     assert_eq!(next_change(&seats(&[1, 2, 3, 4, 5], &[6]), &members), None);
 }
@@ -91,7 +91,7 @@ fn a_voter_that_leaves_is_replaced_in_one_change() {
             next_change(&seats(&[1, 2, 3], &[4]), &members),
             votes(&[1, 3, 4])
         );
-        // Without anybody to replace it the voters become fewer, if they can go on.
+        // Without a replacement, the voter set shrinks if it keeps a reachable majority.
         members.remove(&4);
         assert_eq!(
             next_change(&seats(&[1, 2, 3], &[]), &members),
@@ -101,7 +101,7 @@ fn a_voter_that_leaves_is_replaced_in_one_change() {
 }
 
 #[test]
-fn a_replacement_that_is_on_its_way_is_waited_for() {
+fn leaving_voter_waits_for_a_replacement_that_is_catching_up() {
     let mut members = cluster((0..4).map(|_| valid("")));
     members.insert(2, member(MemberStatus::Leaving, "", Contact::Current));
     members.insert(4, member(MemberStatus::Valid, "", Contact::Behind));
@@ -124,8 +124,8 @@ fn nothing_changes_without_a_majority() {
 }
 
 #[test]
-fn the_votes_left_must_be_able_to_go_on() {
-    // Two of three are there. Without the one that leaves it would be one of two.
+fn voter_is_not_removed_if_that_would_lose_the_majority() {
+    // Two of three voters are reachable. Without the leaving one, only one of two would be.
     let members = cluster([
         valid(""),
         member(MemberStatus::Leaving, "", Contact::Current),
@@ -135,7 +135,7 @@ fn the_votes_left_must_be_able_to_go_on() {
 }
 
 #[test]
-fn the_last_voter_hands_over() {
+fn last_voter_leaves_only_if_a_learner_replaces_it() {
     let members = cluster([
         member(MemberStatus::Leaving, "", Contact::Current),
         valid(""),
@@ -146,7 +146,7 @@ fn the_last_voter_hands_over() {
 }
 
 #[test]
-fn a_vote_moves_after_a_long_silence_but_is_never_dropped_for_it() {
+fn long_unreachable_voter_is_replaced_but_never_just_removed() {
     let mut members = cluster((0..6).map(|_| valid("")));
     members.insert(3, member(MemberStatus::Valid, "", SHORT));
     let seats_now = seats(&[1, 2, 3, 4, 5], &[6]);
@@ -158,7 +158,7 @@ fn a_vote_moves_after_a_long_silence_but_is_never_dropped_for_it() {
 }
 
 #[test]
-fn votes_spread_over_locations_and_the_leader_keeps_its_own() {
+fn voters_spread_over_locations_without_demoting_the_leader() {
     let members = cluster(["a", "a", "a", "b", "b", "c"].map(valid));
     assert_eq!(
         next_change(&seats(&[1, 2, 3, 4], &[5, 6]), &members),
@@ -176,7 +176,7 @@ fn votes_spread_over_locations_and_the_leader_keeps_its_own() {
 }
 
 #[test]
-fn those_who_are_no_members_any_more_vote_for_their_own_end() {
+fn reachable_former_members_count_towards_the_majority() {
     let members = cluster([valid("")]);
     let mut seats = seats(&[1, 8, 9], &[]);
     assert_eq!(next_change(&seats, &members), None);
@@ -185,13 +185,13 @@ fn those_who_are_no_members_any_more_vote_for_their_own_end() {
 }
 
 #[test]
-fn nodes_that_are_no_members_are_forgotten() {
+fn former_members_are_removed_from_raft() {
     let members = cluster([valid("")]);
     assert_eq!(
         next_change(&seats(&[1], &[2]), &members),
         Some(Change::Forget(2))
     );
-    // As a voter it first becomes a learner.
+    // A non-member that still votes is first demoted to a learner.
     let members = cluster([valid(""), valid(""), valid("")]);
     assert_eq!(
         next_change(&seats(&[1, 2, 3, 9], &[]), &members),
@@ -213,7 +213,8 @@ fn any_member() -> impl Strategy<Value = Member> {
 }
 
 prop_compose! {
-    /// Members, some of which vote or learn, and perhaps nodes that are no members any more.
+    /// Generates members, some of them voters or learners, and Raft nodes that are no longer
+    /// members.
     fn any_cluster()(
         members in prop::collection::btree_map(0_u64..12, any_member(), 1..10),
         roles in prop::collection::btree_map(0_u64..14, prop::bool::weighted(0.6), 1..12),
@@ -240,13 +241,13 @@ fn perform(seats: &mut Seats, change: &Change) {
     }
 }
 
-fn there(seats: &Seats, members: &BTreeMap<u64, Member>) -> usize {
-    let is_there = |id: &&u64| {
+fn reachable_voters(seats: &Seats, members: &BTreeMap<u64, Member>) -> usize {
+    let is_reachable = |id: &&u64| {
         let member = members.get(id);
         let answers = member.is_some_and(|member| !matches!(member.contact, Contact::Lost(_)));
         answers || **id == seats.leader
     };
-    seats.voters.iter().filter(is_there).count()
+    seats.voters.iter().filter(is_reachable).count()
 }
 
 proptest! {
@@ -258,9 +259,9 @@ proptest! {
             let Some(change) = next_change(&seats, &members) else { break };
             let before = seats.clone();
             perform(&mut seats, &change);
-            prop_assert!(there(&before, &members) * 2 > before.voters.len(), "nobody to decide it");
-            let after = there(&seats, &members) * 2 > seats.voters.len();
-            prop_assert!(after, "nobody to go on");
+            prop_assert!(reachable_voters(&before, &members) * 2 > before.voters.len(), "no majority before the change");
+            let after = reachable_voters(&seats, &members) * 2 > seats.voters.len();
+            prop_assert!(after, "no majority after the change");
             let came: Vec<_> = seats.voters.difference(&before.voters).collect();
             let left: Vec<_> = before.voters.difference(&seats.voters).collect();
             prop_assert!(came.len() <= 1 && left.len() <= 1);
@@ -269,23 +270,23 @@ proptest! {
                 prop_assert_eq!(members[id].status, MemberStatus::Valid);
                 prop_assert_eq!(members[id].contact, Contact::Current);
             }
-            // Fewer votes only if the one that goes may not vote, or there are too many.
+            // The voter set shrinks only if the removed voter is ineligible, or there are too many.
             if seats.voters.len() < before.voters.len() {
                 let fit = members.get(left[0]).is_some_and(|member| member.status == MemberStatus::Valid);
                 prop_assert!(!fit || before.voters.len() > VOTERS_MAX);
             }
             if !seats.voters.contains(&seats.leader) {
-                // It made the change, and now one of the others leads.
+                // The leader removed itself, so another voter takes over.
                 seats.leader = *seats.voters.iter().find(|id| {
                     members.get(id).is_some_and(|member| !matches!(member.contact, Contact::Lost(_)))
                 }).unwrap();
             }
         }
-        prop_assert_eq!(next_change(&seats, &members), None, "it never comes to rest");
+        prop_assert_eq!(next_change(&seats, &members), None, "the voters do not converge");
     }
 
     #[test]
-    fn when_all_are_there_the_best_of_them_vote((mut seats, mut members) in any_cluster()) {
+    fn voters_converge_to_valid_members_spread_over_locations((mut seats, mut members) in any_cluster()) {
         for member in members.values_mut() {
             member.contact = Contact::Current;
         }
@@ -307,7 +308,7 @@ proptest! {
             prop_assert!(seated || member.status == MemberStatus::Exiting);
         }
         prop_assert!(seats.learners.iter().all(|id| members.contains_key(id)));
-        // No location has two votes more than one that could have another, but for the leader's own.
+        // Ignoring the leader, no location has two more voters than a location with a spare member.
         let votes_at = |location: &Option<String>| seats.voters.iter().filter(|id| members[id].location == *location).count();
         let rest = valid.difference(&seats.voters).map(|id| votes_at(&members[id].location)).min();
         let most = seats.voters.iter().filter(|id| **id != seats.leader).map(|id| votes_at(&members[id].location)).max();

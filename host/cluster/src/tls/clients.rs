@@ -1,4 +1,4 @@
-//! The certificate that a node presents to RESP and HTTP clients. They present none.
+//! The certificate that a node presents to RESP and HTTP clients. Clients present no certificate.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -64,7 +64,7 @@ impl ClientTls {
     /// The handshake failed.
     pub async fn accept(&self, mut socket: TcpStream) -> io::Result<PeerStream> {
         let tls = ServerConnection::new(self.config()).map_err(io::Error::other)?;
-        let session = stream::shake(&mut socket, Connection::Server(tls)).await?;
+        let session = stream::tls_handshake(&mut socket, Connection::Server(tls)).await?;
         Ok(PeerStream::new(socket, Some(session)))
     }
 }

@@ -52,7 +52,7 @@ pub(super) fn of(
 /// Checks that a certificate is valid at `now`, in seconds since 1970.
 pub(super) fn check(certificate: &CertificateDer<'_>, now: i64) -> Result<(), String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
-        .map_err(|error| format!("it is no X.509 certificate: {error}"))?;
+        .map_err(|error| format!("it is not an X.509 certificate: {error}"))?;
     let validity = parsed.validity();
     if now > validity.not_after.timestamp() {
         return Err(format!("it expired on {}", validity.not_after));

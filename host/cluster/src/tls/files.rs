@@ -11,7 +11,7 @@ use super::{
     CA_FILE, CERTIFICATE_FILE, CLIENT_CERTIFICATE_FILE, CLIENT_KEY_FILE, KEY_FILE, TlsError,
 };
 
-/// CA, certificate and key.
+/// The file names of the CA, the certificate and the key.
 type Names = [&'static str; 3];
 
 const OWN_NAMES: Names = [CA_FILE, CERTIFICATE_FILE, KEY_FILE];
@@ -23,7 +23,7 @@ pub(super) const CA_NEXT: &str =
 pub(super) const CERTIFICATE_NEXT: &str = "put a certificate for this node there that the CA has \
      signed, as PEM; `host tls dev DIR` makes one to try it";
 
-/// The three files of a directory, under the names that they have there.
+/// The names of the three PEM files in a certificate directory.
 #[derive(Clone, Debug)]
 pub(super) struct Files {
     directory: PathBuf,
@@ -38,7 +38,7 @@ impl Files {
         Files::find(directory, OWN_NAMES, SECRET_NAMES)
     }
 
-    /// Prefers `tls.crt`.
+    /// Prefers `tls.crt` over `node.pem`.
     pub(super) fn for_clients(directory: &Path) -> Files {
         Files::find(directory, SECRET_NAMES, OWN_NAMES)
     }
@@ -102,7 +102,7 @@ impl Files {
         let mut roots = RootCertStore::empty();
         for certificate in authorities {
             roots.add(certificate.clone()).map_err(|error| {
-                let why = format!("it is no certificate of a CA: {error}");
+                let why = format!("it is not a CA certificate: {error}");
                 self.unusable(self.ca, why, CA_NEXT)
             })?;
         }
@@ -136,7 +136,7 @@ impl Files {
                 pem::Error::NoItemsFound => "there is no key in it".to_owned(),
                 pem::Error::Io(error) => error.to_string(),
                 // The parser's error may quote a line of the key.
-                _ => "it is no PEM".to_owned(),
+                _ => "it is not valid PEM".to_owned(),
             })
         })
     }
@@ -170,6 +170,6 @@ fn read_pem(path: &Path) -> Result<Vec<u8>, pem::Error> {
 fn describe(error: &pem::Error) -> String {
     match error {
         pem::Error::Io(error) => error.to_string(),
-        error => format!("it is no PEM: {error}"),
+        error => format!("it is not valid PEM: {error}"),
     }
 }

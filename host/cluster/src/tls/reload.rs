@@ -20,7 +20,7 @@ pub trait Reload: Send + Sync {
     fn expiries(&self) -> Vec<Expiry>;
 }
 
-/// What was last loaded successfully, with the fingerprint of its files.
+/// The most recently loaded certificates, with the fingerprint of their files.
 pub(super) struct Current<T>(Mutex<(u64, Arc<T>)>);
 
 impl<T> Current<T> {
@@ -42,7 +42,7 @@ impl<T> Current<T> {
         force: bool,
         load: impl FnOnce(Files) -> Result<T, TlsError>,
     ) -> Result<bool, TlsError> {
-        // Taken first: a file that changes during the load is then loaded once more.
+        // Take the fingerprint first, so that a file that changes during the load is loaded again.
         let fingerprint = files.fingerprint();
         if !force && fingerprint == self.0.lock().0 {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! Directories of certificates, and hands that are shaken with them.
+//! Tests of certificate directories and TLS handshakes.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 
 use std::time::{Duration, SystemTime};
@@ -18,7 +18,7 @@ fn node(name: &str) -> NodeName {
     name.parse().unwrap()
 }
 
-/// A CA, and what it signs.
+/// A test CA that issues node certificates.
 struct Ca {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
@@ -35,7 +35,7 @@ impl Ca {
         Ca { pem, issuer }
     }
 
-    /// A directory with a certificate for these URIs, after a last touch.
+    /// A directory with a certificate for these URIs; `touch` adjusts its parameters.
     fn directory(&self, uris: &[&str], touch: impl FnOnce(&mut CertificateParams)) -> TempDir {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         let uri = |uri: &&str| SanType::URI((*uri).try_into().unwrap());
@@ -64,7 +64,7 @@ fn refusal(folder: &TempDir, name: &str) -> String {
 }
 
 #[test]
-fn a_certificate_is_for_the_nodes_that_it_names() {
+fn certificate_is_valid_only_for_the_nodes_it_names() {
     let ca = Ca::new("ca");
     let folder = ca.directory(
         &["vnode:a", "vnode:node@127.0.0.1:7381", "http:b"],
@@ -78,19 +78,19 @@ fn a_certificate_is_for_the_nodes_that_it_names() {
     }
     for name in ["b", "A", "aa", "example", "*"] {
         let error = refusal(&folder, name);
-        let words = format!(
+        let expected = format!(
             "node.pem for TLS: it is for a, node@127.0.0.1:7381, c.example, and this node is {name}\n  next: make a certificate with the URI vnode:{name}"
         );
-        assert!(error.contains(&words), "{error}");
+        assert!(error.contains(&expected), "{error}");
     }
     let any = ca.directory(&["vnode:*"], |_| {});
     assert!(Tls::load(any.path(), &node("b")).is_ok());
-    let nobody = ca.directory(&[], |_| {});
-    assert!(refusal(&nobody, "a").contains("it is for no node, and this node is a"));
+    let unnamed = ca.directory(&[], |_| {});
+    assert!(refusal(&unnamed, "a").contains("it is for no node, and this node is a"));
 }
 
 #[test]
-fn a_directory_that_is_no_good_says_which_file_and_why() {
+fn unusable_directory_error_names_the_file_and_the_cause() {
     let ca = Ca::new("ca");
     let good = || ca.directory(&["vnode:a"], |_| {});
     type Spoil = fn(&Path);
@@ -117,7 +117,7 @@ fn a_directory_that_is_no_good_says_which_file_and_why() {
         ),
         (
             |d| std::fs::write(d.join(CERTIFICATE_FILE), "-----BEGIN CERTIFICATE-----\n?").unwrap(),
-            "node.pem for TLS: it is no PEM: ",
+            "node.pem for TLS: it is not valid PEM: ",
         ),
         (
             |d| {
@@ -127,7 +127,7 @@ fn a_directory_that_is_no_good_says_which_file_and_why() {
                 )
                 .unwrap()
             },
-            "ca.pem for TLS: it is no certificate of a CA: ",
+            "ca.pem for TLS: it is not a CA certificate: ",
         ),
         (
             |d| {
@@ -148,20 +148,20 @@ fn a_directory_that_is_no_good_says_which_file_and_why() {
             "node.pem for TLS: it is signed by no CA of ca.pem beside it",
         ),
     ];
-    for (spoil, words) in write {
+    for (spoil, expected) in write {
         let folder = good();
         spoil(folder.path());
         let error = refusal(&folder, "a");
         assert!(error.starts_with("cannot use "), "{error}");
         assert!(
-            error.contains(words) && error.contains("\n  next: "),
-            "{words}: {error}"
+            error.contains(expected) && error.contains("\n  next: "),
+            "{expected}: {error}"
         );
     }
 }
 
 #[test]
-fn a_certificate_that_others_would_refuse_is_refused_at_once() {
+fn certificate_that_peers_would_reject_fails_to_load() {
     let ca = Ca::new("ca");
     let past = SystemTime::now() - Duration::from_secs(60);
     let expired = ca.directory(&["vnode:a"], |params| params.not_after = past.into());
@@ -181,7 +181,7 @@ fn a_certificate_that_others_would_refuse_is_refused_at_once() {
 }
 
 #[test]
-fn two_cas_are_trusted_while_one_takes_the_place_of_the_other() {
+fn bundle_with_two_cas_loads_during_a_rotation() {
     let (old, new) = (Ca::new("ca"), Ca::new("ca"));
     let folder = new.directory(&["vnode:a"], |_| {});
     let both = format!("{}{}", old.pem, new.pem);
@@ -197,7 +197,7 @@ async fn sockets() -> (TcpStream, TcpStream) {
     (dialled.unwrap(), accepted.unwrap().0)
 }
 
-/// The same, with TLS.
+/// Two ends of a TLS connection.
 async fn secured() -> (PeerStream, PeerStream) {
     let ca = Ca::new("ca");
     let (a, b) = (ca.tls("a"), ca.tls("b"));
@@ -210,7 +210,7 @@ async fn secured() -> (PeerStream, PeerStream) {
 }
 
 #[tokio::test]
-async fn each_side_learns_whose_certificate_the_other_has() {
+async fn each_side_sees_the_name_in_its_peers_certificate() {
     let (dialled, accepted) = secured().await;
     let name = |stream: &PeerStream| names(&stream.certificate().unwrap());
     assert_eq!(
@@ -220,7 +220,7 @@ async fn each_side_learns_whose_certificate_the_other_has() {
 }
 
 #[tokio::test]
-async fn what_is_written_comes_out_at_the_other_end_however_slowly_it_is_read() {
+async fn data_arrives_intact_with_a_slow_reader() {
     let (dialled, accepted) = secured().await;
     let (from, to) = dialled.split(TcpStream::into_split);
     let (mut back, mut forth) = accepted.split(TcpStream::into_split);
@@ -228,7 +228,7 @@ async fn what_is_written_comes_out_at_the_other_end_however_slowly_it_is_read() 
         .map(|at| u8::try_from(at % 251).unwrap())
         .collect();
     let sent = bytes.clone();
-    // As executors write: what is refused comes again.
+    // Write as executors do: retry the same bytes after `WouldBlock`.
     let writing = tokio::spawn(async move {
         let mut rest = &*sent;
         while !rest.is_empty() {
@@ -241,22 +241,23 @@ async fn what_is_written_comes_out_at_the_other_end_however_slowly_it_is_read() 
             }
         }
     });
-    let (mut heard, mut chunk) = (Vec::new(), [0; 1000]);
+    let (mut received, mut chunk) = (Vec::new(), [0; 1000]);
     let mut size = 1;
-    while heard.len() < bytes.len() {
+    while received.len() < bytes.len() {
         let count = back.read(&mut chunk[..size]).await.unwrap();
         assert!(count > 0);
-        heard.extend_from_slice(&chunk[..count]);
+        received.extend_from_slice(&chunk[..count]);
         size = size % chunk.len() + 1;
     }
-    assert!(heard == bytes);
+    assert!(received == bytes);
     writing.await.unwrap();
-    // The other way, as the control plane writes; and the end without a goodbye is an ordinary end.
+    // The other direction writes as the control plane does. Closing without `close_notify` must
+    // read as a normal end of stream.
     let mut from = from;
     let reading = tokio::spawn(async move {
-        let mut heard = Vec::new();
-        from.read_to_end(&mut heard).await.unwrap();
-        heard
+        let mut received = Vec::new();
+        from.read_to_end(&mut received).await.unwrap();
+        received
     });
     forth.write_all(&bytes).await.unwrap();
     drop((forth, back));
@@ -269,8 +270,8 @@ async fn a_certificate_of_another_ca_is_explained_on_both_sides() {
         let (a, b) = (Ca::new("ca").tls("a"), Ca::new(name).tls("b"));
         let (mut dialled, mut accepted) = sockets().await;
         let (here, there) = tokio::join!(a.connect(&mut dialled), b.accept(&mut accepted));
-        let (Err(ShakeError::Tls(here)), Err(ShakeError::Tls(there))) = (here, there) else {
-            panic!("they trust each other");
+        let (Err(HandshakeError::Tls(here)), Err(HandshakeError::Tls(there))) = (here, there) else {
+            panic!("the handshake should fail on both sides");
         };
         let (here, there) = (a.explain(&here), b.explain(&there));
         assert!(
@@ -282,17 +283,17 @@ async fn a_certificate_of_another_ca_is_explained_on_both_sides() {
 }
 
 #[tokio::test]
-async fn who_shows_no_certificate_is_not_let_in() {
+async fn peer_without_a_certificate_is_rejected() {
     let ca = Ca::new("ca");
     let b = ca.tls("b");
     let mut stranger = (*ca.tls("a").current.get().client).clone();
-    stranger.client_auth_cert_resolver = Arc::new(Nobody);
+    stranger.client_auth_cert_resolver = Arc::new(NoClientCertificate);
     let tls = ClientConnection::new(Arc::new(stranger), "node".try_into().unwrap()).unwrap();
     let (mut dialled, mut accepted) = sockets().await;
-    let shaking = stream::shake(&mut dialled, Connection::Client(tls));
-    let (_, there) = tokio::join!(shaking, b.accept(&mut accepted));
-    let Err(ShakeError::Tls(there)) = there else {
-        panic!("it was let in");
+    let handshake = stream::tls_handshake(&mut dialled, Connection::Client(tls));
+    let (_, there) = tokio::join!(handshake, b.accept(&mut accepted));
+    let Err(HandshakeError::Tls(there)) = there else {
+        panic!("a client without a certificate was accepted");
     };
     assert_eq!(
         b.explain(&there),
@@ -301,9 +302,9 @@ async fn who_shows_no_certificate_is_not_let_in() {
 }
 
 #[derive(Debug)]
-struct Nobody;
+struct NoClientCertificate;
 
-impl rustls::client::ResolvesClientCert for Nobody {
+impl rustls::client::ResolvesClientCert for NoClientCertificate {
     fn resolve(
         &self,
         _: &[&[u8]],
@@ -344,7 +345,7 @@ fn until(year: i32) -> impl FnOnce(&mut CertificateParams) {
 const YEAR_2100: i64 = 4_102_444_800;
 
 #[test]
-fn the_names_of_a_kubernetes_secret_are_accepted() {
+fn file_names_of_a_kubernetes_secret_are_accepted() {
     let folder = Ca::new("ca").directory(&["vnode:a"], |_| {});
     let path = |name| folder.path().join(name);
     for (old, new) in [
@@ -362,7 +363,7 @@ fn the_names_of_a_kubernetes_secret_are_accepted() {
 }
 
 #[test]
-fn only_usable_changes_are_loaded() {
+fn reload_keeps_the_old_certificate_if_the_new_one_is_unusable() {
     let ca = Ca::new("ca");
     let folder = ca.directory(&["vnode:a"], until(2099));
     let peers = Tls::load(folder.path(), &node("a")).unwrap();

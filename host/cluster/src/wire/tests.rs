@@ -16,7 +16,7 @@ fn a_hello() -> Hello {
     }
 }
 
-/// Reads one frame from bytes that all came at once.
+/// Reads one frame from a byte slice.
 fn frame_of(mut bytes: &[u8], bytes_max: usize) -> Result<Option<Vec<u8>>, WireError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
@@ -25,7 +25,7 @@ fn frame_of(mut bytes: &[u8], bytes_max: usize) -> Result<Option<Vec<u8>>, WireE
     let read = runtime.block_on(read_frame(&mut bytes, bytes_max, &mut frame))?;
     assert!(
         frame.capacity() <= (2 * bytes.len()).max(64 * 1024),
-        "memory was taken for bytes that did not come"
+        "memory was allocated for bytes that never arrived"
     );
     Ok(read.then_some(frame))
 }
@@ -51,7 +51,7 @@ fn built(kind: u8, id: u64, body: &[u8]) -> Message<'_> {
 
 proptest! {
     #[test]
-    fn every_message_comes_back_as_it_was((kind, id, body) in any_message()) {
+    fn every_message_round_trips((kind, id, body) in any_message()) {
         let sent = built(kind, id, &body);
         let mut bytes = Vec::new();
         put_message(&sent, &mut bytes).unwrap();
@@ -91,7 +91,7 @@ proptest! {
 }
 
 #[test]
-fn a_hello_comes_back_as_it_was() {
+fn hello_round_trips() {
     for sent in [
         a_hello(),
         Hello {
@@ -139,14 +139,14 @@ fn unknown_variants_and_bad_names_are_refused() {
 }
 
 #[test]
-fn a_body_that_claims_more_than_is_there_takes_no_memory() {
-    // Variant, then a length of 4 GiB - 1 as bincode writes it, then nothing.
+fn oversized_body_length_is_rejected_without_allocating() {
+    // The variant, then a length of 4 GiB - 1 in bincode's encoding, and no body.
     assert!(message(&[3, 252, 255, 255, 255, 255]).is_err());
     assert!(answer(&[1, 252, 255, 255, 255, 127]).is_err());
 }
 
 #[test]
-fn frames_that_are_too_long_or_cut_say_so() {
+fn oversized_and_truncated_frames_report_their_lengths() {
     assert_eq!(
         frame_of(b"GET / HTTP/1.1\r\n", 1000),
         Err(WireError::FrameTooLong {
@@ -172,7 +172,7 @@ fn frames_that_are_too_long_or_cut_say_so() {
 }
 
 #[test]
-fn a_message_that_is_too_long_leaves_no_trace() {
+fn oversized_message_leaves_the_output_buffer_unchanged() {
     let body = vec![0; CONTROL_BYTES_MAX];
     let mut bytes = vec![1, 2, 3];
     assert!(matches!(

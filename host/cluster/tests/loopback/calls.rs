@@ -1,4 +1,4 @@
-//! Calls and messages between nodes that do what they should.
+//! Calls and messages between healthy nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,8 +43,8 @@ async fn the_longest_request_and_reply_pass_and_longer_ones_are_refused() {
 }
 
 #[tokio::test]
-async fn a_reply_overtakes_one_that_takes_longer_and_a_late_one_is_dropped() {
-    let (a, desk, _served) = pair().await;
+async fn fast_reply_overtakes_a_slow_one_and_a_late_reply_is_dropped() {
+    let (a, handler, _served) = pair().await;
     let node = name("b");
     let deadline = Instant::now() + Duration::from_millis(200);
     let (held, quick) = tokio::join!(
@@ -54,19 +54,19 @@ async fn a_reply_overtakes_one_that_takes_longer_and_a_late_one_is_dropped() {
     assert_eq!(quick, Ok(b"quick".to_vec()));
     assert_eq!(held, Err(PeerError::Timeout { node: node.clone() }));
     assert!(Instant::now() >= deadline);
-    desk.go.notify_one();
+    handler.go.notify_one();
     assert_eq!(call(&a, b"next").await, Ok(b"next".to_vec()));
 }
 
 #[tokio::test]
-async fn calls_past_the_bound_are_busy_at_once() {
-    let (a, desk, _served) = pair().await;
-    let mut calls = hold_all(&a, &desk).await;
+async fn calls_beyond_the_in_flight_limit_fail_as_busy_at_once() {
+    let (a, handler, _served) = pair().await;
+    let mut calls = hold_all(&a, &handler).await;
     let before = Instant::now();
     let refused = call(&a, b"more").await;
     assert_eq!(refused, Err(PeerError::Busy { node: name("b") }));
     assert!(before.elapsed() < Duration::from_millis(100));
-    desk.go.notify_waiters();
+    handler.go.notify_waiters();
     while let Some(call) = calls.join_next().await {
         assert_eq!(call.unwrap(), Ok(b"held".to_vec()));
     }
@@ -74,20 +74,20 @@ async fn calls_past_the_bound_are_busy_at_once() {
 }
 
 #[tokio::test]
-async fn a_call_that_is_dropped_makes_room() {
-    let (a, desk, _served) = pair().await;
-    let mut calls = hold_all(&a, &desk).await;
+async fn cancelled_call_frees_its_in_flight_slot() {
+    let (a, handler, _served) = pair().await;
+    let mut calls = hold_all(&a, &handler).await;
     calls.shutdown().await;
-    desk.go.notify_waiters();
-    until("there is room", async || call(&a, b"more").await.is_ok()).await;
+    handler.go.notify_waiters();
+    until("a call is accepted again", async || call(&a, b"more").await.is_ok()).await;
 }
 
 #[tokio::test]
 async fn messages_arrive_without_a_reply() {
-    let (a, desk, _served) = pair().await;
+    let (a, handler, _served) = pair().await;
     until("a message has arrived", async || {
         a.tell(&name("b"), b"psst");
-        desk.told
+        handler.told
             .lock()
             .unwrap()
             .first()
@@ -97,7 +97,7 @@ async fn messages_arrive_without_a_reply() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_said_to_be_down_is_not_called() {
+async fn calls_to_a_node_marked_down_fail_as_unreachable() {
     let (a, _desk, _served) = pair().await;
     let node = name("b");
     a.set_down(&node, Verdict::Down);
@@ -113,14 +113,14 @@ async fn a_node_that_is_said_to_be_down_is_not_called() {
 async fn nothing_is_left_running_when_nodes_are_dropped() {
     let metrics = tokio::runtime::Handle::current().metrics();
     let before = metrics.num_alive_tasks();
-    let (a, desk, served) = pair().await;
+    let (a, handler, served) = pair().await;
     a.set_address(&name("x"), "127.0.0.1:1");
     assert!(a.call(&name("x"), Vec::new(), soon()).await.is_err());
     let (b, deadline) = (name("b"), Instant::now() + Duration::from_millis(100));
     let held = a.call(&b, b"held".to_vec(), deadline);
     assert!(held.await.is_err());
     assert!(metrics.num_alive_tasks() > before);
-    drop((a, desk, served));
+    drop((a, handler, served));
     until("all tasks have ended", async || {
         metrics.num_alive_tasks() == before
     })

@@ -1,4 +1,4 @@
-//! Nodes with certificates: whoever says hello has to be a node that his certificate names.
+//! Nodes with certificates: the name in a hello must be one that the certificate lists.
 
 use std::sync::Arc;
 
@@ -11,9 +11,9 @@ use vnode_cluster::peers::Peers;
 use vnode_cluster::tls::{CA_FILE, CERTIFICATE_FILE, KEY_FILE, Tls};
 use vnode_cluster::wire::{self, Answer, Purpose};
 
-use super::nodes::{CLUSTER, Desk, call, name, serve_at};
+use super::nodes::{CLUSTER, MockHandler, call, name, serve_at};
 
-/// Makes the certificates of a cluster.
+/// A test CA that issues a cluster's certificates.
 struct Ca {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
@@ -45,7 +45,7 @@ impl Ca {
     }
 }
 
-/// A node that has these certificates, whether they are its own or not.
+/// A node that uses these certificates, which may belong to another node.
 fn peers(node: &str, tls: Option<Arc<Tls>>) -> Arc<Peers> {
     let me = Arc::new(Me::new(name(node), Some(CLUSTER), tls));
     Peers::new(me, SmallRng::seed_from_u64(1)).0
@@ -55,7 +55,7 @@ fn peers(node: &str, tls: Option<Arc<Tls>>) -> Arc<Peers> {
 async fn calls_go_over_tls() {
     let ca = Ca::new();
     let (a, b) = (peers("a", ca.tls("a")), peers("b", ca.tls("b")));
-    let served = serve_at("127.0.0.1:0", &b, &Desk::new()).await;
+    let served = serve_at("127.0.0.1:0", &b, &MockHandler::new()).await;
     a.set_address(&name("b"), &served.address);
     let long = vec![7; 3_000_000];
     assert_eq!(call(&a, &long).await, Ok(long.clone()));
@@ -63,19 +63,19 @@ async fn calls_go_over_tls() {
 }
 
 #[tokio::test]
-async fn a_node_that_says_it_is_another_one_is_refused_by_both_names() {
+async fn name_that_differs_from_the_certificate_is_refused_in_both_directions() {
     let ca = Ca::new();
     let b = peers("b", ca.tls("b"));
-    let served = serve_at("127.0.0.1:0", &b, &Desk::new()).await;
+    let served = serve_at("127.0.0.1:0", &b, &MockHandler::new()).await;
     let thief = peers("a", ca.tls("c"));
     let hello = thief.me().hello(Purpose::Control, Some(name("b")));
     let error = hello::dial(&served.address, &hello, thief.me().tls()).await;
     let reason = "you say that you are a, and your certificate is for c; use one for a".to_owned();
     let address = served.address.clone();
     assert_eq!(error.unwrap_err(), DialError::Refused { address, reason });
-    // And the other way: who answers is another than his certificate says.
+    // The reverse: the listener's name differs from the one in its certificate.
     let honest = peers("b", ca.tls("b"));
-    let stolen = serve_at("127.0.0.1:0", &thief, &Desk::new()).await;
+    let stolen = serve_at("127.0.0.1:0", &thief, &MockHandler::new()).await;
     let hello = honest.me().hello(Purpose::Requests, None);
     let error = hello::dial(&stolen.address, &hello, honest.me().tls()).await;
     let expected = DialError::OtherCertificate {
@@ -87,13 +87,13 @@ async fn a_node_that_says_it_is_another_one_is_refused_by_both_names() {
 }
 
 #[tokio::test]
-async fn the_ports_of_other_programs_are_told_apart_over_tls_too() {
+async fn tls_dialler_identifies_servers_of_other_protocols() {
     let ca = Ca::new();
     let a = peers("a", ca.tls("a"));
     let mut refused = Vec::new();
     let reason = "no".to_owned();
     wire::put_answer(&Answer::Refused { reason }, &mut refused).unwrap();
-    for (said, words) in [
+    for (response, expected) in [
         (
             &b"HTTP/1.1 400 Bad Request\r\n"[..],
             "speaks HTTP, and did not say where",
@@ -101,18 +101,18 @@ async fn the_ports_of_other_programs_are_told_apart_over_tls_too() {
         (b"-ERR unknown command\r\n", "is for Redis clients"),
         (
             b"SSH-2.0-OpenSSH_9.2\r\n",
-            "is that of another program than a node",
+            "belongs to a program that is not a node",
         ),
         (&refused, "does not speak TLS, and this node does"),
         (b"", "gave no answer to a hello"),
     ] {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let said = said.to_vec();
+        let response = response.to_vec();
         let serving = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
-            stream.write_all(&said).await.unwrap();
-            // It hangs up once it was heard.
+            stream.write_all(&response).await.unwrap();
+            // Close the write side, then wait for the client to hang up.
             stream.shutdown().await.unwrap();
             let mut rest = Vec::new();
             drop(tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut rest).await);
@@ -122,7 +122,7 @@ async fn the_ports_of_other_programs_are_told_apart_over_tls_too() {
             .await
             .unwrap_err();
         let error = error.to_string();
-        assert!(error.starts_with(&format!("{address} {words}")), "{error}");
+        assert!(error.starts_with(&format!("{address} {expected}")), "{error}");
         serving.await.unwrap();
     }
 }

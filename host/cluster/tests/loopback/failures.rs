@@ -1,4 +1,4 @@
-//! Nodes that end, fall silent or talk nonsense.
+//! Peers that exit, stall or send invalid data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,36 +12,36 @@ use vnode_cluster::peers::PeerError;
 use vnode_cluster::wire::{self, BODY_BYTES_MAX, Message};
 
 use super::nodes::{
-    CLUSTER, Desk, a_and_door, call, frame, name, pair, peers, peers_in, serve_at, soon, until,
+    CLUSTER, MockHandler, a_and_listener, call, frame, name, pair, peers, peers_in, serve_at, soon, until,
     welcome,
 };
 
 #[tokio::test]
-async fn a_peer_that_restarts_is_found_again_also_elsewhere() {
-    let (a, desk, served) = pair().await;
+async fn restarted_peer_is_redialled_even_at_a_new_address() {
+    let (a, handler, served) = pair().await;
     let node = name("b");
     assert!(call(&a, b"").await.is_ok());
     let address = served.address.clone();
     drop(served);
     until("the link is broken", async || !a.is_open(&node)).await;
     let b = peers("b");
-    let served = serve_at(&address, &b, &desk).await;
+    let served = serve_at(&address, &b, &handler).await;
     until("a call succeeds", async || call(&a, b"").await.is_ok()).await;
     drop(served);
-    let served = serve_at("127.0.0.1:0", &b, &desk).await;
+    let served = serve_at("127.0.0.1:0", &b, &handler).await;
     a.set_address(&node, &served.address);
-    until("a call succeeds elsewhere", async || {
+    until("a call succeeds at the new address", async || {
         call(&a, b"").await.is_ok()
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_peer_that_is_gone_is_reported_once_its_link_was_steady() {
+async fn peer_that_closes_a_stable_link_is_reported_as_gone() {
     let (a, mut gone) = peers_in(Some(CLUSTER), "a");
     let b = peers("b");
-    let desk = Desk::new();
-    let served = serve_at("127.0.0.1:0", &b, &desk).await;
+    let handler = MockHandler::new();
+    let served = serve_at("127.0.0.1:0", &b, &handler).await;
     a.set_address(&name("b"), &served.address);
     let begin = Instant::now();
     until("the link is steady", async || {
@@ -56,9 +56,9 @@ async fn a_peer_that_is_gone_is_reported_once_its_link_was_steady() {
 }
 
 #[tokio::test]
-async fn a_peer_that_accepts_and_never_answers_slows_only_itself() {
+async fn stalled_peer_does_not_delay_calls_to_other_peers() {
     let (a, _desk, _served) = pair().await;
-    // The system accepts; nobody reads.
+    // The kernel accepts connections, but no task reads from them.
     let stopped = TcpListener::bind("127.0.0.1:0").await.unwrap();
     a.set_address(&name("s"), &stopped.local_addr().unwrap().to_string());
     let deadline = Instant::now() + Duration::from_millis(300);
@@ -83,7 +83,7 @@ async fn a_peer_that_accepts_and_never_answers_slows_only_itself() {
     assert!(to_stopped.1 < deadline + Duration::from_millis(200));
     assert!(to_other.0.is_ok());
     assert!(to_other.1 < deadline);
-    until("calls to it fail at once", async || {
+    until("calls to the stalled peer fail at once", async || {
         let before = Instant::now();
         assert!(a.call(&name("s"), Vec::new(), soon()).await.is_err());
         before.elapsed() < Duration::from_millis(50)
@@ -93,7 +93,7 @@ async fn a_peer_that_accepts_and_never_answers_slows_only_itself() {
 
 #[tokio::test]
 async fn a_peer_that_stops_answering_later_loses_its_link() {
-    let (a, listener) = a_and_door().await;
+    let (a, listener) = a_and_listener().await;
     let begin = Instant::now();
     let (lost, _silent) = tokio::join!(call(&a, b""), welcome(&listener));
     assert!(matches!(lost, Err(PeerError::Lost { .. })), "{lost:?}");
@@ -112,7 +112,7 @@ async fn a_peer_that_stops_answering_later_loses_its_link() {
 
 #[tokio::test]
 async fn a_peer_that_closes_inside_a_frame_loses_its_link() {
-    let (a, listener) = a_and_door().await;
+    let (a, listener) = a_and_listener().await;
     let half = async {
         let mut stream = welcome(&listener).await;
         let frame = frame(&mut stream, 1000).await;
@@ -129,8 +129,8 @@ async fn a_peer_that_closes_inside_a_frame_loses_its_link() {
 }
 
 #[tokio::test]
-async fn a_peer_that_talks_nonsense_loses_its_link() {
-    let (a, listener) = a_and_door().await;
+async fn invalid_message_closes_the_link() {
+    let (a, listener) = a_and_listener().await;
     let nonsense = async {
         let mut stream = welcome(&listener).await;
         stream.write_all(b"\x03\0\0\0abc").await.unwrap();
@@ -139,12 +139,12 @@ async fn a_peer_that_talks_nonsense_loses_its_link() {
     let (lost, _stream) = tokio::join!(call(&a, b""), nonsense);
     // The link may be gone before the call was sent.
     let error = lost.unwrap_err().to_string();
-    assert!(error.contains("bytes are no message"), "{error}");
+    assert!(error.contains("invalid message"), "{error}");
 }
 
 #[tokio::test]
 async fn a_dropped_node_closes_its_connections() {
-    let (a, listener) = a_and_door().await;
+    let (a, listener) = a_and_listener().await;
     a.tell(&name("b"), b"hello");
     let mut stream = welcome(&listener).await;
     until("the link is open", async || a.is_open(&name("b"))).await;
@@ -157,8 +157,8 @@ async fn a_dropped_node_closes_its_connections() {
 }
 
 #[tokio::test]
-async fn a_peer_that_does_not_read_makes_its_callers_busy() {
-    let (a, listener) = a_and_door().await;
+async fn calls_to_a_peer_that_does_not_read_fail_as_busy() {
+    let (a, listener) = a_and_listener().await;
     a.tell(&name("b"), b"hello");
     let _unread = welcome(&listener).await;
     until("the link is open", async || a.is_open(&name("b"))).await;

@@ -1,4 +1,4 @@
-//! Partitions that go to another node and are back before the vnodes here have heard of either.
+//! Partitions that move to another node and back before the local vnodes' view shows either change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,11 +14,11 @@ use vnode_ring::{
 use crate::joining::{commit, open};
 use crate::nodes::{name, until};
 
-/// Vnodes that hear of a new view when the test says so.
-struct Late {
+/// Mock vnodes whose view changes only when the test sets it.
+struct LaggingVnodes {
     view: Mutex<Arc<View>>,
     frozen: Mutex<BTreeSet<PartitionId>>,
-    /// How often the node has done all that was due.
+    /// The number of rounds that the driver has completed.
     rounds: AtomicUsize,
 }
 
@@ -28,7 +28,7 @@ fn view(cluster: &Cluster) -> Arc<View> {
     Arc::new(cluster.view(&up, BTreeSet::new()).unwrap())
 }
 
-impl Vnodes for Late {
+impl Vnodes for LaggingVnodes {
     fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.lock().unwrap())
     }
@@ -58,7 +58,7 @@ impl Vnodes for Late {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_for_a_partition_that_is_back_unseen_go_on() {
+async fn partition_that_returns_before_the_view_changes_is_unfrozen() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = open(directory.path(), "a", "127.0.0.1:1").await;
     let joins = MapEvent::JoinStaged {
@@ -74,7 +74,7 @@ async fn commands_for_a_partition_that_is_back_unseen_go_on() {
     };
     cluster.propose(joins).await.unwrap();
     commit(&cluster).await;
-    let vnodes = Arc::new(Late {
+    let vnodes = Arc::new(LaggingVnodes {
         view: Mutex::new(view(&cluster)),
         frozen: Mutex::default(),
         rounds: AtomicUsize::new(0),
@@ -88,7 +88,7 @@ async fn commands_for_a_partition_that_is_back_unseen_go_on() {
         Arc::clone(&vnodes),
         sight.subscribe(),
     ));
-    until("b has its share", async || {
+    until("b owns partitions", async || {
         let map = cluster.map().unwrap();
         map.ring().partitions_of(&name("b")).count() > 0
     })
@@ -100,18 +100,18 @@ async fn commands_for_a_partition_that_is_back_unseen_go_on() {
     let removed = MapEvent::ChangeStaged(removed);
     cluster.propose(removed).await.unwrap();
     commit(&cluster).await;
-    until("b is gone", async || {
+    until("b is removed", async || {
         cluster.map().unwrap().members().len() == 1
     })
     .await;
     assert!(!vnodes.frozen.lock().unwrap().is_empty());
     let rounds = vnodes.rounds.load(Ordering::Relaxed);
-    until("other things are seen to meanwhile", async || {
+    until("the driver completes another round", async || {
         vnodes.rounds.load(Ordering::Relaxed) > rounds
     })
     .await;
     *vnodes.view.lock().unwrap() = view(&cluster);
-    until("all go on", async || {
+    until("all partitions are unfrozen", async || {
         vnodes.frozen.lock().unwrap().is_empty()
     })
     .await;

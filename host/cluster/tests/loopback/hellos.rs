@@ -1,4 +1,4 @@
-//! How nodes greet each other, and whom they turn away.
+//! Tests of the handshake between nodes, and of its refusals.
 
 use vnode_cluster::hello::{self, DialError};
 use vnode_cluster::peers::PeerError;
@@ -8,8 +8,8 @@ use vnode_ring::ClusterId;
 use super::nodes::{CLUSTER, Served, name, pair, peers_in, soon, until};
 
 #[tokio::test]
-async fn connections_for_data_are_handed_on_with_their_hello() {
-    let (a, desk, served) = pair().await;
+async fn data_connections_reach_their_handler_with_the_hello() {
+    let (a, handler, served) = pair().await;
     for purpose in [Purpose::Requests, Purpose::Bulk] {
         let dialled = hello::dial(
             &served.address,
@@ -19,8 +19,8 @@ async fn connections_for_data_are_handed_on_with_their_hello() {
         .await
         .unwrap();
         assert_eq!((dialled.node, dialled.cluster), (name("b"), Some(CLUSTER)));
-        until("it is handed on", async || {
-            desk.handed_on
+        until("the connection reaches its handler", async || {
+            handler.handed_on
                 .lock()
                 .unwrap()
                 .iter()
@@ -41,7 +41,7 @@ async fn refusal(served: &Served, hello: Hello) -> String {
 }
 
 #[tokio::test]
-async fn hellos_at_the_wrong_place_are_refused_with_a_reason() {
+async fn mismatched_hellos_are_refused_with_a_reason() {
     let (a, _desk, served) = pair().await;
     let good = a.me().hello(Purpose::Control, Some(name("b")));
     let (mut newer, mut stranger) = (good.clone(), good.clone());
@@ -70,7 +70,7 @@ async fn hellos_at_the_wrong_place_are_refused_with_a_reason() {
         assert!(reason.starts_with(words[0]), "{reason}");
         assert!(words.iter().all(|word| reason.contains(word)), "{reason}");
     }
-    // A joiner belongs to no cluster and may not know who answers.
+    // A joining node has no cluster, and may not know the listener's name.
     let joiner = Hello {
         cluster: None,
         to: None,
@@ -86,7 +86,7 @@ async fn hellos_at_the_wrong_place_are_refused_with_a_reason() {
 }
 
 #[tokio::test]
-async fn a_refused_link_says_why_to_its_callers() {
+async fn callers_of_a_refused_link_get_the_reason() {
     let (_, _desk, served) = pair().await;
     let (stranger, _) = peers_in(Some(ClusterId([9; 16])), "s");
     stranger.set_address(&name("b"), &served.address);

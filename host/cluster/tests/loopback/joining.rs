@@ -1,4 +1,4 @@
-//! Nodes that have asked to join a cluster of which nobody tells them the map, and do not want to any more.
+//! Joins that are interrupted or cancelled before the joining node has received the Raft log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -34,7 +34,7 @@ pub(super) async fn open(directory: &Path, node: &str, peer: &str) -> Arc<Cluste
         ring: (RingSize::new(8).unwrap(), HashId::V1),
         tls: None,
     };
-    // Numbers of their own, or they would be one cluster.
+    // Give each node its own seed, or they would generate the same cluster id.
     let rng = SmallRng::seed_from_u64(u64::from(node.as_bytes()[0]));
     let (cluster, _) = Cluster::open(directory.join(node), founding, rng)
         .await
@@ -42,7 +42,7 @@ pub(super) async fn open(directory: &Path, node: &str, peer: &str) -> Arc<Cluste
     cluster
 }
 
-/// Commits the plan of a member, once it knows what is staged.
+/// Commits a member's plan, once its map has staged changes.
 pub(super) async fn commit(member: &Cluster) {
     let staged = |map: &Option<Arc<ClusterMap>>| map.as_ref()?.plan().ok();
     let mut maps = member.maps();
@@ -52,23 +52,24 @@ pub(super) async fn commit(member: &Cluster) {
     member.propose(plan.commit()).await.unwrap();
 }
 
-/// Holds nothing.
-struct Nothing {
+/// Mock vnodes without rows.
+struct EmptyVnodes {
     cluster: Arc<Cluster>,
-    /// It was asked for hints, which a member is once it has looked whether its log has come.
+    /// Signalled by `holds_hints`, which the driver calls after checking whether the log has
+    /// arrived.
     asked: Notify,
 }
 
-impl Nothing {
-    fn of(cluster: &Arc<Cluster>) -> Arc<Nothing> {
-        Arc::new(Nothing {
+impl EmptyVnodes {
+    fn of(cluster: &Arc<Cluster>) -> Arc<EmptyVnodes> {
+        Arc::new(EmptyVnodes {
             cluster: Arc::clone(cluster),
             asked: Notify::new(),
         })
     }
 }
 
-impl Vnodes for Nothing {
+impl Vnodes for EmptyVnodes {
     fn view(&self) -> Arc<View> {
         let view = self.cluster.view(&BTreeSet::new(), BTreeSet::new());
         Arc::new(view.unwrap())
@@ -94,17 +95,18 @@ impl Vnodes for Nothing {
     }
 }
 
-/// A node that lets others in and never brings them the map: nobody tends to its voters. Returns its address, too.
+/// Starts a member that admits nodes but never sends them the log, because its voter task does not
+/// run. Also returns its address.
 async fn member(directory: &Path) -> (Arc<Cluster>, String) {
-    member_unheard(directory, usize::MAX).await
+    member_losing_response(directory, usize::MAX).await
 }
 
-/// The same, whose answer to the request of that number is lost.
-async fn member_unheard(directory: &Path, lost: usize) -> (Arc<Cluster>, String) {
+/// Like `member`, but the response to request number `lost` is lost.
+async fn member_losing_response(directory: &Path, lost: usize) -> (Arc<Cluster>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let cluster = open(directory, "member", &address).await;
-    let (answers, vnodes) = (Arc::clone(&cluster), Nothing::of(&cluster));
+    let (answers, vnodes) = (Arc::clone(&cluster), EmptyVnodes::of(&cluster));
     let asked = AtomicUsize::new(0);
     let doors = Doors {
         request: Arc::new(move |hello, request| {
@@ -122,7 +124,7 @@ async fn member_unheard(directory: &Path, lost: usize) -> (Arc<Cluster>, String)
     (cluster, address)
 }
 
-/// A node that has asked that member to be let in.
+/// A node that has staged its join with `member`.
 async fn joiner(directory: &Path, member: &str) -> Arc<Cluster> {
     let joiner = open(directory, "joiner", "127.0.0.1:1").await;
     assert!(!joiner.is_joining());
@@ -135,7 +137,7 @@ async fn joiner(directory: &Path, member: &str) -> Arc<Cluster> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_answers_forgets_one_that_gives_up() {
+async fn cancelled_join_is_removed_from_the_members_map() {
     let directory = tempfile::tempdir().unwrap();
     let (member, address) = member(directory.path()).await;
     let joiner = joiner(directory.path(), &address).await;
@@ -150,26 +152,26 @@ async fn a_member_that_answers_forgets_one_that_gives_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_was_let_in_and_did_not_hear_so_asks_again() {
+async fn join_can_be_repeated_after_its_response_was_lost() {
     let directory = tempfile::tempdir().unwrap();
-    // The first request is what its cluster is, the second to be let in.
-    let (member, address) = member_unheard(directory.path(), 1).await;
+    // The first request describes the cluster; the second is the join.
+    let (member, address) = member_losing_response(directory.path(), 1).await;
     let joiner = open(directory.path(), "joiner", "127.0.0.1:1").await;
-    let unheard = joiner.join(&address, true).await;
+    let unconfirmed = joiner.join(&address, true).await;
     assert!(
-        matches!(unheard, Err(JoinError::Failed { .. })),
-        "{unheard:?}"
+        matches!(unconfirmed, Err(JoinError::Failed { .. })),
+        "{unconfirmed:?}"
     );
     commit(&member).await;
     joiner.join(&address, true).await.unwrap();
-    // It is too late to take that back.
+    // The join is committed, so it can no longer be cancelled.
     assert_eq!(joiner.give_up_joining().await, None);
     let members = member.map().unwrap().members().clone();
     assert_eq!(members[&name("joiner")].status, MemberStatus::Valid);
 }
 
 #[test]
-fn one_whose_cluster_is_gone_gives_up_alone_also_when_it_is_stopped() {
+fn join_to_a_vanished_cluster_can_be_cancelled_online_or_offline() {
     let directory = tempfile::tempdir().unwrap();
     let (theirs, ours) = (Runtime::new().unwrap(), Runtime::new().unwrap());
     let (_member, address) = theirs.block_on(member(directory.path()));
@@ -187,7 +189,7 @@ fn one_whose_cluster_is_gone_gives_up_alone_also_when_it_is_stopped() {
 }
 
 #[test]
-fn one_that_knows_the_map_from_hearsay_alone_asks_for_it_again_at_each_start() {
+fn joiner_without_a_log_fetches_the_map_at_each_start() {
     let directory = tempfile::tempdir().unwrap();
     let (theirs, ours) = (Runtime::new().unwrap(), Runtime::new().unwrap());
     let (_member, address) = theirs.block_on(member(directory.path()));
@@ -200,11 +202,11 @@ fn one_that_knows_the_map_from_hearsay_alone_asks_for_it_again_at_each_start() {
             up: BTreeSet::new(),
             since: BTreeMap::new(),
         });
-        let vnodes = Nothing::of(&joiner);
+        let vnodes = EmptyVnodes::of(&joiner);
         let tended = driver::tend(Arc::clone(&joiner), Arc::clone(&vnodes), sight.subscribe());
         again.spawn(tended);
         again.block_on(vnodes.asked.notified());
-        // Its log is empty: without anybody to ask it would begin a cluster of its own.
+        // The log is still empty: without contacts the node would found its own cluster.
         assert_eq!(joiner.awaits(), [address.as_str()]);
         drop((joiner, vnodes, again));
     }

@@ -1,4 +1,4 @@
-//! Links over real sockets. Nothing here sleeps: each test waits for what it wants to see, and fails after a while.
+//! Tests of links over real sockets. No test sleeps: each waits for a condition, with a timeout.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,

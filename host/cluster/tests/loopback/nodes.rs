@@ -1,4 +1,4 @@
-//! Two nodes, a and b, as far as links know them: what is asked of them, and how they are waited for.
+//! Test helpers: the links of two nodes, a and b, a mock request handler, and polling.
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -31,7 +31,7 @@ pub(super) fn soon() -> Instant {
 pub(super) async fn until<F: Future<Output = bool>>(what: &str, mut check: impl FnMut() -> F) {
     let limit = soon();
     while !check().await {
-        assert!(Instant::now() < limit, "waited in vain until {what}");
+        assert!(Instant::now() < limit, "timed out waiting until {what}");
         tokio::task::yield_now().await;
     }
 }
@@ -50,8 +50,8 @@ pub(super) fn peers(node: &str) -> Arc<Peers> {
     peers_in(Some(CLUSTER), node).0
 }
 
-/// Takes what a node is asked and told.
-pub(super) struct Desk {
+/// A mock handler that records messages and connections, and echoes requests.
+pub(super) struct MockHandler {
     pub(super) told: Mutex<Vec<Vec<u8>>>,
     pub(super) handed_on: Mutex<Vec<Hello>>,
     /// Requests whose reply waits for `go`.
@@ -59,9 +59,9 @@ pub(super) struct Desk {
     pub(super) go: Notify,
 }
 
-impl Desk {
-    pub(super) fn new() -> Arc<Desk> {
-        Arc::new(Desk {
+impl MockHandler {
+    pub(super) fn new() -> Arc<MockHandler> {
+        Arc::new(MockHandler {
             told: Mutex::default(),
             handed_on: Mutex::default(),
             held: AtomicU32::new(0),
@@ -69,16 +69,17 @@ impl Desk {
         })
     }
 
-    /// Answers with what was asked; a request that begins with `h` is held until it may go.
-    pub(super) fn doors(self: &Arc<Desk>) -> Doors {
+    /// Handlers that echo each request. A request that begins with `h` is held until `go` is
+    /// notified.
+    pub(super) fn doors(self: &Arc<MockHandler>) -> Doors {
         let (asked, told, handed_on) = (Arc::clone(self), Arc::clone(self), Arc::clone(self));
         Doors {
             request: Arc::new(move |_, body| {
-                let desk = Arc::clone(&asked);
+                let handler = Arc::clone(&asked);
                 Box::pin(async move {
                     if body.first() == Some(&b'h') {
-                        desk.held.fetch_add(1, Ordering::SeqCst);
-                        desk.go.notified().await;
+                        handler.held.fetch_add(1, Ordering::SeqCst);
+                        handler.go.notified().await;
                     }
                     body
                 }) as BoxFuture<Vec<u8>>
@@ -89,7 +90,7 @@ impl Desk {
     }
 }
 
-/// A node that answers. Dropping it closes its door and its connections.
+/// A listening node. Dropping it closes its listener and its connections.
 pub(super) struct Served {
     pub(super) address: String,
     task: AbortHandle,
@@ -101,43 +102,43 @@ impl Drop for Served {
     }
 }
 
-pub(super) async fn serve_at(address: &str, peers: &Arc<Peers>, desk: &Arc<Desk>) -> Served {
+pub(super) async fn serve_at(address: &str, peers: &Arc<Peers>, handler: &Arc<MockHandler>) -> Served {
     let listener = TcpListener::bind(address).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let task = tokio::spawn(Arc::clone(peers).serve(listener, desk.doors())).abort_handle();
+    let task = tokio::spawn(Arc::clone(peers).serve(listener, handler.doors())).abort_handle();
     Served { address, task }
 }
 
-/// Nodes a and b; a knows where b is.
-pub(super) async fn pair() -> (Arc<Peers>, Arc<Desk>, Served) {
-    let (a, b, desk) = (peers("a"), peers("b"), Desk::new());
-    let served = serve_at("127.0.0.1:0", &b, &desk).await;
+/// Nodes a and b, where a knows b's address.
+pub(super) async fn pair() -> (Arc<Peers>, Arc<MockHandler>, Served) {
+    let (a, b, handler) = (peers("a"), peers("b"), MockHandler::new());
+    let served = serve_at("127.0.0.1:0", &b, &handler).await;
     a.set_address(&name("b"), &served.address);
-    (a, desk, served)
+    (a, handler, served)
 }
 
-/// Node a, and the door that it takes for that of b.
-pub(super) async fn a_and_door() -> (Arc<Peers>, TcpListener) {
+/// Node a, and a bare listener at the address that it has for b.
+pub(super) async fn a_and_listener() -> (Arc<Peers>, TcpListener) {
     let a = peers("a");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     a.set_address(&name("b"), &listener.local_addr().unwrap().to_string());
     (a, listener)
 }
 
-/// Calls b with time enough.
+/// Calls b with a generous deadline.
 pub(super) async fn call(a: &Peers, body: &[u8]) -> Result<Vec<u8>, PeerError> {
     a.call(&name("b"), body.to_vec(), soon()).await
 }
 
-/// As many calls as may be under way, all of them held.
-pub(super) async fn hold_all(a: &Arc<Peers>, desk: &Desk) -> JoinSet<Result<Vec<u8>, PeerError>> {
+/// Starts the maximum number of in-flight calls, all held by the handler.
+pub(super) async fn hold_all(a: &Arc<Peers>, handler: &MockHandler) -> JoinSet<Result<Vec<u8>, PeerError>> {
     let mut calls = JoinSet::new();
     for _ in 0..IN_FLIGHT_MAX {
         let a = Arc::clone(a);
         calls.spawn(async move { call(&a, b"held").await });
     }
-    until("all are held", async || {
-        desk.held.load(Ordering::SeqCst) as usize == IN_FLIGHT_MAX
+    until("all requests are held", async || {
+        handler.held.load(Ordering::SeqCst) as usize == IN_FLIGHT_MAX
     })
     .await;
     calls
@@ -151,7 +152,7 @@ pub(super) async fn frame(stream: &mut TcpStream, bytes_max: usize) -> Vec<u8> {
     frame
 }
 
-/// Accepts one connection and welcomes it as node b.
+/// Accepts one connection and completes the handshake as node b.
 pub(super) async fn welcome(listener: &TcpListener) -> TcpStream {
     let (mut stream, _) = listener.accept().await.unwrap();
     frame(&mut stream, HELLO_BYTES_MAX).await;

@@ -1,4 +1,5 @@
-//! Nodes that come back under a name of which the others remember a later run, as one does that lost its data or its clock.
+//! Nodes that return with a lower incarnation than their peers remember, as after losing their data
+//! or their clock.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,19 +16,19 @@ use vnode_ring::{Addresses, HashId, RingSize};
 
 use crate::nodes::{name, peers_in, until};
 
-/// A run of a node that looks who is up. Dropping it ends it.
+/// One run of a node with its failure detector. Dropping it stops the node.
 struct Run {
     peers: Arc<Peers>,
     liveness: Arc<Liveness>,
     address: String,
-    door: AbortHandle,
-    /// Packets that it got.
-    heard: Arc<Mutex<usize>>,
+    listener_task: AbortHandle,
+    /// The number of packets received.
+    received: Arc<Mutex<usize>>,
 }
 
 impl Drop for Run {
     fn drop(&mut self) {
-        self.door.abort();
+        self.listener_task.abort();
     }
 }
 
@@ -38,23 +39,23 @@ impl Run {
         let liveness = Arc::new(Liveness::start(Arc::clone(&peers), gone, incarnation, rng));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let heard = Arc::new(Mutex::new(0));
-        let (hears, counts) = (Arc::clone(&liveness), Arc::clone(&heard));
+        let received = Arc::new(Mutex::new(0));
+        let (detector, counts) = (Arc::clone(&liveness), Arc::clone(&received));
         let doors = Doors {
             request: Arc::new(|_, body| Box::pin(async move { body })),
             message: Arc::new(move |_, packet| {
                 *counts.lock().unwrap() += 1;
-                hears.hear(packet);
+                detector.hear(packet);
             }),
             connection: Arc::new(|_, _| {}),
         };
-        let door = tokio::spawn(Arc::clone(&peers).serve(listener, doors)).abort_handle();
+        let listener_task = tokio::spawn(Arc::clone(&peers).serve(listener, doors)).abort_handle();
         Run {
             peers,
             liveness,
             address,
-            door,
-            heard,
+            listener_task,
+            received,
         }
     }
 
@@ -63,7 +64,7 @@ impl Run {
     }
 }
 
-/// Has all of them know each other's addresses.
+/// Gives every node the addresses of all others.
 fn introduce(runs: &BTreeMap<&str, Run>) {
     for run in runs.values() {
         for (node, other) in runs {
@@ -73,15 +74,15 @@ fn introduce(runs: &BTreeMap<&str, Run>) {
 }
 
 async fn until_all_see_all(runs: &BTreeMap<&str, Run>) {
-    until("all see all", async || {
+    until("all nodes see each other as up", async || {
         runs.values()
             .all(|run| runs.keys().all(|node| run.sees(node)))
     })
     .await;
 }
 
-/// Nodes a and b, which remember that run of c.
-async fn that_remember(incarnation: u64) -> BTreeMap<&'static str, Run> {
+/// Nodes a and b, which remember that c ran with `incarnation` and then left.
+async fn peers_remembering(incarnation: u64) -> BTreeMap<&'static str, Run> {
     let mut runs = BTreeMap::new();
     for (node, incarnation) in [("a", 7), ("b", 7), ("c", incarnation)] {
         runs.insert(node, Run::start(node, incarnation).await);
@@ -90,36 +91,36 @@ async fn that_remember(incarnation: u64) -> BTreeMap<&'static str, Run> {
     until_all_see_all(&runs).await;
     runs["c"].liveness.leave().await;
     runs.remove("c");
-    until("c is gone", async || {
+    until("c is seen as down", async || {
         runs.values().all(|run| !run.sees("c"))
     })
     .await;
     runs
 }
 
-/// Everybody sees c again soon, and without a flood of packets.
+/// Restarts c, and checks that all nodes soon see it as up, without a flood of packets.
 async fn comes_back(mut runs: BTreeMap<&'static str, Run>, incarnation: u64) {
     runs.insert("c", Run::start("c", incarnation).await);
     introduce(&runs);
     until_all_see_all(&runs).await;
-    let heard = *runs["c"].heard.lock().unwrap();
-    assert!(heard < 2000, "{heard} packets");
+    let received = *runs["c"].received.lock().unwrap();
+    assert!(received < 2000, "{received} packets");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_left_comes_back_as_an_earlier_run_of_itself() {
-    comes_back(that_remember(1 << 30).await, (1 << 30) - (1 << 20)).await;
+async fn node_rejoins_with_a_lower_incarnation_than_peers_remember() {
+    comes_back(peers_remembering(1 << 30).await, (1 << 30) - (1 << 20)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_clock_was_set_back_a_day_comes_back() {
     let day = (24 * 60 * 60 * 1000) << 20;
-    comes_back(that_remember(40 * day).await, 39 * day).await;
+    comes_back(peers_remembering(40 * day).await, 39 * day).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_comes_back_also_to_the_few_who_remember_it() {
-    let mut runs = that_remember(1 << 30).await;
+async fn node_rejoins_when_only_some_peers_remember_a_higher_incarnation() {
+    let mut runs = peers_remembering(1 << 30).await;
     for node in ["d", "e", "f", "g", "h", "i"] {
         runs.insert(node, Run::start(node, 7).await);
     }
@@ -129,7 +130,7 @@ async fn a_node_comes_back_also_to_the_few_who_remember_it() {
 }
 
 #[tokio::test]
-async fn a_node_that_begins_anew_wins_over_its_last_run_however_often_that_had_started() {
+async fn incarnation_rises_even_after_losing_the_disk_or_setting_the_clock_back() {
     let (disk, lost) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let now_ms = 1_700_000_000_000;
     let before = open(disk.path()).await;
@@ -141,7 +142,7 @@ async fn a_node_that_begins_anew_wins_over_its_last_run_however_often_that_had_s
     }
     let anew = open(lost.path()).await;
     assert!(anew.next_incarnation(now_ms + 5000).unwrap() > last);
-    // Where the clock was set back the disk knows better.
+    // If the clock was set back, the stored incarnation is used.
     assert!(before.next_incarnation(now_ms - 5000).unwrap() > last);
 }
 

@@ -1,4 +1,4 @@
-//! What the test sees of all nodes, and what must hold of it after every step.
+//! The test's global view of all nodes, and the invariants that are checked after every step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -13,12 +13,12 @@ use crate::vnodes::Model;
 
 pub(crate) type Shared = Arc<Mutex<Board>>;
 
-/// A node that runs.
+/// A running node.
 pub(crate) struct Live {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) vnodes: Arc<Model>,
     pub(crate) sight: watch::Receiver<Sight>,
-    /// The map that was looked at last.
+    /// The map that was checked last.
     seen: Option<Arc<ClusterMap>>,
 }
 
@@ -37,7 +37,7 @@ impl Live {
     }
 }
 
-/// What the test sees.
+/// The state of all nodes, as observed by the test.
 #[derive(Default)]
 pub(crate) struct Board {
     pub(crate) at: u128,
@@ -45,21 +45,21 @@ pub(crate) struct Board {
     pub(crate) live: BTreeMap<&'static str, Live>,
     /// Every map that any node has had.
     pub(crate) maps: BTreeMap<(ClusterId, u64), Agreed>,
-    /// The epoch that each node knew last, over restarts.
+    /// The latest epoch that each node has known, across restarts.
     epochs: BTreeMap<(&'static str, ClusterId, u64), u64>,
-    /// Nodes that an operator removed against their will: they may serve until they know.
+    /// Force-removed nodes, which may keep serving until they learn of their removal.
     pub(crate) forced: BTreeSet<&'static str>,
-    /// Nodes that have left their cluster, or are stranded, and are stopped.
+    /// Nodes that have stopped because they left their cluster or were stranded while joining.
     pub(crate) gone: BTreeSet<&'static str>,
     plans: Vec<(ClusterId, u64, Plan)>,
     starts: BTreeMap<&'static str, u64>,
-    /// The sum of the versions of what is served, when that was looked at last.
+    /// The sum of the nodes' serving versions at the last ownership check.
     served_at: u64,
-    /// How often what happened: to see that a run means something.
+    /// Event counts, which show that a run exercised something.
     pub(crate) counts: BTreeMap<String, u64>,
 }
 
-/// A map, and its bytes, which have to be the same everywhere.
+/// A map and its encoding, which must be identical on all nodes.
 pub(crate) struct Agreed {
     pub(crate) map: Arc<ClusterMap>,
     bytes: Vec<u8>,
@@ -88,12 +88,12 @@ impl Board {
         self.live.insert(node, live);
     }
 
-    /// Somebody gives the node an old directory.
+    /// Allows a node's epoch to go backwards, because it was given an old directory.
     pub(crate) fn may_go_back(&mut self, node: &str) {
         self.epochs.retain(|(other, ..), _| *other != node);
     }
 
-    /// It has left its cluster, and its process ends.
+    /// Records that a node has left its cluster and exits.
     pub(crate) fn is_gone(&mut self, node: &'static str) {
         self.note(node, "is gone");
         self.count("gone");
@@ -102,14 +102,14 @@ impl Board {
         self.forced.remove(node);
     }
 
-    /// Those by whom it was joining have left the cluster themselves.
+    /// Records that a joining node cannot start, because all its contacts have left the cluster.
     pub(crate) fn is_stranded(&mut self, node: &'static str, error: &ClusterError) {
         self.note(node, &error.to_string());
         self.count("stranded");
         self.gone.insert(node);
     }
 
-    /// What came of an action.
+    /// Records the outcome of an action.
     pub(crate) fn done(&mut self, node: &str, action: &Action, outcome: Result<(), String>) {
         let word = format!("{action:?}");
         let word = word.split('(').next().unwrap_or_default();
@@ -120,12 +120,12 @@ impl Board {
         self.note(node, &format!("{action:?}: {outcome:?}"));
     }
 
-    /// A plan was committed, and led to that epoch.
+    /// Records that a plan was committed at `epoch`.
     pub(crate) fn planned(&mut self, cluster: ClusterId, epoch: u64, plan: Plan) {
         self.plans.push((cluster, epoch, plan));
     }
 
-    /// Everything that must hold at every moment.
+    /// Checks all invariants.
     pub(crate) fn check(&mut self) {
         let nodes: Vec<&'static str> = self.live.keys().copied().collect();
         for node in nodes {
@@ -141,15 +141,15 @@ impl Board {
                     .members()
                     .get(&name(node))
                     .map_or(0, |me| me.card.number);
-                self.epoch_grows(node, number, &map);
-                self.is_agreed(node, map);
+                self.check_epoch_is_monotonic(node, number, &map);
+                self.check_map_agreement(node, map);
             }
         }
-        self.plans_came_true();
-        self.one_serves();
+        self.check_plans();
+        self.check_single_server();
     }
 
-    fn epoch_grows(&mut self, node: &'static str, number: u64, map: &ClusterMap) {
+    fn check_epoch_is_monotonic(&mut self, node: &'static str, number: u64, map: &ClusterMap) {
         let epoch = map.epoch();
         let before = self.epochs.insert((node, map.cluster(), number), epoch);
         let before = before.unwrap_or_default();
@@ -160,30 +160,31 @@ impl Board {
         );
     }
 
-    fn is_agreed(&mut self, node: &str, map: Arc<ClusterMap>) {
+    fn check_map_agreement(&mut self, node: &str, map: Arc<ClusterMap>) {
         let config = bincode::config::standard();
         let bytes = bincode::serde::encode_to_vec(&*map, config).unwrap();
         let key = (map.cluster(), map.epoch());
         if let Some(agreed) = self.maps.get(&key) {
-            assert_eq!(*agreed.map, *map, "{node} has another map");
-            assert_eq!(agreed.bytes, bytes, "{node} has other bytes");
+            assert_eq!(*agreed.map, *map, "{node} has a different map at the same epoch");
+            assert_eq!(agreed.bytes, bytes, "{node} encodes the map differently");
             return;
         }
         for owner in map.ring().owners() {
-            assert!(map.members().contains_key(owner), "{owner} is no member");
+            assert!(map.members().contains_key(owner), "owner {owner} is not a member");
         }
-        // Reading a map checks the rest.
+        // Decoding a map validates its other invariants.
         let read: (ClusterMap, usize) = bincode::serde::decode_from_slice(&bytes, config).unwrap();
         assert_eq!(read.0, *map);
         if let Some(before) = self.maps.get(&(key.0, key.1.wrapping_sub(1))) {
-            self.owners_change_rightly(&before.map, &map);
+            self.check_owner_changes(&before.map, &map);
         }
         self.count("maps");
         self.maps.insert(key, Agreed { map, bytes });
     }
 
-    /// From one epoch to the next: nobody loses a partition who is up and holds rows of it.
-    fn owners_change_rightly(&self, old: &ClusterMap, new: &ClusterMap) {
+    /// Checks that an owner changes only through a transfer, and never while the old owner is up
+    /// and has the partition's rows.
+    fn check_owner_changes(&self, old: &ClusterMap, new: &ClusterMap) {
         for partition in new.ring().size().partitions() {
             let (from, to) = (old.ring().owner(partition), new.ring().owner(partition));
             if from == to || self.forced.contains(from.as_str()) {
@@ -205,8 +206,8 @@ impl Board {
         }
     }
 
-    /// What was committed is what was planned.
-    fn plans_came_true(&mut self) {
+    /// Checks that each committed map matches its plan.
+    fn check_plans(&mut self) {
         for (cluster, epoch, plan) in std::mem::take(&mut self.plans) {
             let Some(agreed) = self.maps.get(&(cluster, epoch)) else {
                 self.count("plans unseen");
@@ -230,8 +231,8 @@ impl Board {
         }
     }
 
-    /// No partition is served by two nodes of a cluster, whatever maps they have.
-    fn one_serves(&mut self) {
+    /// Checks that no partition is served by two nodes of a cluster, whatever maps they have.
+    fn check_single_server(&mut self) {
         let version = self.live.values().map(|live| live.vnodes.version()).sum();
         if version == self.served_at {
             return;

@@ -14,7 +14,7 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// A copy that its node cannot tell from the original, like a snapshot of the disk.
+/// Makes a copy that the node cannot distinguish from the original, like a disk snapshot.
 pub(crate) fn snapshot(from: &Path, to: &Path) {
     copy(from, to);
     fs::remove_file(to.join("marks")).unwrap();

@@ -19,14 +19,14 @@ fn all_at(world: &World, level: FeatureLevel) -> bool {
 }
 
 #[test]
-fn a_new_cluster_has_the_latest_level_and_a_member_keeps_it_without_its_peers() {
+fn new_cluster_has_the_latest_level_and_a_lone_restart_keeps_it() {
     let mut world = World::formed(1, 3);
     assert!(all_at(&world, FeatureLevel::LATEST));
     for node in world.nodes.clone() {
         world.crash(node);
     }
     world.start("n3");
-    world.until("it runs", LIMIT, |world| world.map("n3").is_some());
+    world.until("n3 is running", LIMIT, |world| world.map("n3").is_some());
     assert!(all_at(&world, FeatureLevel::LATEST));
 }
 
@@ -35,7 +35,7 @@ fn the_level_waits_for_a_member_that_is_down_or_cannot_prepare_it() {
     let mut world = World::formed(2, 3);
     for node in world.nodes.clone() {
         world.crash(node);
-        // The directory as host 0.1.0 leaves it.
+        // Make the directory look as host 0.1.0 leaves it.
         fs::remove_file(world.directory(node).join("features")).unwrap();
     }
     world.start("n1");

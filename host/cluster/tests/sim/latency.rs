@@ -1,4 +1,4 @@
-//! Clusters whose members are far apart.
+//! Clusters with high latency between their members.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ fn all_see(world: &World, up: usize) -> bool {
         .all(|live| live.sight.borrow().up.len() == up)
 }
 
-/// Forms a cluster, leaves it alone, and crashes its claimant.
+/// Forms a cluster, checks that it stays stable, and crashes its claimant.
 fn form_and_fail_over(seed: u64, count: usize, round_trip: Duration, failover_max: Duration) {
     let mut world = World::new(seed, count);
     let nodes = world.nodes.clone();
@@ -39,11 +39,11 @@ fn form_and_fail_over(seed: u64, count: usize, round_trip: Duration, failover_ma
     for node in &nodes[1..] {
         world.act(node, Action::Join("n1"));
     }
-    world.until("all have joined", LIMIT, |world| {
+    world.until("all nodes have joined", LIMIT, |world| {
         world.members().len() == count
     });
     world.act("n2", Action::Commit);
-    world.until("all vote and own their partitions", LIMIT, |world| {
+    world.until("all nodes vote and own their partitions", LIMIT, |world| {
         let voters = world.board().live["n2"].cluster.voters().len();
         voters == count && world.newest().unwrap().transfers().is_empty() && all_see(world, count)
     });
@@ -52,7 +52,7 @@ fn form_and_fail_over(seed: u64, count: usize, round_trip: Duration, failover_ma
     for _ in 0..200 {
         world.run_for(Duration::from_millis(50));
         assert_eq!(claimant(&world), Some(first), "a needless election");
-        assert!(all_see(&world, count), "a running node is taken for down");
+        assert!(all_see(&world, count), "a running node is reported as down");
     }
 
     world.crash(first);
@@ -69,7 +69,7 @@ fn form_and_fail_over(seed: u64, count: usize, round_trip: Duration, failover_ma
     let mut members = world.members().into_iter();
     let follower = members.find(|node| claimant(&world) != Some(node)).unwrap();
     world.act(follower, Action::Stage(follower, Change::Weight(50)));
-    world.until("a change is agreed on", LIMIT, |world| {
+    world.until("a change is committed", LIMIT, |world| {
         !world.map(follower).unwrap().staged().is_empty()
     });
 }

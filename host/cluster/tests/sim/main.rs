@@ -1,7 +1,9 @@
-//! Real control planes on a simulated network: whatever breaks, no rule of the cluster map is broken, and in the end all is well.
+//! Real control planes on a simulated network. Under any fault the cluster map's invariants must
+//! hold, and the cluster must converge afterwards.
 //!
-//! `board` says what must hold after every step, `world` what "well" means. Each run is a function of its seed: `SIM_SEEDS` says
-//! how many there are, `SIM_FROM` the first one. Seeds that once failed are in `seeds.txt` and run first, without `SIM_FROM`.
+//! `board` checks the invariants after every step, and `world` defines convergence. Each run is a
+//! function of its seed: `SIM_SEEDS` sets the number of seeds and `SIM_FROM` the first. Seeds that
+//! once failed are in `seeds.txt`, and run first unless `SIM_FROM` is set.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,

@@ -1,4 +1,4 @@
-//! One fault at each moment of one change.
+//! Injects one fault at each point in time during one change.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::node::{Action, name};
 use crate::world::World;
 
 #[test]
-fn a_cluster_forms_and_all_see_all() {
+fn cluster_forms_and_every_node_owns_partitions() {
     let world = World::formed(1, 5);
     let map = world.newest().unwrap();
     assert_eq!(map.members().len(), 5);
@@ -17,7 +17,7 @@ fn a_cluster_forms_and_all_see_all() {
 }
 
 #[test]
-fn a_node_that_crashes_while_it_joins_is_in_or_is_not() {
+fn join_is_atomic_when_the_joining_node_crashes() {
     for moment in (0..60).step_by(3) {
         let mut world = World::new(moment, 3);
         world.act("n2", Action::Join("n1"));
@@ -29,7 +29,7 @@ fn a_node_that_crashes_while_it_joins_is_in_or_is_not() {
         world.run_for(Duration::from_millis(300));
         let is_listed = world.newest().unwrap().members().contains_key(&name("n2"));
         world.start("n2");
-        // Before the operator tidies up, who would remove a member that is none.
+        // Check before `settle`, which would force-remove a listed node that is not a member.
         world.until("both sides agree", Duration::from_secs(10), |world| {
             world.members().contains(&"n2") == is_listed
         });
@@ -41,7 +41,7 @@ fn a_node_that_crashes_while_it_joins_is_in_or_is_not() {
 }
 
 #[test]
-fn a_claimant_that_crashes_while_it_commits_has_committed_or_has_not() {
+fn plan_commit_is_atomic_when_the_claimant_crashes() {
     for moment in (0..60).step_by(3) {
         let mut world = World::formed(moment, 4);
         world.act("n2", Action::Stage("n3", Change::Leave));
@@ -56,7 +56,8 @@ fn a_claimant_that_crashes_while_it_commits_has_committed_or_has_not() {
     }
 }
 
-/// Nobody is told that it may have happened: whoever asked for it asks the next claimant, who knows.
+/// The proposer never gets an unknown outcome: it retries at the next claimant, which knows the
+/// result.
 #[test]
 fn a_change_is_made_once_and_confirmed_whenever_the_claimant_crashes() {
     let commits = |world: &World| {
@@ -72,7 +73,7 @@ fn a_change_is_made_once_and_confirmed_whenever_the_claimant_crashes() {
         world.act("n3", Action::Commit);
         world.run_for(Duration::from_millis(moment));
         world.crash("n1");
-        world.until("it is answered", Duration::from_secs(5), |world| {
+        world.until("the commit gets a response", Duration::from_secs(5), |world| {
             commits(world) != (done, refused)
         });
         assert_eq!(commits(&world), (done + 1, refused));
@@ -81,7 +82,7 @@ fn a_change_is_made_once_and_confirmed_whenever_the_claimant_crashes() {
 }
 
 #[test]
-fn an_owner_that_crashes_while_it_hands_over_does_not_serve_what_may_have_gone() {
+fn owner_restarted_during_handover_does_not_serve_offered_partitions() {
     for moment in (0..60).step_by(2) {
         let mut world = World::formed(moment, 3);
         world.act("n1", Action::Stage("n3", Change::Leave));
@@ -91,7 +92,7 @@ fn an_owner_that_crashes_while_it_hands_over_does_not_serve_what_may_have_gone()
         world.crash("n3");
         world.run_for(Duration::from_millis(500));
         world.start("n3");
-        // It does not hear what came of its offers.
+        // Keep n3 from learning the outcome of its offers.
         world.between(&["n3"], &["n1", "n2"], |sim, one, other| {
             sim.hold(one, other)
         });
@@ -126,7 +127,7 @@ fn a_minority_commits_nothing_and_agrees_after_the_heal() {
         }
         assert!(
             world.map("n2").unwrap().epoch() > before,
-            "the majority goes on"
+            "the majority must keep committing changes"
         );
         world.settle();
         assert!(world.newest().unwrap().epoch() > before);
@@ -134,7 +135,7 @@ fn a_minority_commits_nothing_and_agrees_after_the_heal() {
 }
 
 #[test]
-fn commands_of_a_minority_do_not_wait_for_a_flip_that_nobody_can_agree_on() {
+fn minority_does_not_freeze_partitions_for_a_handover_it_cannot_commit() {
     for seed in 0..4 {
         let mut world = World::formed(seed, 5);
         let carries = |world: &World, carries| {
@@ -148,7 +149,8 @@ fn commands_of_a_minority_do_not_wait_for_a_flip_that_nobody_can_agree_on() {
         world.run_for(Duration::from_secs(1));
         let (few, many) = (["n1", "n4"], ["n2", "n3", "n5"]);
         world.between(&few, &many, |sim, one, other| sim.partition(one, other));
-        // Until the others are seen to be down. Then the rows are where they go, some of them on the node that is still there.
+        // Wait until the majority is seen as down. Then let the copies finish, including those to
+        // n4, which is still reachable.
         world.run_for(Duration::from_secs(10));
         let served = |world: &World| world.board().live["n1"].vnodes.served();
         let before = served(&world);
@@ -164,7 +166,7 @@ fn commands_of_a_minority_do_not_wait_for_a_flip_that_nobody_can_agree_on() {
 }
 
 #[test]
-fn a_node_that_crashes_as_it_first_starts_begins_a_cluster_all_the_same() {
+fn node_that_crashes_during_its_first_start_still_founds_a_cluster() {
     for moment in (0..700).step_by(35) {
         let mut world = World::asleep(moment, 2);
         world.run_for(Duration::from_millis(moment));
@@ -178,7 +180,7 @@ fn a_node_that_crashes_as_it_first_starts_begins_a_cluster_all_the_same() {
 }
 
 #[test]
-fn a_join_that_is_cleared_at_any_moment_leaves_the_node_in_or_out() {
+fn cluster_converges_when_a_staged_join_is_cleared_at_any_time() {
     for moment in (0..120).step_by(6) {
         let mut world = World::formed(moment, 3);
         world.act("n3", Action::Stage("n3", Change::Leave));

@@ -1,4 +1,5 @@
-//! One node of the simulation: the real control plane around a model of vnodes, and an operator who works at it.
+//! One simulated node: the real control plane, a model of the vnodes, and a task that runs operator
+//! actions.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -18,37 +19,37 @@ use vnode_ring::{Addresses, Change, HashId, MapEvent, NodeName, PartitionId, Rin
 use crate::board::{Board, Live, Shared};
 use crate::vnodes::{Disk, Model};
 
-/// Where nodes listen for each other.
+/// The peer port of every node.
 const PORT: u16 = 7100;
 /// While its directory has a file of this name, a node fails to prepare a feature level.
 pub(crate) const READ_ONLY: &str = "read-only";
-/// Partitions of the ring.
+/// The number of partitions in the ring.
 pub(crate) const RING: u32 = 16;
-/// How often a node looks for what its operator wants.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// Interval at which a node checks its inbox for actions.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What an operator or a client does at a node.
+/// An operator or client action at a node.
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
-    /// Joins the cluster of that node.
+    /// Joins the given node's cluster.
     Join(&'static str),
-    /// Takes its old place in the cluster of that node.
+    /// Replaces the member with this node's name in the given node's cluster.
     Rejoin(&'static str),
     Stage(&'static str, Change),
-    /// Looks at the plan and commits it.
+    /// Computes the plan and commits it.
     Commit,
     Clear,
     Down(&'static str),
-    /// Takes back that it has asked to join.
+    /// Cancels the node's pending join.
     GiveUp,
-    /// Writes rows to a partition, or deletes all that it has.
+    /// Writes rows to a partition if true, or deletes all its rows if false.
     Command(PartitionId, bool),
 }
 
-/// Actions that a node has not looked at yet.
+/// Actions that a node has not started yet.
 pub(crate) type Inbox = Arc<Mutex<VecDeque<Action>>>;
 
-/// What a node is whenever it starts.
+/// A node's settings and disk, which persist across restarts.
 #[derive(Clone)]
 pub(crate) struct Setup {
     pub(crate) name: &'static str,
@@ -90,7 +91,7 @@ fn now_ms() -> u64 {
     1_700_000_000_000 + elapsed.as_millis() as u64
 }
 
-/// A run of the node, which ends when it is no member of its cluster any more.
+/// Runs the node until it is no longer a member of its cluster.
 pub(crate) async fn run(setup: Setup) -> turmoil::Result {
     let count = setup.board.lock().unwrap().starts(setup.name);
     let mut rng = SmallRng::seed_from_u64(setup.seed * 10_000 + setup.number * 100 + count);
@@ -113,7 +114,7 @@ pub(crate) async fn run(setup: Setup) -> turmoil::Result {
     let sight = liveness.sight();
     let listener = net::TcpListener::bind(("0.0.0.0", PORT)).await?;
     let mut tasks = JoinSet::new();
-    tasks.spawn(peers.serve(listener, doors(&cluster, &liveness, &vnodes)));
+    tasks.spawn(peers.serve(listener, handlers(&cluster, &liveness, &vnodes)));
     let (cluster_too, vnodes_too) = (Arc::clone(&cluster), Arc::clone(&vnodes));
     tasks.spawn(driver::publish(cluster_too, vnodes_too, sight.clone()));
     tasks.spawn(driver::tend_voters(Arc::clone(&cluster), sight.clone()));
@@ -127,7 +128,7 @@ pub(crate) async fn run(setup: Setup) -> turmoil::Result {
     ));
     let live = Live::new(Arc::clone(&cluster), Arc::clone(&vnodes), sight.clone());
     setup.board.lock().unwrap().lives(setup.name, live);
-    tasks.spawn(obey(
+    tasks.spawn(run_actions(
         setup.clone(),
         Arc::clone(&cluster),
         Arc::clone(&vnodes),
@@ -139,8 +140,8 @@ pub(crate) async fn run(setup: Setup) -> turmoil::Result {
     Ok(())
 }
 
-fn doors(cluster: &Arc<Cluster>, liveness: &Arc<Liveness>, vnodes: &Arc<Model>) -> Doors {
-    let (cluster, hears, vnodes) = (
+fn handlers(cluster: &Arc<Cluster>, liveness: &Arc<Liveness>, vnodes: &Arc<Model>) -> Doors {
+    let (cluster, detector, vnodes) = (
         Arc::clone(cluster),
         Arc::clone(liveness),
         Arc::clone(vnodes),
@@ -150,13 +151,13 @@ fn doors(cluster: &Arc<Cluster>, liveness: &Arc<Liveness>, vnodes: &Arc<Model>) 
             let (cluster, vnodes) = (Arc::clone(&cluster), Arc::clone(&vnodes));
             Box::pin(async move { cluster.answer(&hello.node, &request, &*vnodes).await })
         }),
-        message: Arc::new(move |_, packet| hears.hear(packet)),
+        message: Arc::new(move |_, packet| detector.hear(packet)),
         connection: Arc::new(|_, _| {}),
     }
 }
 
-/// Does what the operator wants, several things at once.
-async fn obey(setup: Setup, cluster: Arc<Cluster>, vnodes: Arc<Model>) {
+/// Runs the actions in the node's inbox concurrently.
+async fn run_actions(setup: Setup, cluster: Arc<Cluster>, vnodes: Arc<Model>) {
     let mut running = JoinSet::new();
     loop {
         while running.try_join_next().is_some() {}
@@ -169,7 +170,7 @@ async fn obey(setup: Setup, cluster: Arc<Cluster>, vnodes: Arc<Model>) {
                 board.done(setup.name, &action, outcome);
             });
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -177,7 +178,7 @@ fn take(inbox: &Inbox) -> Option<Action> {
     inbox.lock().unwrap().pop_front()
 }
 
-/// Returns what came of it, in words if nothing did.
+/// Performs one action. The error describes why it failed.
 async fn act(
     setup: &Setup,
     action: &Action,
@@ -186,7 +187,7 @@ async fn act(
 ) -> Result<(), String> {
     let event = match action {
         Action::Join(node) => {
-            // What a node had is gone with its membership, see `run`.
+            // The node has no rows, because `run` clears them when a membership ends.
             let joined = cluster.join(&address(node), false).await;
             if let Err(error @ JoinError::Cluster(_)) = &joined {
                 panic!("{}: {error}", setup.name);
@@ -201,7 +202,7 @@ async fn act(
             let ran = vnodes.command(*partition, *rows).await;
             return ran
                 .then_some(())
-                .ok_or_else(|| "it does not run here".into());
+                .ok_or_else(|| "this node does not serve the partition".into());
         }
         Action::GiveUp => {
             cluster.give_up_joining().await;

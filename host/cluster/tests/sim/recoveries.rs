@@ -1,4 +1,4 @@
-//! One node goes on without the majority, and what becomes of the others.
+//! Forced recovery of one node, and its effect on the lost majority.
 
 use std::fs;
 use std::time::Duration;
@@ -11,20 +11,21 @@ use crate::world::World;
 
 const LOST: [&str; 2] = ["n2", "n3"];
 
-/// Has a node stage its location, and waits until it knows of that.
+/// Stages a node's location, and waits until that node's map shows the change.
 pub(crate) fn change_at(world: &mut World, node: &'static str, place: &str) {
     let change = Change::Location(Some(place.to_owned()));
     world.act(node, Action::Stage(node, change.clone()));
-    world.until("a change is made", Duration::from_secs(5), |world| {
+    world.until("the change is committed", Duration::from_secs(5), |world| {
         let staged = world.map(node).unwrap().staged();
         staged.iter().any(|staged| staged.change == change)
     });
 }
 
-/// Three nodes that do not run. The first is recovered, at that epoch; the others had agreed on more without it.
+/// Three stopped nodes, of which n1 has been recovered; the others had committed more changes
+/// without it. Also returns the recovery epoch.
 fn recovered(seed: u64) -> (World, u64) {
     let mut world = World::formed(seed, 3);
-    // A log that takes several messages.
+    // Build a log that takes several messages to replicate.
     for rack in 0..70 {
         change_at(&mut world, "n1", &format!("rack {rack}"));
     }
@@ -42,7 +43,7 @@ fn recover_now(world: &World, node: &str) -> u64 {
     let now_ms = 1_700_000_000_000 + world.board().at as u64;
     match recover(&world.directory(node), &name(node), now_ms).unwrap() {
         Recovered::Voter(voter) => voter.epoch,
-        Recovered::Alone => panic!("it was a member"),
+        Recovered::Alone => panic!("the node should recover as a voter"),
     }
 }
 
@@ -50,13 +51,13 @@ fn start(world: &mut World, nodes: &[&'static str]) {
     for node in nodes {
         world.start(node);
     }
-    world.until("they live", Duration::from_secs(5), |world| {
+    world.until("the nodes are running", Duration::from_secs(5), |world| {
         nodes.iter().all(|node| world.map(node).is_some())
     });
 }
 
 #[test]
-fn nodes_that_were_emptied_join_the_one_that_went_on() {
+fn emptied_nodes_can_join_the_recovered_node() {
     let (mut world, epoch) = recovered(6);
     for node in LOST {
         fs::remove_dir_all(world.directory(node)).unwrap();
@@ -74,13 +75,13 @@ fn nodes_that_were_emptied_join_the_one_that_went_on() {
 }
 
 #[test]
-fn a_lost_majority_that_comes_back_follows_whoever_crashes_meanwhile() {
+fn returning_majority_follows_the_recovery_despite_a_crash() {
     for seed in 0..12 {
         let (mut world, epoch) = recovered(seed);
         start(&mut world, &LOST);
         change_at(&mut world, "n3", "given up, too");
         start(&mut world, &["n1"]);
-        world.until("one hears of it", Duration::from_secs(10), |world| {
+        world.until("n2 learns of the recovery", Duration::from_secs(10), |world| {
             world.map("n2").unwrap().epoch() >= epoch
         });
         world.run_for(Duration::from_millis(seed / 2 * 150));
@@ -92,7 +93,7 @@ fn a_lost_majority_that_comes_back_follows_whoever_crashes_meanwhile() {
             assert_eq!(map.members()[&node].location, None);
             assert!(map.staged().iter().all(|staged| staged.node != node));
         }
-        world.until("all vote again", Duration::from_secs(10), |world| {
+        world.until("all nodes are voters again", Duration::from_secs(10), |world| {
             world.board().live["n2"].cluster.voters().len() == 3
         });
         world.crash("n1");
@@ -101,7 +102,7 @@ fn a_lost_majority_that_comes_back_follows_whoever_crashes_meanwhile() {
 }
 
 #[test]
-fn a_lost_majority_that_was_removed_ends_and_undoes_nothing() {
+fn removed_majority_stops_on_return_without_changing_the_map() {
     for seed in 0..4 {
         let (mut world, _) = recovered(seed);
         start(&mut world, &["n1"]);
@@ -114,7 +115,7 @@ fn a_lost_majority_that_was_removed_ends_and_undoes_nothing() {
         let alone = world.map("n1").unwrap();
         assert_eq!(alone.members().len(), 1);
         start(&mut world, &LOST);
-        world.until("they end", Duration::from_secs(10), |world| {
+        world.until("the removed nodes stop", Duration::from_secs(10), |world| {
             world.board().gone == LOST.into()
         });
         assert_eq!(world.map("n1").unwrap(), alone);
@@ -123,14 +124,14 @@ fn a_lost_majority_that_was_removed_ends_and_undoes_nothing() {
 }
 
 #[test]
-fn of_two_recoveries_the_later_one_counts() {
+fn later_of_two_recoveries_wins() {
     for has_heard_of_first in [false, true] {
         let (mut world, first) = recovered(1);
         start(&mut world, &["n1"]);
         change_at(&mut world, "n1", "given up in turn");
         if has_heard_of_first {
             start(&mut world, &["n2"]);
-            world.until("its log is empty", Duration::from_secs(10), |world| {
+            world.until("n2 follows the first recovery", Duration::from_secs(10), |world| {
                 world.map("n2").unwrap().epoch() >= first
             });
             world.crash("n2");

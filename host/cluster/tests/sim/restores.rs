@@ -22,14 +22,14 @@ const ORDERS: [[&str; 3]; 6] = [
     ["n3", "n1", "n2"],
     ["n3", "n2", "n1"],
 ];
-/// Enough for an election and a change, if the nodes that run may make one.
+/// Long enough for an election and a change, if the running nodes are able to make one.
 const BETWEEN_STARTS: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Loss {
-    /// A copy of the files, of which no running peer has seen anything later.
+    /// A copy of the files, so recent that no running peer has seen a later mark.
     Copied,
-    /// A snapshot of the disk, which only the peers can recognise.
+    /// A snapshot of the disk, which only the peers can detect.
     RolledBack,
     Emptied,
 }
@@ -57,7 +57,7 @@ fn after(loss: Loss, seed: u64) -> World {
     world
 }
 
-/// Starts a node, and has it try a change.
+/// Starts a node, and proposes a change through it.
 fn start(world: &mut World, node: &'static str) {
     world.start(node);
     world.run_for(BETWEEN_STARTS);
@@ -77,7 +77,7 @@ fn has_committed_change(world: &World, node: &str) -> bool {
 }
 
 #[test]
-fn a_committed_change_survives_a_forgetful_voter_in_every_order_of_starts() {
+fn committed_change_survives_a_voters_data_loss_in_every_start_order() {
     for loss in [Loss::Copied, Loss::RolledBack, Loss::Emptied] {
         for (seed, order) in (1..).zip(ORDERS) {
             let mut world = after(loss, seed);
@@ -85,7 +85,7 @@ fn a_committed_change_survives_a_forgetful_voter_in_every_order_of_starts() {
             if loss == Loss::Emptied {
                 world.act("n2", Action::Rejoin("n1"));
             }
-            world.until("all have the change", Duration::from_secs(30), |world| {
+            world.until("all nodes have the committed change", Duration::from_secs(30), |world| {
                 order.iter().all(|node| has_committed_change(world, node))
             });
             world.until("n2 votes", Duration::from_secs(30), |world| {
@@ -108,7 +108,7 @@ fn recovery_releases_a_restored_voter_whose_peer_is_lost() {
     world.crash("n3");
     recover(&world.directory("n3"), &name("n3"), 1_700_000_100_000).unwrap();
     start(&mut world, "n3");
-    world.until("n2 follows", Duration::from_secs(30), |world| {
+    world.until("n2 follows the recovery", Duration::from_secs(30), |world| {
         !world.board().live["n2"].cluster.awaits_voters()
     });
     change_at(&mut world, "n2", "after the recovery");

@@ -1,14 +1,14 @@
-//! The same seed gives the same run, in processes of their own: tokio ends the tasks of a crashed node in an order that depends on
-//! how many tasks the process has had before.
+//! The same seed gives the same run. Each run has its own process, because tokio drops a crashed
+//! node's tasks in an order that depends on how many tasks the process has spawned.
 
 use std::process::Command;
 
 use crate::{number, storm};
 
-/// Faults and actions in one run: fewer than elsewhere, as each runs twice.
+/// Faults and actions per run: fewer than elsewhere, since each seed runs twice.
 const ROUNDS: usize = 25;
 
-/// Where this test, run again in a process of its own, finds the seed of which it is to print the run.
+/// The variable that makes a child process of this test print the trace of one seed.
 const SEED: &str = "SIM_PRINT";
 
 fn in_a_process(seed: u64) -> Vec<String> {

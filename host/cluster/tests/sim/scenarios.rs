@@ -1,4 +1,4 @@
-//! Things that happen to clusters, one at a time.
+//! Membership scenarios, one change or fault at a time.
 
 use std::fs;
 use std::time::Duration;
@@ -13,8 +13,8 @@ fn place(text: &str) -> Change {
     Change::Location(Some(text.to_owned()))
 }
 
-fn is_gone(world: &mut World, node: &'static str) {
-    world.until("it is gone", Duration::from_secs(30), |world| {
+fn await_departure(world: &mut World, node: &'static str) {
+    world.until("the node has left", Duration::from_secs(30), |world| {
         world.board().gone.contains(node)
     });
 }
@@ -32,29 +32,29 @@ fn the_claimant_may_leave_and_another_takes_over() {
         world.act(claimant, Action::Stage(claimant, Change::Leave));
         world.run_for(Duration::from_millis(200));
         world.act("n3", Action::Commit);
-        is_gone(&mut world, claimant);
+        await_departure(&mut world, claimant);
         world.settle();
     }
 }
 
 #[test]
-fn two_of_two_become_one() {
+fn two_node_cluster_shrinks_to_one() {
     for seed in 0..4 {
         let mut world = World::formed(seed, 2);
         world.act("n1", Action::Stage("n1", Change::Leave));
         world.run_for(Duration::from_millis(200));
         world.act("n2", Action::Commit);
-        is_gone(&mut world, "n1");
+        await_departure(&mut world, "n1");
         let before = world.map("n2").unwrap().epoch();
         world.act("n2", Action::Stage("n2", place("alone")));
-        world.until("the other goes on alone", Duration::from_secs(5), |world| {
+        world.until("n2 commits a change alone", Duration::from_secs(5), |world| {
             world.map("n2").unwrap().epoch() > before
         });
     }
 }
 
 #[test]
-fn a_node_that_was_removed_while_it_was_cut_off_goes_when_it_finds_out() {
+fn node_removed_while_cut_off_stops_once_the_network_heals() {
     for seed in 0..4 {
         let mut world = World::formed(seed, 4);
         let others = ["n1", "n2", "n3"];
@@ -64,9 +64,9 @@ fn a_node_that_was_removed_while_it_was_cut_off_goes_when_it_finds_out() {
         world.run_for(Duration::from_secs(2));
         world.act("n2", Action::Commit);
         world.run_for(Duration::from_secs(5));
-        assert!(!world.board().gone.contains("n4"), "it cannot know");
+        assert!(!world.board().gone.contains("n4"), "n4 cannot know of its removal while it is cut off");
         world.heal();
-        is_gone(&mut world, "n4");
+        await_departure(&mut world, "n4");
         world.settle();
     }
 }
@@ -81,7 +81,7 @@ fn most_voters_may_be_removed_by_force_at_once() {
         world.run_for(Duration::from_millis(300));
         world.act("n2", Action::Commit);
         for node in ["n1", "n3"] {
-            is_gone(&mut world, node);
+            await_departure(&mut world, node);
         }
         world.settle();
         assert_eq!(world.members(), ["n2"]);
@@ -89,7 +89,7 @@ fn most_voters_may_be_removed_by_force_at_once() {
 }
 
 #[test]
-fn a_partition_with_rows_stays_until_it_is_empty() {
+fn partition_is_not_handed_over_until_its_rows_are_gone() {
     let mut world = World::formed(3, 3);
     let partitions = || (0..RING as u16).map(PartitionId::from_id);
     for partition in partitions() {
@@ -111,7 +111,7 @@ fn a_partition_with_rows_stays_until_it_is_empty() {
     for partition in partitions() {
         world.act("n3", Action::Command(partition, false));
     }
-    is_gone(&mut world, "n3");
+    await_departure(&mut world, "n3");
 }
 
 #[test]
@@ -120,13 +120,13 @@ fn a_node_that_joins_late_gets_a_snapshot() {
     for count in 0..1200 {
         world.act("n1", Action::Stage("n1", place(&format!("rack {count}"))));
     }
-    world.until("all is changed", Duration::from_secs(60), |world| {
+    world.until("all changes are committed", Duration::from_secs(60), |world| {
         world.map("n1").unwrap().epoch() == 1201
     });
     for node in ["n2", "n3"] {
         world.act(node, Action::Join("n1"));
     }
-    world.until("both have joined", Duration::from_secs(20), |world| {
+    world.until("both nodes have joined", Duration::from_secs(20), |world| {
         world.members().len() == 3
     });
     world.act("n1", Action::Commit);
@@ -134,7 +134,7 @@ fn a_node_that_joins_late_gets_a_snapshot() {
 }
 
 #[test]
-fn a_node_that_comes_back_serves_nothing_that_it_owned_before() {
+fn rejoining_node_does_not_serve_its_former_partitions() {
     let mut world = World::formed(8, 2);
     for count in 0..100 {
         world.act("n1", Action::Stage("n1", place(&format!("rack {count}"))));
@@ -142,7 +142,7 @@ fn a_node_that_comes_back_serves_nothing_that_it_owned_before() {
     world.act("n1", Action::Stage("n2", Change::Leave));
     world.run_for(Duration::from_secs(2));
     world.act("n1", Action::Commit);
-    is_gone(&mut world, "n2");
+    await_departure(&mut world, "n2");
     world.start("n2");
     world.run_for(Duration::from_secs(1));
     world.act("n2", Action::Join("n1"));
@@ -171,7 +171,7 @@ fn a_node_that_is_told_to_join_two_clusters_at_once_joins_one() {
 }
 
 #[test]
-fn nodes_that_join_each_other_at_once_are_not_left_behind() {
+fn nodes_that_join_each_other_concurrently_all_end_up_with_a_claimant() {
     for moment in 0..30 {
         let mut world = World::new(moment, 3);
         world.act("n3", Action::Join("n1"));
@@ -213,7 +213,7 @@ fn a_node_with_an_old_directory_catches_up_and_changes_nothing() {
 }
 
 #[test]
-fn a_node_that_had_started_again_and_left_comes_back_with_nothing() {
+fn node_that_restarted_and_left_rejoins_and_is_seen_as_up() {
     for seed in 0..4 {
         let mut world = World::formed(seed, 3);
         for _ in 0..3 {
@@ -225,11 +225,11 @@ fn a_node_that_had_started_again_and_left_comes_back_with_nothing() {
         world.act("n1", Action::Stage("n3", Change::Leave));
         world.run_for(Duration::from_millis(200));
         world.act("n1", Action::Commit);
-        is_gone(&mut world, "n3");
+        await_departure(&mut world, "n3");
         world.start("n3");
         world.run_for(Duration::from_secs(1));
         world.act("n3", Action::Join("n1"));
-        world.until("it is in and is seen", Duration::from_secs(5), |world| {
+        world.until("n3 has joined and is seen as up", Duration::from_secs(5), |world| {
             let sees = |node: &str| world.board().live[node].sight.borrow().up.len() == 3;
             world.members().len() == 3 && world.nodes.iter().all(|node| sees(node))
         });

@@ -1,4 +1,4 @@
-//! Faults and operators at random, all at once.
+//! Random concurrent faults and operator actions (a *storm*).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::OpenOptions;
@@ -16,17 +16,17 @@ use crate::world::World;
 
 /// Faults and actions in one run.
 const ROUNDS: usize = 60;
-/// Runs without a number in the environment.
+/// The default number of seeds.
 const SEEDS: u64 = 6;
 
-/// A storm over one world.
+/// One randomized run over a simulated cluster.
 struct Storm {
     world: World,
     rng: SmallRng,
     crashed: BTreeSet<&'static str>,
 }
 
-/// One run. Returns its trace and how often what happened.
+/// Runs one seed. Returns its trace and event counts.
 pub(crate) fn run(seed: u64, rounds: usize) -> (Vec<String>, BTreeMap<String, u64>) {
     let mut rng = SmallRng::seed_from_u64(seed);
     let count = rng.random_range(3..=6);
@@ -46,18 +46,18 @@ pub(crate) fn run(seed: u64, rounds: usize) -> (Vec<String>, BTreeMap<String, u6
         storm.world.run_for(Duration::from_millis(pause));
     }
     storm.world.settle();
-    storm.a_change_is_agreed_on();
+    storm.check_changes_commit();
     let mut board = storm.world.board();
-    let told = (
+    let result = (
         std::mem::take(&mut board.trace),
         std::mem::take(&mut board.counts),
     );
     drop(board);
-    told
+    result
 }
 
 impl Storm {
-    /// All ask to join at once, or one after the other; one of them twice.
+    /// Has all nodes join, concurrently or in turn; n2 joins twice.
     fn begin(&mut self) {
         let at_once = self.rng.random::<bool>();
         for node in self.world.nodes.clone().into_iter().skip(1) {
@@ -133,7 +133,7 @@ impl Storm {
         }
     }
 
-    /// What a crash in the middle of an append leaves at the end of the log.
+    /// Appends a torn write to the node's Raft log, as a crash during an append would.
     fn tear(&mut self, node: &str) {
         let mut torn: Vec<u8> = b"\xf5FRM\x40\0\0\0".to_vec();
         torn.extend((0..self.rng.random_range(0..60)).map(|_| self.rng.random::<u8>()));
@@ -148,7 +148,7 @@ impl Storm {
         }
     }
 
-    /// Heals the links of all nodes that run, and starts those that ended by themselves.
+    /// Heals all links, and restarts the nodes that stopped by themselves.
     fn calm(&mut self) {
         self.world.heal();
         for node in self.world.nodes.clone() {
@@ -184,7 +184,7 @@ impl Storm {
                     .act(at, Action::Stage(node, Change::Replace { by }));
             }
             14 => {
-                // The dead, mostly.
+                // Usually remove a crashed node, and sometimes a running one.
                 let dead = self.crashed.first().copied();
                 if let Some(node) = dead.or(self.rng.random_bool(0.3).then_some(node)) {
                     self.world.act(at, Action::Stage(node, Change::ForceRemove));
@@ -204,7 +204,7 @@ impl Storm {
             }
             _ => self.world.act(at, Action::Stage(node, Change::Leave)),
         }
-        // Sometimes in the middle of it.
+        // Sometimes crash the node in the middle of the action.
         if self.rng.random_range(0..8) == 0 && self.crashed.is_empty() {
             let soon = self.rng.random_range(0..40);
             self.world.run_for(Duration::from_millis(soon));
@@ -226,8 +226,8 @@ impl Storm {
         }
     }
 
-    /// After the storm the map can be changed at every node.
-    fn a_change_is_agreed_on(&mut self) {
+    /// Checks that the map can be changed through every node after the faults end.
+    fn check_changes_commit(&mut self) {
         let Some(map) = self.world.newest() else {
             return;
         };
@@ -237,16 +237,16 @@ impl Storm {
             let place = Some(format!("the end, at {node}"));
             let change = Action::Stage(node, Change::Location(place));
             self.world.act(node, change);
-            // A link that a fault has left silent may cost the first try its answer.
+            // A link left silent by a fault may lose the first attempt's response.
             self.world
-                .until("a change is agreed on", Duration::from_secs(4), |world| {
+                .until("a change is committed", Duration::from_secs(4), |world| {
                     world.newest().unwrap().epoch() > before
                 });
         }
     }
 }
 
-/// Seeds that failed once, unless the environment asks for others.
+/// The seeds that once failed, unless `SIM_FROM` selects others.
 fn known() -> Vec<u64> {
     if std::env::var("SIM_FROM").is_ok() {
         return Vec::new();
@@ -259,7 +259,7 @@ fn known() -> Vec<u64> {
 }
 
 #[test]
-fn after_any_storm_all_is_well() {
+fn cluster_converges_after_random_faults_and_operations() {
     let from = number("SIM_FROM", 1);
     let mut seeds = known();
     seeds.extend(from..from + number("SIM_SEEDS", SEEDS));

@@ -1,4 +1,5 @@
-//! A model of the vnodes of a node: a partition has rows or not, and commands for it run, wait or are refused.
+//! A model of a node's vnodes: each partition either has rows or is empty, and its commands run,
+//! wait or are refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -11,7 +12,7 @@ use vnode_ring::{NodeName, PartitionId, View};
 /// How long a command takes.
 const COMMAND: Duration = Duration::from_millis(3);
 
-/// What a node keeps on its disk: partitions with rows.
+/// A node's simulated disk: the set of partitions that have rows.
 pub(crate) type Disk = Arc<Mutex<BTreeSet<PartitionId>>>;
 
 /// The vnodes of one run of a node.
@@ -23,11 +24,11 @@ pub(crate) struct Model {
 struct State {
     view: Arc<View>,
     frozen: BTreeSet<PartitionId>,
-    /// Commands that run now.
+    /// The number of running commands, by partition.
     running: BTreeMap<PartitionId, usize>,
-    /// Rows are on their way to other nodes, and none are there yet.
+    /// Whether copies to other nodes are still in progress.
     carries: bool,
-    /// Grows with each change of what is served.
+    /// Increases whenever the set of served partitions may have changed.
     version: u64,
 }
 
@@ -46,17 +47,17 @@ impl Model {
         }
     }
 
-    /// Rows go to other nodes from now on, or are all there.
+    /// Sets whether copies to other nodes are in progress or complete.
     pub(crate) fn set_carries(&self, carries: bool) {
         self.state.lock().unwrap().carries = carries;
     }
 
-    /// Grows with each change of what is served.
+    /// Increases whenever the set of served partitions may have changed.
     pub(crate) fn version(&self) -> u64 {
         self.state.lock().unwrap().version
     }
 
-    /// The partitions for which commands run.
+    /// The partitions that this node serves.
     pub(crate) fn served(&self) -> Vec<PartitionId> {
         let state = self.state.lock().unwrap();
         let me = state.view.me();
@@ -64,7 +65,8 @@ impl Model {
         state.view.ring().partitions_of(me).filter(open).collect()
     }
 
-    /// A command: afterwards the partition has rows, or none. False: it does not run here, or waits.
+    /// Runs a command that leaves the partition with `rows` or empty. Returns false if the
+    /// partition is frozen or not owned.
     pub(crate) async fn command(&self, partition: PartitionId, rows: bool) -> bool {
         {
             let mut state = self.state.lock().unwrap();
@@ -85,7 +87,7 @@ impl Model {
         let in_time = mine || !disk.contains(&partition) || state.forced();
         assert!(
             in_time,
-            "{} wrote to {partition}, which had gone",
+            "{} wrote to {partition}, which it no longer owns",
             state.view.me()
         );
         if let Some(running) = state.running.get_mut(&partition) {
@@ -104,7 +106,7 @@ impl Model {
 }
 
 impl State {
-    /// Whether the node was removed against its will.
+    /// Whether the node was force-removed.
     fn forced(&self) -> bool {
         !self.view.map().members().contains_key(self.view.me())
     }
@@ -158,7 +160,7 @@ impl Vnodes for Model {
         std::future::pending::<()>().await;
     }
 
-    /// Rows stay where they are here: what is simulated is who owns what.
+    /// Succeeds only for an empty partition: the model simulates ownership and never moves rows.
     async fn carry_rest(&self, partition: PartitionId, _to: &NodeName) -> bool {
         while self.runs(partition) {
             sleep(Duration::from_millis(1)).await;

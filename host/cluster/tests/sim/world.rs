@@ -1,4 +1,4 @@
-//! The simulated network with its nodes, and what the test does to them.
+//! The simulated network and its nodes, with helpers to inject faults and await convergence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -14,16 +14,16 @@ use crate::board::{Board, Live, Shared};
 use crate::node::{self, Action, Inbox, Setup, name};
 
 pub(crate) const NODES: [&str; 6] = ["n1", "n2", "n3", "n4", "n5", "n6"];
-/// Time after the last fault for everything to be well.
+/// Time limit for convergence after the last fault.
 const SETTLE_WITHIN: Duration = Duration::from_secs(60);
-/// How often the operator tidies up meanwhile.
+/// Interval between operator clean-ups while waiting for convergence.
 const TIDY_EVERY: Duration = Duration::from_secs(4);
-/// How long a message takes at most while all is well.
+/// The maximum message latency without faults.
 const LATENCY_MAX: Duration = Duration::from_millis(8);
-/// How long all has to stay well.
-const CALM: Duration = Duration::from_secs(1);
+/// How long the cluster must stay converged.
+const STABLE_FOR: Duration = Duration::from_secs(1);
 
-/// A simulation. Its nodes each begin with a cluster of their own.
+/// A simulation. Each node starts as its own one-node cluster.
 pub(crate) struct World {
     sim: Sim<'static>,
     pub(crate) seed: u64,
@@ -31,11 +31,11 @@ pub(crate) struct World {
     pub(crate) nodes: Vec<&'static str>,
     inboxes: BTreeMap<&'static str, Inbox>,
     directory: TempDir,
-    /// The cluster of the first node, which all join.
+    /// The first node's cluster, which the other nodes join.
     main: Option<ClusterId>,
 }
 
-/// In memory if there is such a place: a run waits for nothing but the disk.
+/// A temporary directory, in memory if possible, because disk I/O dominates a run's time.
 fn directory() -> TempDir {
     let memory = Path::new("/dev/shm");
     let directory = match memory.is_dir() {
@@ -53,37 +53,37 @@ impl Drop for World {
             Err(poisoned) => poisoned.into_inner(),
         };
         if std::thread::panicking() {
-            let told = board.trace.iter().filter(|line| !line.contains("Command("));
-            let told: Vec<&str> = told.map(String::as_str).collect();
-            let from = told.len().saturating_sub(400);
-            println!("{}\nseed {}", told[from..].join("\n"), self.seed);
+            let lines = board.trace.iter().filter(|line| !line.contains("Command("));
+            let lines: Vec<&str> = lines.map(String::as_str).collect();
+            let from = lines.len().saturating_sub(400);
+            println!("{}\nseed {}", lines[from..].join("\n"), self.seed);
         }
         board.live.clear();
     }
 }
 
 impl World {
-    /// Nodes that are all alone.
+    /// Starts `count` standalone nodes.
     pub(crate) fn new(seed: u64, count: usize) -> World {
         let mut world = World::asleep(seed, count);
         world.awake();
         world
     }
 
-    /// Waits until each node leads a cluster of its own.
+    /// Starts any stopped nodes, and waits until all are running.
     pub(crate) fn awake(&mut self) {
         for node in self.nodes.clone() {
             if !self.runs(node) {
                 self.start(node);
             }
         }
-        self.until("all live", SETTLE_WITHIN, |world| {
+        self.until("all nodes are running", SETTLE_WITHIN, |world| {
             world.board().live.len() == world.nodes.len()
         });
         self.main = self.map("n1").map(|map| map.cluster());
     }
 
-    /// Nodes that are about to start.
+    /// Creates `count` nodes without running the simulation yet.
     pub(crate) fn asleep(seed: u64, count: usize) -> World {
         runtime::seed_this_thread(Some(seed));
         let mut sim = Builder::new()
@@ -123,13 +123,13 @@ impl World {
         }
     }
 
-    /// A cluster of all nodes.
+    /// Creates a converged cluster of `count` nodes.
     pub(crate) fn formed(seed: u64, count: usize) -> World {
         let mut world = World::new(seed, count);
         for node in world.nodes.clone().into_iter().skip(1) {
             world.act(node, Action::Join("n1"));
         }
-        world.until("all have joined", SETTLE_WITHIN, |world| {
+        world.until("all nodes have joined", SETTLE_WITHIN, |world| {
             world.members().len() == count
         });
         world.act("n1", Action::Commit);
@@ -145,7 +145,7 @@ impl World {
         self.board().note("test", what);
     }
 
-    /// Has the operator do something at a node.
+    /// Queues an operator action at a node.
     pub(crate) fn act(&self, node: &str, action: Action) {
         if let Action::Stage(victim, Change::ForceRemove | Change::ForceReplace { .. }) = action {
             self.board().forced.insert(victim);
@@ -172,8 +172,8 @@ impl World {
         while !holds(self) {
             assert!(
                 self.sim.elapsed() < end,
-                "in vain until {what}: {}",
-                self.figure()
+                "timed out waiting until {what}: {}",
+                self.describe()
             );
             self.step();
         }
@@ -184,7 +184,7 @@ impl World {
         self.board().live.get(node)?.cluster.map()
     }
 
-    /// The newest map of the cluster that all join.
+    /// The newest map of the main cluster.
     pub(crate) fn newest(&self) -> Option<Arc<ClusterMap>> {
         let main = self.main?;
         let maps = self.nodes.iter().filter_map(|node| self.map(node));
@@ -192,7 +192,7 @@ impl World {
         maps.max_by_key(|map| map.epoch())
     }
 
-    /// The nodes that run and take themselves for members of the cluster that all join.
+    /// The running nodes that consider themselves members of the main cluster.
     pub(crate) fn members(&self) -> Vec<&'static str> {
         let is_in = |node: &&&'static str| {
             self.map(node)
@@ -201,7 +201,8 @@ impl World {
         self.nodes.iter().filter(is_in).copied().collect()
     }
 
-    /// Cuts the links first: a crash says goodbye over each, in an order that is not a function of the seed.
+    /// Crashes a node. Its links are cut first, because a crash closes them in an order that the
+    /// seed does not determine.
     pub(crate) fn crash(&mut self, node: &'static str) {
         self.note(&format!("crash {node}"));
         self.between(&[node], &self.nodes, |sim, one, other| {
@@ -221,7 +222,7 @@ impl World {
         self.sim.bounce(node);
     }
 
-    /// Where a node keeps what it knows of its cluster.
+    /// A node's cluster directory.
     pub(crate) fn directory(&self, node: &str) -> PathBuf {
         self.directory.path().join(node)
     }
@@ -247,7 +248,7 @@ impl World {
         });
     }
 
-    /// Ends all faults, and waits until all is well and stays so.
+    /// Ends all faults, and waits until the cluster has converged and stays converged.
     pub(crate) fn settle(&mut self) {
         self.heal();
         for node in self.nodes.clone() {
@@ -262,11 +263,11 @@ impl World {
             self.run_for(Duration::from_millis(20));
             let now = self.sim.elapsed();
             match self.trouble() {
-                None if now >= *well_since.get_or_insert(now) + CALM => return,
+                None if now >= *well_since.get_or_insert(now) + STABLE_FOR => return,
                 None => {}
                 Some(trouble) => {
                     well_since = None;
-                    assert!(now < end, "{trouble}: {}", self.figure());
+                    assert!(now < end, "{trouble}: {}", self.describe());
                 }
             }
             if now >= tidy_at {
@@ -276,7 +277,7 @@ impl World {
         }
     }
 
-    /// Nodes that join a cluster in which nobody else is any more.
+    /// Nodes that are joining a cluster with no other running node.
     fn stranded(&self) -> Vec<&'static str> {
         let board = self.board();
         let of = |live: &Live| live.cluster.me().cluster();
@@ -289,7 +290,8 @@ impl World {
         stranded.map(|(node, _)| *node).collect()
     }
 
-    /// Empties all partitions, and removes members whose node is another by now. Whoever joins what is gone gives that up.
+    /// Cancels stranded joins, empties all partitions, and force-removes members whose node is no
+    /// longer in the cluster.
     fn tidy(&mut self) {
         for node in self.stranded() {
             self.act(node, Action::GiveUp);
@@ -328,10 +330,11 @@ impl World {
         self.act(operator, Action::Commit);
     }
 
-    /// What is not yet as it should be.
+    /// Why the cluster has not converged yet, if it has not.
     fn trouble(&mut self) -> Option<String> {
         let Some(map) = self.newest() else {
-            // Its joins were taken back, and whoever was left joined another.
+            // The main cluster no longer exists: its joins were cancelled, and its last member
+            // joined another.
             self.board().count("dead ends");
             return None;
         };
@@ -345,7 +348,7 @@ impl World {
         let present: BTreeSet<&str> = present.filter(|node| !lost.contains(node)).collect();
         if present != members {
             return Some(format!(
-                "{present:?} take themselves for members, {members:?} are"
+                "{present:?} consider themselves members, but the map lists {members:?}"
             ));
         }
         let board = self.board();
@@ -366,10 +369,10 @@ impl World {
             return trouble;
         }
         let transfers = map.transfers().len();
-        (transfers > 0).then(|| format!("{transfers} transfers"))
+        (transfers > 0).then(|| format!("{transfers} transfers are pending"))
     }
 
-    /// Nodes that were away until all members that they know had left: they have nobody to ask.
+    /// Nodes that were away until every member they know had left, and so have no peer to ask.
     fn lost(&self, newest: &ClusterMap) -> BTreeSet<&'static str> {
         let is_lost = |node: &&'static str| {
             let known = self.map(node).unwrap();
@@ -379,7 +382,8 @@ impl World {
         self.members().into_iter().filter(is_lost).collect()
     }
 
-    /// All who may own partitions have gone by themselves or were removed, and a new node is needed.
+    /// Whether every node that may own partitions has left or was removed, so that a new node is
+    /// needed.
     fn is_dead_end(&self, newest: &ClusterMap) -> bool {
         let serves = |node: &&str| {
             let member = newest.members().get(&name(node));
@@ -388,7 +392,7 @@ impl World {
         !self.members().iter().any(serves)
     }
 
-    fn figure(&self) -> String {
+    fn describe(&self) -> String {
         let map = self.newest();
         let board = self.board();
         let nodes = board.live.iter().map(|(node, live)| {
@@ -415,7 +419,7 @@ impl World {
     }
 }
 
-/// What is not yet as it should be with a member.
+/// Why a member has not converged yet, if it has not.
 fn member_trouble(node: &str, live: &Live, newest: &ClusterMap) -> Option<String> {
     if live.cluster.map().map(|map| map.epoch()) != Some(newest.epoch()) {
         return Some("has an old map".into());

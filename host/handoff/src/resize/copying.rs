@@ -1,4 +1,4 @@
-//! Bringing the rows of a vnode to its resize targets on another ring of the same node, and removing them where they were.
+//! Copies a vnode's rows to its resize targets on the same node, and removes the originals.
 
 use tokio::time::Instant;
 use vnode::Vnode;
@@ -13,11 +13,13 @@ use vnode_store::{Batch, Changes, Commit, Verdict};
 
 use crate::resize::Resizer;
 
-/// Pages of changes that are copied in one go from a vnode that takes writes, which may come faster than they are copied.
+/// Limit on the pages of changes copied at a time from a vnode that still accepts writes, which may
+/// arrive faster than they are copied.
 const CHANGED_PAGES_MAX: usize = 64;
 
 impl Resizer {
-    /// Copies what the resize targets of a vnode lack: everything, or what has changed since that was copied.
+    /// Copies the rows that a vnode's resize targets lack: all rows, or the changes since the last
+    /// copy.
     pub(crate) async fn copy_to_targets(
         &self,
         number: usize,
@@ -28,7 +30,7 @@ impl Resizer {
         if copied && self.copy_changes(number, source, split).await? {
             return Ok(());
         }
-        // Until all is copied again, nothing is known of what the resize targets have.
+        // The targets' contents are unknown until a full copy finishes.
         self.resizing().copied.remove(&number);
         vnodes::with_vnode(&self.runtime, number, Vnode::watch_changes).await?;
         self.copy_all(number, source, split).await?;
@@ -45,13 +47,13 @@ impl Resizer {
         if self.is_strong(number) {
             return self.copy_range(number, source, split).await.map(|()| None);
         }
-        let (mut place, mut last) = (Vec::new(), None);
+        let (mut cursor, mut last) = (Vec::new(), None);
         let mut turns = Turns::default();
         loop {
             let begun = Instant::now();
-            let page = vnodes::with_vnode(&self.runtime, number, |vnode| vnode.rows_from(&place));
+            let page = vnodes::with_vnode(&self.runtime, number, |vnode| vnode.rows_from(&cursor));
             let (rows, next) = page.await??;
-            last = self.bequeath(number, source, split, &rows).await?.max(last);
+            last = self.merge_into_targets(number, source, split, &rows).await?.max(last);
             failpoint("resize-page");
             let amount = Amount {
                 objects: Changes::new(rows.as_bytes()).count() as u64,
@@ -65,12 +67,13 @@ impl Resizer {
             if next.is_empty() {
                 return Ok(last);
             }
-            place = next;
+            cursor = next;
             turns.after(begun.elapsed()).await;
         }
     }
 
-    /// Copies what has changed since all was copied: all of it if the vnode is closed. False if it is not known what has.
+    /// Copies the changes since the full copy; all of them if the vnode is closed. Returns false if
+    /// the vnode has no record of its changes.
     async fn copy_changes(
         &self,
         number: usize,
@@ -86,11 +89,11 @@ impl Resizer {
             if fails("resize-changes") {
                 return Err(Failure::Store {
                     partition: source,
-                    why: "a test has it fail".into(),
+                    why: "failure injected by a failpoint".into(),
                 });
             }
             if !rows.is_empty() {
-                self.bequeath(number, source, split, &rows).await?;
+                self.merge_into_targets(number, source, split, &rows).await?;
             }
             vnodes::with_vnode(&self.runtime, number, Vnode::confirm_changed).await?;
             pages += 1;
@@ -103,8 +106,8 @@ impl Resizer {
         }
     }
 
-    /// Has the resize targets of a partition take in rows of it. Returns the last of their commits.
-    async fn bequeath(
+    /// Merges rows of a partition into its resize targets. Returns the targets' last commit.
+    async fn merge_into_targets(
         &self,
         number: usize,
         source: PartitionId,
@@ -127,7 +130,7 @@ impl Resizer {
                 continue;
             };
             let successor = split.heir(source, change.row.hash);
-            // Rows come by their hashes, so most are for the same resize target as the one before.
+            // Rows are ordered by hash, so most have the same target as the previous row.
             match shares.iter_mut().find(|(other, _)| *other == successor) {
                 Some((_, share)) => share.pass_on(change.row, object),
                 None => {
@@ -148,7 +151,8 @@ impl Resizer {
         Ok(last)
     }
 
-    /// Removes the rows of a vnode of the ring before. Each is merged with what its resize target has first, which finds it there or brings it.
+    /// Removes a vnode of the old ring. Each row is first merged into its resize target again, in
+    /// case the target lacks it.
     pub(crate) async fn remove_source(
         &self,
         number: usize,
@@ -156,7 +160,7 @@ impl Resizer {
         split: &Split,
     ) -> Result<(), Failure> {
         if self.is_strong(number) {
-            // Its targets have their positions, and those are earlier in the journal.
+            // No sync is needed: the targets' positions precede this removal in the journal.
             vnode_runtime::strong::retire_in_place(&self.runtime, number).await?;
             return self.remove_vnode(number, source).await;
         }
@@ -167,7 +171,7 @@ impl Resizer {
         self.remove_vnode(number, source).await
     }
 
-    /// Removes a vnode for good, with its rows.
+    /// Permanently removes a vnode and its rows.
     pub(crate) async fn remove_vnode(
         &self,
         number: usize,

@@ -16,7 +16,8 @@ pub(crate) fn place_vnodes(runtime: &Runtime, size: RingSize) -> Result<(), Fail
     place_at(runtime, size, places)
 }
 
-/// Puts a vnode into the empty cells of a ring that is not the cluster's, as far as there may be rows.
+/// Closes the cells of a ring that is not the cluster's, and puts a vnode into each empty cell that
+/// may have stored rows.
 pub(crate) fn place_closed(runtime: &Runtime, size: RingSize) -> Result<(), Failure> {
     open_cells(runtime, size)?;
     for number in size
@@ -76,8 +77,9 @@ fn place_at(
     Ok(())
 }
 
-/// What the sources of a vnode only kept, because their owners have it all, it keeps as long. Their other rows go home.
-pub(crate) fn keep_on(runtime: &Runtime, successor: usize, sources: impl Iterator<Item = usize>) {
+/// If all non-empty sources of a vnode only hold rows retained after a handoff, the vnode inherits
+/// their latest retention deadline. Otherwise its rows are ordinary hints.
+pub(crate) fn inherit_retention(runtime: &Runtime, successor: usize, sources: impl Iterator<Item = usize>) {
     let sources = sources.filter_map(|number| {
         let cell = runtime.scheduler.cells().lock(number)?;
         (cell.figures().store.bytes > 0).then(|| cell.kept_until())
@@ -90,8 +92,8 @@ pub(crate) fn keep_on(runtime: &Runtime, successor: usize, sources: impl Iterato
     }
 }
 
-/// The vnode of a cell has what it is to have.
-pub(crate) fn let_serve(runtime: &Runtime, number: usize) {
+/// Marks a cell as filled, so that its queued commands run.
+pub(crate) fn start_serving(runtime: &Runtime, number: usize) {
     if let Some(mut cell) = runtime.scheduler.cells().lock(number) {
         cell.set_filling(false);
     }

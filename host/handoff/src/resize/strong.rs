@@ -63,7 +63,8 @@ impl Resizer {
         Ok(())
     }
 
-    /// Completes a range of the new ring and lets it serve. `done` has the sources that are copied.
+    /// Completes a range of the new ring and lets it serve. `done` lists the sources already
+    /// copied.
     pub(super) async fn inherit_range(
         &self,
         service: &Service,
@@ -73,7 +74,7 @@ impl Resizer {
     ) -> Result<(), Failure> {
         let (runtime, view) = (&*self.runtime, self.runtime.view());
         let cell_of = |partition| runtime.scheduler.cell(service.index.into(), partition);
-        // Rows that a node has brought from another cluster's ring are of no use.
+        // Ignore rows left from another cluster's ring.
         let is_resize = view
             .map()
             .resize()
@@ -97,7 +98,7 @@ impl Resizer {
             })
             .await??;
         }
-        placement::let_serve(runtime, cell_of(range));
+        placement::start_serving(runtime, cell_of(range));
         strong::notify(runtime, service, range, &Event::Changed);
         Ok(())
     }

@@ -33,7 +33,7 @@ fn begin(all: &mut Transfers, partition: u16, now: u64) -> Result<(), String> {
 }
 
 #[test]
-fn no_more_are_sent_at_once_than_may_be_and_each_says_why_it_waits() {
+fn transfers_beyond_the_outgoing_limit_wait_with_a_reason() {
     let mut all = transfers();
     assert_eq!(begin(&mut all, 0, 5), Ok(()));
     assert_eq!(begin(&mut all, 1, 5), Ok(()));
@@ -57,7 +57,7 @@ fn no_more_are_sent_at_once_than_may_be_and_each_says_why_it_waits() {
 }
 
 #[test]
-fn one_that_is_paused_just_as_it_begins_keeps_no_place() {
+fn transfer_paused_as_it_begins_releases_its_slot() {
     let mut all = transfers();
     assert_eq!(begin(&mut all, 0, 5), Ok(()));
     let pause = |paused| TransferLimits {
@@ -72,7 +72,7 @@ fn one_that_is_paused_just_as_it_begins_keeps_no_place() {
 }
 
 #[test]
-fn who_pauses_pauses_both_ways_until_he_resumes() {
+fn pause_blocks_incoming_and_outgoing_transfers() {
     let mut all = transfers();
     let paused = TransferLimits {
         paused: true,
@@ -87,7 +87,7 @@ fn who_pauses_pauses_both_ways_until_he_resumes() {
 }
 
 #[test]
-fn it_goes_on_where_it_was_unless_it_goes_elsewhere() {
+fn transfer_resumes_at_its_cursor_unless_the_destination_changes() {
     let mut all = transfers();
     begin(&mut all, 0, 0).unwrap();
     assert_eq!(all.cursor(which(0), 0), Some(Vec::new()));
@@ -109,7 +109,7 @@ fn it_goes_on_where_it_was_unless_it_goes_elsewhere() {
 }
 
 #[test]
-fn what_is_not_to_happen_any_more_is_not_forgotten_while_it_is_sent() {
+fn obsolete_transfer_is_kept_while_it_holds_a_slot() {
     let mut all = transfers();
     for partition in [0, 1] {
         begin(&mut all, partition, 0).unwrap();
@@ -124,7 +124,7 @@ fn what_is_not_to_happen_any_more_is_not_forgotten_while_it_is_sent() {
 }
 
 #[test]
-fn a_sender_that_falls_silent_gives_its_place_to_another() {
+fn incoming_slot_expires_unless_the_sender_renews_it() {
     let mut all = transfers();
     assert_eq!(all.receive(&node("a"), which(0), 0), Ok(()));
     let why = all.receive(&node("b"), which(1), 10).unwrap_err();
@@ -145,7 +145,7 @@ fn a_sender_that_falls_silent_gives_its_place_to_another() {
 }
 
 #[test]
-fn nothing_of_a_partition_comes_while_something_of_it_goes() {
+fn partition_cannot_be_received_while_it_is_being_sent() {
     let mut all = transfers();
     begin(&mut all, 0, 0).unwrap();
     assert!(all.receive(&node("c"), which(0), 1).is_err());
@@ -154,7 +154,7 @@ fn nothing_of_a_partition_comes_while_something_of_it_goes() {
 }
 
 #[test]
-fn a_phase_that_is_entered_again_is_no_news() {
+fn reentering_the_current_phase_changes_nothing() {
     let mut all = transfers();
     begin(&mut all, 0, 0).unwrap();
     assert!(all.enter(which(0), Phase::Copying, 1));

@@ -25,7 +25,7 @@ impl Round {
         let prober = node.begin_round();
         Round {
             pending: [&node.seeds, prober.leads()].concat(),
-            request: Ask::Introduce(prober.introduction).encode(),
+            request: ControlRequest::Introduce(prober.introduction).encode(),
             probed: BTreeSet::from([node.address.clone()]),
             survey: Survey::default(),
         }

@@ -1,4 +1,4 @@
-//! The file of a [`Record`]. It names its own inode, so a copy of it is recognised.
+//! The file that stores a [`Record`]. It contains its own inode number, so a copy can be detected.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
@@ -13,11 +13,11 @@ use crate::raft::frames::{FrameError, Frames, read_whole};
 
 const FILE: &str = "marks";
 
-/// What copying a file changes, and moving or remounting it does not.
+/// File attributes that copying changes, but moving or remounting does not.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Identity {
     inode: u64,
-    /// Not every file system has it.
+    /// The creation time, which not every file system records.
     created: Option<Duration>,
 }
 

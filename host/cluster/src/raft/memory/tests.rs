@@ -53,7 +53,7 @@ fn a_peer_that_has_seen_a_later_mark_reveals_a_restore() {
 }
 
 #[test]
-fn a_restored_voter_keeps_the_promises_that_the_others_remember() {
+fn restored_voter_honours_the_highest_vote_and_log_of_its_peers() {
     let (own, mut node) = (state(3, 1, 5), member(2, true));
     node.hear(&name(3), member(3, false).report(state(3, 1, 6)), &own);
     node.settle(&own);
@@ -72,7 +72,7 @@ fn a_restored_voter_keeps_the_promises_that_the_others_remember() {
 }
 
 #[test]
-fn the_voters_of_the_furthest_log_count() {
+fn restored_node_waits_for_the_voters_listed_in_the_longest_log() {
     let (own, mut node) = (state(2, 1, 5), member(2, true));
     node.hear(&name(1), member(1, false).report(state(3, 1, 8)), &own);
     node.settle(&own);
@@ -94,7 +94,7 @@ fn a_copied_or_damaged_file_is_a_restore_and_a_moved_one_is_not() {
 }
 
 proptest! {
-    /// A majority has committed entry 9. Some of it is restored to entry 5, and some voters answer.
+    /// A majority has committed entry 9. Some voters are restored to entry 5, and some answer.
     #[test]
     fn the_floor_has_every_committed_entry_that_an_intact_voter_has(
         voters in prop::collection::vec(any::<(bool, bool, bool)>(), 1..5),

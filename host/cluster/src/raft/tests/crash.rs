@@ -1,4 +1,4 @@
-//! What the log does after a crash or with a damaged file, and that it is the same log after each reopening.
+//! Tests of the Raft log after crashes, corruption and reopening.
 
 use crate::raft::frames::FrameError;
 use crate::raft::log::{Content, LOG_FILE, Log, LogError};
@@ -34,12 +34,13 @@ fn wait<F: Future>(future: F) -> F::Output {
     runtime.unwrap().block_on(future)
 }
 
-/// All that the log holds, as bytes.
+/// The log's encoded contents.
 fn content(log: &Log) -> Vec<u8> {
     log.content().encoded().unwrap()
 }
 
-/// A log with every kind of record, and what it held at each length of its file.
+/// Writes a log with every kind of record. Returns the file's length and the log's contents after
+/// each write.
 fn written(directory: &Path) -> Vec<(usize, Vec<u8>)> {
     let path = directory.join(LOG_FILE);
     let mut log = Log::create(directory).unwrap();
@@ -60,7 +61,7 @@ fn written(directory: &Path) -> Vec<(usize, Vec<u8>)> {
 }
 
 #[test]
-fn a_file_that_ends_anywhere_holds_what_was_complete_by_then() {
+fn truncated_file_keeps_every_complete_record() {
     let directory = tempdir().unwrap();
     let held = written(directory.path());
     let path = directory.path().join(LOG_FILE);
@@ -69,7 +70,7 @@ fn a_file_that_ends_anywhere_holds_what_was_complete_by_then() {
         for tail in [&[][..], &[0; 7], &[0; 40], b"\xf5FRM\xff\0\0\0"] {
             let bytes = [&whole[..len], tail].concat();
             fs::write(&path, &bytes).unwrap();
-            // The tail may happen to begin with what was cut off.
+            // The tail may happen to match the bytes that were cut off.
             let len = whole
                 .iter()
                 .zip(&bytes)
@@ -121,7 +122,7 @@ fn a_flipped_bit_is_an_error_or_loses_nothing() {
                 assert_eq!(
                     fs::read(&path).unwrap(),
                     bytes,
-                    "a damaged file is left as it is"
+                    "a damaged file must be left unchanged"
                 );
             }
             other => panic!("bit {at}: {other:?}"),
@@ -130,7 +131,7 @@ fn a_flipped_bit_is_an_error_or_loses_nothing() {
 }
 
 #[test]
-fn any_byte_of_a_frame_may_be_wrong_and_the_same_holds() {
+fn corrupt_byte_is_an_error_or_loses_nothing() {
     let directory = tempdir().unwrap();
     let held = written(directory.path());
     let path = directory.path().join(LOG_FILE);
@@ -150,15 +151,15 @@ fn any_byte_of_a_frame_may_be_wrong_and_the_same_holds() {
 #[derive(Debug, Clone)]
 enum Step {
     Append(u64),
-    /// Removes one more than this many at the end.
+    /// Removes this many entries plus one from the end.
     Truncate(usize),
-    /// Removes one more than this many at the front.
+    /// Removes this many entries plus one from the front.
     Purge(usize),
     Vote,
-    /// This many before the end.
+    /// Commits the entry this many places before the last.
     Commit(usize),
     Reopen,
-    /// A crash in the middle of an append, which leaves such bytes.
+    /// A crash during an append, which leaves these bytes at the end of the file.
     Tear(Vec<u8>),
 }
 
@@ -174,15 +175,15 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a log should hold.
+/// A model of the log's expected contents.
 #[derive(Default)]
 struct Model {
     now: Content,
-    /// After a restart: what was removed from the front is gone with the next write.
+    /// The contents after a restart. Purged entries leave the file only with the next write.
     on_disk: Content,
 }
 
-/// Does one step to the log and the same to the model of it.
+/// Applies one step to both the log and its model.
 fn take(step: Step, term: u64, directory: &Path, log: &mut Log, both: &mut Model) {
     let model = &mut both.now;
     let next = model.last().map_or(0, |id| id.index + 1);
@@ -240,7 +241,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn the_log_is_what_was_done_to_it(steps in prop::collection::vec(step(), 1..40)) {
+    fn log_matches_its_model_after_random_operations(steps in prop::collection::vec(step(), 1..40)) {
         let directory = tempdir().unwrap();
         let mut log = Log::create(directory.path()).unwrap();
         let mut both = Model::default();
@@ -259,7 +260,7 @@ proptest! {
 
 #[test]
 #[expect(clippy::reversed_empty_ranges, reason = "a caller may compute one")]
-fn ranges_may_be_empty_or_turned_around() {
+fn empty_and_reversed_ranges_return_no_entries() {
     let directory = tempdir().unwrap();
     let mut log = Log::create(directory.path()).unwrap();
     wait(log.blocking_append((0..5).map(|index| entry(1, index)))).unwrap();

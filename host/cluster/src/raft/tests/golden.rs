@@ -16,7 +16,7 @@ use crate::raft::frames::Frames;
 use crate::raft::{log, network, snapshots};
 use crate::standing::Standing;
 use crate::wire::PacketCodec;
-use crate::{ask, wire};
+use crate::{rpc, wire};
 
 fn vectors() -> Vectors {
     Vectors::load("control.txt")
@@ -68,8 +68,8 @@ fn liveness_packets() {
 
 #[test]
 fn cluster_rpcs() {
-    check::<ask::Ask>("cluster-request");
-    check::<ask::Answer>("cluster-response");
+    check::<rpc::ControlRequest>("cluster-request");
+    check::<rpc::Answer>("cluster-response");
 }
 
 #[test]

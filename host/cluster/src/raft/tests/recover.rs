@@ -1,4 +1,4 @@
-//! The majority is lost; one node goes on alone.
+//! Tests of forced recovery from one node after the majority is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::raft::recover::{RecoverError, Recovered, force_new_cluster};
 use crate::raft::{Consensus, Peer, Raft, Vote, machine};
 use crate::standing::Standing;
 
-/// One of several voters has ten entries, and knows seven of them to be agreed on.
+/// Writes the log of one of several voters: ten entries, seven of them known to be committed.
 async fn written(directory: &Path, with_snapshot: bool) {
     let (mut log, mut machine) = machine::open(directory).unwrap();
     log.blocking_append(entries(0, 10)).await.unwrap();
@@ -29,14 +29,14 @@ async fn written(directory: &Path, with_snapshot: bool) {
 }
 
 #[tokio::test]
-async fn a_lone_node_goes_on_with_its_last_map_as_the_only_voter() {
+async fn recovered_node_is_the_only_voter_and_keeps_its_last_map() {
     for with_snapshot in [false, true] {
         let directory = tempfile::tempdir().unwrap();
         written(directory.path(), with_snapshot).await;
         let recovered = force_new_cluster(directory.path(), 2, Peer::default(), 1000).unwrap();
         let (epoch, uncertain) = (1000, 3);
         assert_eq!(recovered, Recovered { epoch, uncertain });
-        // Once more, as after a failure to report: it only leaps again.
+        // Repeating the recovery only advances the epoch again.
         let again = force_new_cluster(directory.path(), 2, Peer::default(), 2000).unwrap();
         let (epoch, uncertain) = (2000, 0);
         assert_eq!(again, Recovered { epoch, uncertain });
@@ -44,7 +44,7 @@ async fn a_lone_node_goes_on_with_its_last_map_as_the_only_voter() {
         let (log, machine) = machine::open(directory.path()).unwrap();
         let config = crate::raft::config("one").unwrap();
         let raft = Raft::new(2, config, network(), log, machine).await.unwrap();
-        raft.wait(None).current_leader(2, "it leads").await.unwrap();
+        raft.wait(None).current_leader(2, "the node is elected").await.unwrap();
         let written = raft.client_write(proposal(10)).await.unwrap();
         assert_eq!(written.data, Ok(epoch + 1));
         let metrics = raft.metrics().borrow().clone();
@@ -66,8 +66,8 @@ fn a_directory_without_a_map_is_refused_and_left_alone() {
 }
 
 #[tokio::test]
-async fn who_voted_before_a_recovery_does_not_stand_while_its_log_lacks_that() {
-    // Three seconds are time for several elections.
+async fn old_voter_does_not_campaign_until_its_log_reaches_the_recovery() {
+    // Three seconds are enough for several elections.
     for (era, leads, seconds) in [(0, true, 60), (1000, false, 3)] {
         let directory = tempfile::tempdir().unwrap();
         let standing = Standing {
@@ -92,7 +92,7 @@ async fn who_voted_before_a_recovery_does_not_stand_while_its_log_lacks_that() {
         .await
         .unwrap();
         let wait = consensus.raft.wait(Some(Duration::from_secs(seconds)));
-        let elected = wait.current_leader(standing.number, "it leads").await;
+        let elected = wait.current_leader(standing.number, "the node is elected").await;
         assert_eq!(elected.is_ok(), leads);
     }
 }

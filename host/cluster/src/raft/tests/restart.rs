@@ -1,4 +1,4 @@
-//! What a node has after a restart, as openraft sees it when it starts.
+//! Tests of the state that openraft loads after a restart.
 
 use super::{entries, id, network, proposal};
 use crate::raft::log::{LOG_FILE, Log};
@@ -28,7 +28,7 @@ async fn written(directory: &Path) {
     log.save_committed(Some(id(9))).await.unwrap();
 }
 
-/// The map once openraft has applied again what the snapshot lacks.
+/// The map after openraft has reapplied the entries that follow the snapshot.
 async fn started(directory: &Path) -> Result<Arc<ClusterMap>, OpenError> {
     let (mut log, mut machine) = machine::open(directory)?;
     let maps = machine.maps();
@@ -54,17 +54,17 @@ fn damage(path: &Path) {
 }
 
 #[tokio::test]
-async fn the_map_is_the_newest_snapshot_and_the_entries_behind_it() {
+async fn map_is_rebuilt_from_the_newest_snapshot_and_later_entries() {
     let directory = tempdir().unwrap();
     written(directory.path()).await;
     assert_eq!(started(directory.path()).await.unwrap().epoch(), 10);
-    // With the newest one damaged, more entries are applied to the one before.
+    // With the newest snapshot damaged, more entries are applied to the previous one.
     damage(&snapshots(directory.path())[1]);
     assert_eq!(started(directory.path()).await.unwrap().epoch(), 10);
 }
 
 #[tokio::test]
-async fn a_node_does_not_start_when_entries_are_missing_behind_its_snapshot() {
+async fn node_does_not_start_if_no_snapshot_covers_the_purged_entries() {
     let directory = tempdir().unwrap();
     written(directory.path()).await;
     for path in snapshots(directory.path()) {
@@ -99,7 +99,7 @@ async fn a_lone_voter_writes_snapshots_and_restarts() {
             raft.initialize(BTreeMap::from([(1, Peer::default())]))
                 .await
                 .unwrap();
-            raft.wait(None).current_leader(1, "it leads").await.unwrap();
+            raft.wait(None).current_leader(1, "the node is elected").await.unwrap();
             for index in 0..changes {
                 raft.client_write(proposal(index))
                     .await
@@ -120,9 +120,10 @@ async fn a_lone_voter_writes_snapshots_and_restarts() {
     assert_eq!(snapshots(directory.path()).len(), 1);
 }
 
-/// openraft has the log purged before the snapshot of the leader is on disk, and the node may stop in between.
+/// Openraft purges the log before the leader's snapshot is on disk, and the node may stop in
+/// between.
 #[tokio::test]
-async fn a_node_that_stops_while_a_snapshot_arrives_has_what_it_had() {
+async fn stopping_during_a_snapshot_install_keeps_the_old_state() {
     let directory = tempdir().unwrap();
     written(directory.path()).await;
     let (mut log, _) = machine::open(directory.path()).unwrap();
@@ -131,9 +132,9 @@ async fn a_node_that_stops_while_a_snapshot_arrives_has_what_it_had() {
     assert_eq!(started(directory.path()).await.unwrap().epoch(), 10);
 }
 
-/// And then it may stop before it has written anything else.
+/// The node may stop after storing a snapshot and before writing anything else.
 #[tokio::test]
-async fn a_log_goes_on_behind_the_snapshot_that_was_the_last_to_arrive() {
+async fn log_resumes_after_the_last_installed_snapshot() {
     let (from, to) = (tempdir().unwrap(), tempdir().unwrap());
     written(from.path()).await;
     let (mut log, _) = machine::open(to.path()).unwrap();

@@ -17,6 +17,6 @@ impl StoreBuilder<TypeConfig, Log, Machine, TempDir> for OnDisk {
 }
 
 #[test]
-fn openraft_finds_nothing_wrong_with_log_and_machine() {
+fn log_and_state_machine_pass_the_openraft_suite() {
     Suite::test_all(OnDisk).unwrap();
 }

@@ -1,4 +1,4 @@
-//! A panic inside openraft is reported, and the consensus restarts from its log.
+//! A panic inside openraft is reported, and Raft restarts from its log.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ async fn recovers_from(fault: fn()) {
     );
     let (cluster, _) = opened.await.unwrap();
     assert_eq!(cluster.propose(event(1)).await.unwrap(), 2);
-    assert!(!cluster.mend_consensus().await);
+    assert!(!cluster.restart_failed_raft().await);
 
     cluster.consensus().raft.external_request(move |_| fault());
     let noticed = timeout(Duration::from_secs(60), async {
@@ -40,11 +40,11 @@ async fn recovers_from(fault: fn()) {
     noticed.await.expect("the panic is noticed");
     assert_eq!(cluster.claimant(), None);
 
-    assert!(cluster.mend_consensus().await);
+    assert!(cluster.restart_failed_raft().await);
     let events = cluster.feed().since(0);
     assert!(events.iter().any(|event| event.text.contains("panicked")));
     assert_eq!(cluster.propose(event(2)).await.unwrap(), 3);
-    assert!(!cluster.mend_consensus().await);
+    assert!(!cluster.restart_failed_raft().await);
 }
 
 #[tokio::test]

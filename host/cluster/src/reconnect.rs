@@ -1,7 +1,8 @@
-//! The link to one other node: dialled when it is wanted, kept, and dialled again when it breaks.
+//! The link to one peer: dialled on first use, and redialled whenever it breaks.
 //!
-//! A task keeps the link, callers look at its state. Callers wait only for a first dial, or for one after a good link broke;
-//! otherwise a link that is not open is known to be broken, and they are told so at once.
+//! A background task maintains the link, and callers read its state. Callers wait only for the
+//! first dial, or for the redial after a stable link broke. At other times a link that is not open
+//! is known to be broken, and calls fail at once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,36 +19,36 @@ use super::link::{Ended, Link};
 use super::peers::Verdict;
 use super::wire::{Purpose, WireError};
 
-/// The pause after the first dial that failed. Each further one doubles it.
+/// The backoff after the first failed dial. It doubles with each further failure.
 pub(super) const BACKOFF_FIRST: Duration = Duration::from_millis(50);
 
-/// The longest pause between two dials. Chance takes up to half of a pause away.
+/// The maximum backoff between dials. Jitter shortens a backoff by up to half.
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// A link that lived shorter than this counts as a dial that failed.
+/// A link that lasted less than this counts as a failed dial.
 const STEADY_AFTER: Duration = Duration::from_secs(1);
 
 /// How long the first dials of a node may fail without a warning: it may be starting or joining.
 const FIRST_LINK_GRACE: Duration = Duration::from_secs(5);
 
-/// One other node, shared by its callers and the task that keeps its link.
+/// The state of one peer, shared by callers and by its reconnect loop.
 pub(super) struct Peer {
     name: NodeName,
     address: watch::Sender<String>,
     state: watch::Sender<State>,
-    /// The link is wanted for the first time, or there is reason to dial without waiting.
+    /// Signals that the link is needed for the first time, or that the backoff should be skipped.
     dial_now: Notify,
-    said_down: AtomicBool,
+    is_down: AtomicBool,
 }
 
 #[derive(Clone)]
 enum State {
-    /// Not wanted yet.
+    /// No caller has needed the link yet.
     Unused,
-    /// Callers wait for it.
+    /// A dial is in progress, and callers wait for it.
     Dialling,
     Open(Arc<Link>),
-    /// Callers do not wait. The text says why.
+    /// The link is down for the given reason, and calls fail at once.
     Broken(Arc<str>),
 }
 
@@ -58,11 +59,11 @@ impl Peer {
             address: watch::Sender::new(address.to_owned()),
             state: watch::Sender::new(State::Unused),
             dial_now: Notify::new(),
-            said_down: AtomicBool::new(false),
+            is_down: AtomicBool::new(false),
         }
     }
 
-    /// Dials anew if the address is another one.
+    /// Sets the peer's address, and redials if it has changed.
     pub(super) fn move_to(&self, address: &str) {
         self.address.send_if_modified(|old| {
             let moved = *old != address;
@@ -73,30 +74,30 @@ impl Peer {
         });
     }
 
-    /// While a node is said to be down nobody gets its link.
-    pub(super) fn say(&self, verdict: Verdict) {
-        self.said_down
+    /// Records the failure detector's verdict. While the peer is down, `link` fails at once.
+    pub(super) fn set_verdict(&self, verdict: Verdict) {
+        self.is_down
             .store(verdict == Verdict::Down, Ordering::Relaxed);
     }
 
-    /// Dials without waiting until the pause is over.
+    /// Skips the current backoff.
     pub(super) fn dial_now(&self) {
         self.dial_now.notify_one();
     }
 
-    /// Dials if that was never wanted before.
+    /// Starts the first dial, unless it has already happened.
     pub(super) fn want(&self) {
         if matches!(*self.state.borrow(), State::Unused) {
             self.dial_now.notify_one();
         }
     }
 
-    /// Ends the link for good, once its task has ended.
+    /// Closes the link permanently, after its reconnect loop has stopped.
     pub(super) fn close(&self, why: &str) {
         self.state.send_replace(State::Broken(why.into()));
     }
 
-    /// The link, if there is one that works as far as is known.
+    /// The link, if it is open.
     pub(super) fn open_link(&self) -> Option<Arc<Link>> {
         match &*self.state.borrow() {
             State::Open(link) => Some(Arc::clone(link)),
@@ -108,10 +109,10 @@ impl Peer {
         matches!(*self.state.borrow(), State::Broken(_))
     }
 
-    /// The link, once there is one. Else says why there is none.
+    /// Returns the link, waiting for a dial in progress. The error explains why there is no link.
     pub(super) async fn link(&self, deadline: Instant) -> Result<Arc<Link>, Arc<str>> {
-        if self.said_down.load(Ordering::Relaxed) {
-            return Err("it does not answer and is taken to be down".into());
+        if self.is_down.load(Ordering::Relaxed) {
+            return Err("it does not answer and is considered down".into());
         }
         let mut state = match &*self.state.borrow() {
             State::Open(link) => return Ok(Arc::clone(link)),
@@ -129,14 +130,15 @@ impl Peer {
     }
 }
 
-/// Keeps the link to a node, until the future is dropped. Names of nodes that broke a steady link off go to `gone`.
-pub(super) async fn keep(
+/// Maintains the link to a peer until the future is dropped. Sends the peer's name to `gone`
+/// whenever it closes a stable link.
+pub(super) async fn maintain(
     me: Arc<Me>,
     peer: Arc<Peer>,
     gone: mpsc::Sender<NodeName>,
     rng: SmallRng,
 ) {
-    let keeper = Keeper {
+    let task = ReconnectLoop {
         me,
         peer,
         gone,
@@ -144,28 +146,28 @@ pub(super) async fn keep(
         quiet_until: None,
         logged: None,
     };
-    keeper.run().await;
+    task.run().await;
 }
 
-/// The task that dials one node, and dials again.
-struct Keeper {
+/// The task that dials and redials one peer.
+struct ReconnectLoop {
     me: Arc<Me>,
     peer: Arc<Peer>,
     gone: mpsc::Sender<NodeName>,
     rng: SmallRng,
-    /// Until when failed dials are not logged.
+    /// Failed dials are not logged until this time.
     quiet_until: Option<Instant>,
-    /// The last failure that was logged since the link was open.
+    /// The last failure logged since the link was open, to avoid repeating it.
     logged: Option<DialError>,
 }
 
-impl Keeper {
+impl ReconnectLoop {
     async fn run(mut self) {
         let mut moved = self.peer.address.subscribe();
         self.peer.dial_now.notified().await;
         self.peer.state.send_replace(State::Dialling);
         self.quiet_until = Some(Instant::now() + FIRST_LINK_GRACE);
-        // Dials that failed since the link was last steady.
+        // Failed dials since the link was last stable.
         let mut failures = 0;
         loop {
             let address = moved.borrow_and_update().clone();
@@ -190,7 +192,7 @@ impl Keeper {
                     }
                 }
                 Err(error) => {
-                    self.say_broken(error);
+                    self.mark_broken(error);
                 }
             }
             failures += 1;
@@ -211,17 +213,17 @@ impl Keeper {
         Ok(Arc::new(Link::open(dialled.stream)))
     }
 
-    fn say_broken(&mut self, error: DialError) {
+    fn mark_broken(&mut self, error: DialError) {
         let why = error.to_string().into();
         self.peer.state.send_replace(State::Broken(why));
         let is_quiet = self.quiet_until.is_some_and(|until| Instant::now() < until);
         if !is_quiet && self.logged.as_ref() != Some(&error) {
-            tracing::warn!(node = %self.peer.name, %error, "not connected; dialling again");
+            tracing::warn!(node = %self.peer.name, %error, "cannot connect to the node; retrying");
             self.logged = Some(error);
         }
     }
 
-    /// Grows from failure to failure, and differs between nodes so that they do not all dial a node that comes back at once.
+    /// Exponential backoff with jitter, so that all nodes do not dial a returning node at once.
     fn pause(&mut self, failures: u32) -> Duration {
         let doubled = BACKOFF_FIRST.saturating_mul(1 << failures.saturating_sub(1).min(16));
         doubled
@@ -230,7 +232,8 @@ impl Keeper {
     }
 }
 
-/// Whether the other side ended the link, which a process that runs on does not do. None: the node has moved.
+/// Whether the peer closed or broke the link, which a running process does not do. `None` means
+/// that its address changed.
 fn is_broken_off(ended: Option<&Ended>) -> bool {
     matches!(
         ended,
@@ -238,13 +241,15 @@ fn is_broken_off(ended: Option<&Ended>) -> bool {
     )
 }
 
-/// What callers see when a link has ended, and whether to dial at once. None: the node has moved.
+/// The state after a link has ended, and whether to redial at once. `None` means that the peer's
+/// address changed.
 fn after_link(ended: Option<Ended>, was_steady: bool) -> (State, bool) {
     match ended {
         None => (State::Dialling, true),
-        // Likely a restart: callers wait for one dial.
+        // Probably a restart, so callers wait for one dial.
         Some(Ended::Closed | Ended::Wire(_)) if was_steady => (State::Dialling, true),
-        // From a node that is silent nothing can be hoped for, but it may have come back just now.
+        // Callers should not wait for a silent peer. Redial a stable link at once anyway, in case
+        // the peer has just returned.
         Some(ended) => (State::Broken(ended.to_string().into()), was_steady),
     }
 }

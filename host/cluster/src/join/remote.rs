@@ -1,4 +1,4 @@
-//! Asking whoever answers at an address, over a connection that lasts no longer than the questions.
+//! A short-lived control connection to whichever node listens at an address.
 
 use std::time::Duration;
 
@@ -6,28 +6,28 @@ use tokio::time::Instant;
 use vnode_ring::NodeName;
 
 use super::JoinError;
-use crate::ask::{About, Answer, Ask};
+use crate::rpc::{About, Answer, ControlRequest};
 use crate::hello::{self, DialError};
 use crate::link::Link;
 use crate::tls::Tls;
 use crate::wire::{Hello, PROTOCOL, Purpose};
 
-/// Time for a member to say what its cluster is.
-pub(super) const ABOUT_WITHIN: Duration = Duration::from_secs(2);
+/// Timeout for a member to describe its cluster.
+pub(super) const ABOUT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection to a member, from outside its cluster.
-pub(super) struct Door {
+pub(super) struct RemoteNode {
     address: String,
     node: NodeName,
     link: Link,
 }
 
-impl Door {
+impl RemoteNode {
     pub(super) async fn open(
         address: &str,
         name: &NodeName,
         tls: Option<&Tls>,
-    ) -> Result<Door, DialError> {
+    ) -> Result<RemoteNode, DialError> {
         let hello = Hello {
             protocol: PROTOCOL,
             cluster: None,
@@ -36,20 +36,20 @@ impl Door {
             to: None,
         };
         let dialled = hello::dial(address, &hello, tls).await?;
-        Ok(Door {
+        Ok(RemoteNode {
             address: address.to_owned(),
             node: dialled.node,
             link: Link::open(dialled.stream),
         })
     }
 
-    /// The same at an address that somebody typed.
+    /// Like `open`, for an address typed by a user: also diagnoses an address of the wrong kind.
     pub(super) async fn find(
         address: &str,
         name: &NodeName,
         tls: Option<&Tls>,
-    ) -> Result<Door, DialError> {
-        match Door::open(address, name, tls).await {
+    ) -> Result<RemoteNode, DialError> {
+        match RemoteNode::open(address, name, tls).await {
             Err(error) => Err(hello::explain(error).await),
             found => found,
         }
@@ -60,9 +60,9 @@ impl Door {
         &self.node
     }
 
-    pub(super) async fn ask(&self, ask: &Ask, within: Duration) -> Result<Answer, JoinError> {
+    pub(super) async fn rpc(&self, rpc: &ControlRequest, within: Duration) -> Result<Answer, JoinError> {
         let deadline = Instant::now() + within;
-        match self.link.call(&ask.encode(), deadline).await {
+        match self.link.call(&rpc.encode(), deadline).await {
             Ok(answer) => Ok(Answer::decode(&answer)),
             Err(_) => Err(JoinError::Silent {
                 address: self.address.clone(),
@@ -71,10 +71,10 @@ impl Door {
     }
 
     pub(super) async fn about(&self) -> Result<About, JoinError> {
-        match self.ask(&Ask::About, ABOUT_WITHIN).await? {
+        match self.rpc(&ControlRequest::About, ABOUT_TIMEOUT).await? {
             Answer::About(about) => Ok(about),
             Answer::Failed(why) => Err(self.failed(why)),
-            _ => Err(self.failed("it answers another question".into())),
+            _ => Err(self.failed("it sent an unexpected response type".into())),
         }
     }
 

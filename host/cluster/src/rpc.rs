@@ -1,4 +1,4 @@
-//! What nodes ask each other over control links, and what they answer.
+//! The RPC requests and responses that nodes exchange over control links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,72 +15,74 @@ use super::raft::memory;
 
 /// A request. New kinds are added at the end; a node refuses kinds that it does not know.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Ask {
-    /// Something of the consensus, for the membership of that number in that [era](crate::raft::era).
+pub(crate) enum ControlRequest {
+    /// A Raft request for the member with number `to`, in the given [recovery
+    /// epoch](crate::raft::era).
     Raft { to: u64, era: Era, request: Vec<u8> },
-    /// To have a change of the map agreed on. A node that does not lead refuses, but for those who want to join.
+    /// Proposes a change of the map. A node that is not the leader accepts only join requests.
     Propose(Box<Proposal>),
-    /// What a node has to know before it joins, or when it hears nothing of its cluster.
+    /// Requests the cluster's state, before joining or after losing contact with the leader.
     About,
-    /// Something of the vnodes, in the words of the node around this.
+    /// A request for the vnodes, opaque to this crate.
     Vnodes(Vec<u8>),
-    /// To have a change of the map agreed on that its node cannot bring to who leads. This one proposes it in its stead, once.
+    /// A proposal from a node that cannot reach the leader. The receiver forwards it, at most one
+    /// hop.
     PassOn(Box<Proposal>),
     /// The node's host version and feature levels. Host 0.1.0 answers `Failed`.
     Version,
     /// A probe by a node that is looking for its cluster, or for members that have moved.
     Introduce(Introduction),
-    /// To let the caller, which has lost its data directory, replace the member of its name.
+    /// Lets the caller, which has lost its data directory, replace the member with its name.
     Replace(Replacement),
     /// An encoded request to join a cluster that has users.
     WithCredentials(JoinCredentials, Vec<u8>),
-    /// To compare marks, by which a node notices a restore. Hosts before 0.1.2 answer `Failed`.
+    /// Exchanges marks, by which a node detects a restore. Hosts before 0.1.2 answer `Failed`.
     Marks(Box<memory::Report>),
 }
 
-/// An answer.
+/// A response to a control request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    /// Of the consensus.
+    /// A Raft response.
     Raft(Vec<u8>),
-    /// The change was agreed on, or the map does not allow it.
+    /// The change was committed at this epoch, or the map rejected it.
     Proposed(Result<u64, MapError>),
-    /// The change may have been agreed on, or be yet.
+    /// The outcome is unknown: the change may be committed already, or later.
     Unknown,
-    /// The cluster as the node that was asked knows it.
+    /// The cluster's state, as known to the responding node.
     About(About),
-    /// Of the vnodes.
+    /// A response from the vnodes.
     Vnodes(Vec<u8>),
-    /// It cannot be done here, and why.
+    /// The request failed, for this reason.
     Failed(String),
-    /// The consensus here is in this era, and hears nobody of another one.
+    /// The responder's Raft is in this recovery epoch, and rejects requests from any other.
     OtherEra(Era),
     /// The node's host version and feature levels.
     Version(Report),
     /// The reply to a probe.
     Introduced(Introduction),
-    /// A replacement is held up by something that resolves without an operator, and why.
+    /// A replacement is blocked for this reason, which will resolve without an operator.
     NotYet(String),
-    /// The credentials do not admit the node, and why.
+    /// The credentials were rejected, for this reason.
     Denied(String),
-    /// The marks before the caller's were noted.
+    /// The responder's marks, from before it recorded the caller's.
     Marks(Box<memory::Report>),
 }
 
-/// A cluster, for nodes outside of it.
+/// A description of a cluster, for nodes outside it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct About {
     pub(crate) map: Arc<ClusterMap>,
-    /// The numbers of those who vote.
+    /// The member numbers of the voters.
     pub(crate) voters: BTreeSet<u64>,
-    /// Replicas of a key on the node that was asked, by the names of the services.
+    /// The replica count `n` on the responding node, by service name.
     pub(crate) replicas: BTreeMap<String, u16>,
-    /// The [era](crate::raft::era) of its consensus.
+    /// The cluster's [recovery epoch](crate::raft::era).
     pub(crate) era: u64,
 }
 
 impl About {
-    /// Whether a node is a member under that number.
+    /// Whether `node` is a member with this member number.
     pub(crate) fn lists(&self, node: &NodeName, number: u64) -> bool {
         let member = self.map.members().get(node);
         member.is_some_and(|member| member.card.number == number)
@@ -96,13 +98,13 @@ impl About {
     }
 }
 
-impl Ask {
+impl ControlRequest {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        // No bytes are no request: the other side says that it cannot decode them.
+        // If encoding fails, send an empty request, which the receiver reports as undecodable.
         encode("request", self).unwrap_or_default()
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Ask, EncodingError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<ControlRequest, EncodingError> {
         decode("request", bytes)
     }
 }
