@@ -9,7 +9,7 @@ pub enum Error {
     /// The destination or its settings are invalid.
     #[error("{why}\n  next: {next}")]
     Destination {
-        /// What is wrong.
+        /// What is wrong with the destination.
         why: String,
         /// How to fix the problem.
         next: &'static str,

@@ -26,7 +26,7 @@ const UNFINISHED: &str = "unfinished";
 pub struct Repository {
     runtime: tokio::runtime::Runtime,
     store: Box<dyn ObjectStore>,
-    /// The same bucket with few retries, so that a wrong address is reported at once.
+    /// A second client of the bucket with few retries, so that a wrong address is reported at once.
     probe: Option<AmazonS3>,
     prefix: Path,
     name: String,

@@ -29,13 +29,13 @@ fn create_with(path: &Path, sync: &mut impl FnMut(&Path) -> io::Result<()>) -> i
         return Ok(());
     };
     if path.is_dir() {
-        // Its creator may have crashed before the sync. This is best effort, because the parent of
-        // a mounted volume may be unreadable or on a file system that cannot sync.
+        // The directory's creator may have crashed before the sync. This is best effort, because
+        // the parent of a mounted volume may be unreadable or on a file system that cannot sync.
         let _ = sync(parent);
         return Ok(());
     }
     create_with(parent, sync)?;
-    // Only for the owner: a data directory has all rows, and the hashes of passwords.
+    // Restrict access to the owner: a data directory has all rows and the password hashes.
     match fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if !path.is_dir() => Err(error),
         _ => sync(parent),

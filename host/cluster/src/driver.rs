@@ -154,7 +154,7 @@ fn log_changes(
             "plan",
             None,
             epoch,
-            format!("{begun} partitions are to move"),
+            format!("{begun} partitions are scheduled to move"),
         );
     }
     log_resize(cluster, old, new);
@@ -182,7 +182,7 @@ fn log_resize(cluster: &Cluster, old: &ClusterMap, new: &ClusterMap) {
     let text = match (before, new.resize()) {
         _ if before == now => return,
         (None, Some(resize)) => format!(
-            "the ring is to be resized from {} to {} partitions",
+            "the ring will be resized from {} to {} partitions",
             resize.from, resize.to
         ),
         (_, None) => "every node has cleaned up after the resize".into(),

@@ -189,7 +189,7 @@ pub enum DialError {
     },
     /// The peer's certificate names another node.
     #[error(
-        "{address} says that it is {node}, and shows a certificate for {names}; give it one for {node}"
+        "{address} claims to be {node} but presents a certificate for {names}; give it one for {node}"
     )]
     OtherCertificate {
         /// The dialled address.
@@ -605,7 +605,7 @@ fn validate_hello(frame: &[u8], me: &Me, stream: &PeerStream) -> Result<Result<H
     {
         let you = &hello.node;
         return Ok(Err(format!(
-            "you say that you are {you}, and your certificate is for {names}; use one for {you}"
+            "you claim to be {you} but your certificate is for {names}; use one for {you}"
         )));
     }
     if let Some(to) = hello.to.as_ref().filter(|to| *to != name) {

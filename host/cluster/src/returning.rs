@@ -15,7 +15,7 @@ impl Cluster {
     /// Describes this node's cluster, in response to an `About` request.
     pub(crate) fn about(&self) -> Answer {
         if self.is_orphaned() {
-            return Answer::Failed("it has lost its own membership".into());
+            return Answer::Failed("that node has lost its own cluster membership".into());
         }
         // Read the map first: a recovery epoch is stored before its first map.
         let (map, era) = (self.map(), self.standing().now().era);

@@ -144,10 +144,10 @@ impl Tls {
             ),
             Error::InvalidCertificate(error) => format!("its certificate is refused: {error}"),
             Error::NoCertificatesPresented => {
-                "it shows no certificate; start it with --tls-dir".to_owned()
+                "the peer presented no certificate; start it with --tls-dir".to_owned()
             }
             Error::AlertReceived(AlertDescription::CertificateExpired) => format!(
-                "it says that {} has expired; make a new one",
+                "the peer reports that {} has expired; issue a new certificate",
                 file(files.certificate)
             ),
             // The alert for a certificate of another CA depends on whether the two CAs have the

@@ -52,7 +52,7 @@ pub enum WireError {
     },
     /// The connection ended inside a frame.
     #[error(
-        "connection ended after {found} of {expected} bytes of a frame; it was cut, dial again"
+        "connection ended after {found} of {expected} bytes of a frame; reconnect and retry"
     )]
     FrameCut {
         /// The number of bytes received.

@@ -30,7 +30,7 @@ use crate::sending::Stop;
 use crate::{HandoffManager, ownership, partition_sizes};
 
 /// The reason shown to operators while a handoff or a resize waits for aliases to be filled.
-pub(crate) const FILLING: &str = "rows that several replicas on this node share are copied first";
+pub(crate) const FILLING: &str = "waiting to copy the rows that several replicas on this node share";
 
 /// Delay after a round that could not finish.
 const RETRY_AFTER: Duration = Duration::from_millis(100);

@@ -278,7 +278,7 @@ impl HandoffManager {
             .transfers()
             .enter(which, Phase::Flip, self.runtime.clock.steady_ms())
         {
-            self.log_event(which, "is flip");
+            self.log_event(which, "entered the flip phase");
         }
         let next = To::Vnode(to, partition, Role::Fallback);
         let occupied = self.runtime.causal_services().filter(|service| {

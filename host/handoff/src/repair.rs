@@ -186,7 +186,7 @@ pub(crate) async fn pull(
     }
     handoff.log_event(
         which,
-        "is over: the partition has the data of its other replicas",
+        "finished: the partition has the data of its other replicas",
     );
     handoff.transfers().finish(which);
     Ok(())

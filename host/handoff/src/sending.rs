@@ -98,7 +98,7 @@ impl HandoffManager {
                 .transfers()
                 .hold(which, why, self.runtime.clock.steady_ms()),
             Stop::Failed(why) => {
-                self.log_event(which, &format!("waits: {why}"));
+                self.log_event(which, &format!("failed and will be retried: {why}"));
                 self.transfers()
                     .fail(which, why, self.runtime.clock.steady_ms());
             }
@@ -172,7 +172,7 @@ impl Sending<'_> {
             self.handoff.runtime.clock.steady_ms(),
         );
         if changed {
-            let what = format!("is {}", phase.as_str());
+            let what = format!("entered the {} phase", phase.as_str());
             self.handoff.log_event(self.which, &what);
         }
     }

@@ -289,8 +289,8 @@ impl<'a> TransferReport<'a> {
                     service: Some(service.name().to_owned()),
                     phase: Phase::Cleanup,
                     reason: Some(format!(
-                        "copies beyond one on this node are trimmed, and those beyond n={n} while \
-                         all members are up"
+                        "trimming duplicate copies on this node, and copies beyond n={n} once all \
+                         members are up"
                     )),
                     ..TransferStatus::waiting(id, which, (view.me(), view.me()))
                 }
@@ -356,7 +356,7 @@ fn resize_phase(view: &View, resize: &Resize) -> (Phase, Option<String>) {
         ResizeStage::Filling { filled, .. } => {
             let mut members = view.map().members().keys();
             let other = members.find(|node| !filled.contains(*node));
-            let why = other.map(|node| format!("{node} still copies its rows"));
+            let why = other.map(|node| format!("{node} is still copying its rows"));
             (Phase::Dual, why)
         }
     }

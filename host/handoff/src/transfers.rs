@@ -278,7 +278,7 @@ impl Transfers {
         let max = usize::from(self.limits().out_max);
         let why = match self.paused() {
             Some(why) => Some(why.to_owned()),
-            None if sending >= max => Some(format!("this node sends {sending} of {max} at once")),
+            None if sending >= max => Some(format!("{sending} of {max} outgoing slots are in use")),
             None => None,
         };
         let transfer = self
@@ -468,7 +468,7 @@ impl Transfers {
         let incoming = self.incoming.keys();
         let receiving = incoming.filter(|(_, one)| one.kind == which.kind).count();
         if !self.incoming.contains_key(&name) && receiving >= max {
-            return Err(format!("it receives {receiving} of {max} at once"));
+            return Err(format!("{receiving} of {max} incoming slots are in use"));
         }
         self.incoming.insert(name, now + LEASE);
         Ok(())

@@ -85,7 +85,7 @@ pub fn give_up(handoff: &HandoffManager, partition: PartitionId, owner: &NodeNam
     }
     failpoint("given-up");
     if handoff.transfers().all().contains_key(&which) {
-        handoff.log_event(which, "is over: the partition has its new owner");
+        handoff.log_event(which, "finished: the partition has its new owner");
         handoff.transfers().finish(which);
     }
 }

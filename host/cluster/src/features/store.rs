@@ -1,4 +1,4 @@
-//! What a node knows about versions: its own levels, on disk, and the other members' host versions.
+//! A node's version state: its own feature levels, on disk, and the other members' host versions.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@
 //! founding, because the cluster may be behind it.
 //!
 //! Two nodes with a seed in common cannot both found. Whichever probes that seed second is referred
-//! to the other and probes it too. Either the other has decided and says so, or it records the
+//! to the other and probes it too. Either the other has decided and reports that, or it records the
 //! caller before it decides, and then both compare the same ranks.
 
 use std::collections::BTreeMap;

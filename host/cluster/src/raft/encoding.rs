@@ -35,7 +35,7 @@ pub enum EncodingError {
         source: bincode::error::DecodeError,
     },
     /// Extra bytes follow the value.
-    #[error("{extra} bytes follow a {what}; do both sides run the same version?")]
+    #[error("{extra} unexpected bytes follow a {what}; do both sides run the same version?")]
     Trailing {
         /// The expected kind of value.
         what: &'static str,

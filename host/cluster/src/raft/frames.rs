@@ -55,7 +55,7 @@ pub enum FrameError {
         path: PathBuf,
     },
     /// The data exceeds the size limit of a file or frame.
-    #[error("{bytes} bytes are too many for {}", path.display())]
+    #[error("{bytes} bytes exceed the size limit of {}", path.display())]
     TooLarge {
         /// The file.
         path: PathBuf,
@@ -253,7 +253,7 @@ fn scan(path: &Path, bytes: &[u8]) -> Result<Scan, FrameError> {
     // The file was synced before it was renamed into place, so a crash cannot explain a bad header
     // or first frame.
     if !bytes.starts_with(&FILE_HEADER) {
-        return Err(damaged(path, 0, "it does not start like a file of frames"));
+        return Err(damaged(path, 0, "the file header is invalid"));
     }
     let mut found = Scan {
         payloads: Vec::new(),

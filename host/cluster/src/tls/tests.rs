@@ -297,7 +297,7 @@ async fn peer_without_a_certificate_is_rejected() {
     };
     assert_eq!(
         b.explain(&there),
-        "it shows no certificate; start it with --tls-dir"
+        "the peer presented no certificate; start it with --tls-dir"
     );
 }
 

@@ -70,7 +70,7 @@ async fn name_that_differs_from_the_certificate_is_refused_in_both_directions() 
     let thief = peers("a", ca.tls("c"));
     let hello = thief.me().hello(Purpose::Control, Some(name("b")));
     let error = hello::dial(&served.address, &hello, thief.me().tls()).await;
-    let reason = "you say that you are a, and your certificate is for c; use one for a".to_owned();
+    let reason = "you claim to be a but your certificate is for c; use one for a".to_owned();
     let address = served.address.clone();
     assert_eq!(error.unwrap_err(), DialError::Refused { address, reason });
     // The reverse: the listener's name differs from the one in its certificate.

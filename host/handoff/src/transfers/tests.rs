@@ -38,7 +38,7 @@ fn transfers_beyond_the_outgoing_limit_wait_with_a_reason() {
     assert_eq!(begin(&mut all, 0, 5), Ok(()));
     assert_eq!(begin(&mut all, 1, 5), Ok(()));
     let why = begin(&mut all, 2, 5).unwrap_err();
-    assert_eq!(why, "this node sends 2 of 2 at once");
+    assert_eq!(why, "2 of 2 outgoing slots are in use");
     assert_eq!(all.all()[&which(2)].reason.as_ref(), Some(&why));
     assert!(!all.all()[&which(2)].is_running());
     let hint = Which {
@@ -128,7 +128,7 @@ fn incoming_slot_expires_unless_the_sender_renews_it() {
     let mut all = transfers();
     assert_eq!(all.receive(&node("a"), which(0), 0), Ok(()));
     let why = all.receive(&node("b"), which(1), 10).unwrap_err();
-    assert_eq!(why, "it receives 1 of 1 at once");
+    assert_eq!(why, "1 of 1 incoming slots are in use");
     let hint = Which {
         kind: Kind::Hinted,
         ..which(1)
