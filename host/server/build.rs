@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-/// The directory and the package of each guest. The name `redis` is that of a dependency.
+/// The directory and package name of each guest. `redis` is taken by a dependency.
 const GUESTS: [(&str, &str); 4] = [
     ("kv", "kv"),
     ("ping", "ping"),
@@ -53,7 +53,7 @@ fn watch_sources(root: &Path) {
     }
 }
 
-/// Asks the compiler, which works with and without rustup.
+/// Queries rustc directly, so the check works with and without rustup.
 fn target_is_installed() -> Result<bool, Box<dyn Error>> {
     let output = Command::new(env::var("RUSTC")?)
         .args(["--print", "target-libdir", "--target", TARGET])
@@ -70,7 +70,7 @@ fn shared_target_dir(out: &Path) -> PathBuf {
     from_build.nth(2).unwrap_or(out).join("built-in-guests")
 }
 
-/// Runs the same command as `make guests`; keep the two in step.
+/// Builds the guests with the same command as `make guests`; keep the two in sync.
 fn compile(root: &Path, target_dir: &Path) -> Result<(), Box<dyn Error>> {
     let mut cargo = Command::new(env::var("CARGO")?);
     cargo

@@ -15,32 +15,32 @@ pub const INTERRUPTED: &str = "INTERRUPTED";
 #[schema(value_type = String, format = Binary)]
 pub struct Binary(pub Vec<u8>);
 
-/// What there is to back up.
+/// The services that a backup has to read.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Catalog {
     /// The id of the cluster.
     pub cluster: String,
-    /// How its ring hashes keys.
+    /// How the cluster's ring hashes keys.
     #[schema(value_type = String)]
     pub hash: HashId,
     /// The services that have rows, removed ones included.
     pub services: Vec<CatalogEntry>,
 }
 
-/// A service of a catalog.
+/// One service in a backup catalog.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct CatalogEntry {
-    /// What a backup keeps of it.
+    /// The definition that a backup stores for the service.
     pub definition: ServiceDefinition,
-    /// Rises when it is purged or restored.
+    /// Increases when the service is purged or restored.
     pub generation: u32,
-    /// Whether its guest sees all siblings of a key, and not only the latest.
+    /// Whether the guest sees all siblings of a key, and not only the latest.
     pub keeps_siblings: bool,
-    /// Whether a restore is loading it. It is then listed as `NAME#GENERATION`, beside the service
-    /// that it will replace.
+    /// Whether a restore is loading the service. It is then listed as `NAME#GENERATION`, alongside
+    /// the service that it will replace.
     pub is_restoring: bool,
-    /// Why it cannot be backed up now.
+    /// Why the service cannot be backed up now, if it cannot.
     pub obstacle: Option<String>,
     /// Why the nodes that are up may lack acknowledged writes.
     pub shortfall: Option<String>,
@@ -50,25 +50,25 @@ pub struct CatalogEntry {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceDefinition {
-    /// Its name.
+    /// The name of the service.
     pub name: String,
-    /// The version of its guest.
+    /// The guest version of the service.
     #[schema(value_type = Object)]
     pub release: Release,
-    /// Its replication, limits and configuration.
+    /// The service's replication settings, limits and configuration.
     #[schema(value_type = Object)]
     pub settings: Settings,
-    /// The commands that it answers without its name in front.
+    /// The commands that clients can call without the `SERVICE.` prefix.
     pub short_names: BTreeSet<String>,
-    /// Whether an operator has removed it and kept its rows.
+    /// Whether an operator has removed the service and kept its rows.
     pub is_removed: bool,
-    /// Whether it may have timers, messages or HTTP requests.
+    /// Whether the service may have timers, messages or HTTP requests.
     pub has_tasks: bool,
-    /// Identifies it to the receivers of its messages.
+    /// Identifies the service to the receivers of its messages.
     pub sender_generation: u32,
 }
 
-/// The query of a read.
+/// The query of a request that reads a page of rows.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, default)]
@@ -78,13 +78,13 @@ pub struct ReadQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub reader: Option<u64>,
-    /// About how large the page should be, up to 1 MiB.
+    /// The approximate page size in bytes, up to 1 MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub bytes: Option<u64>,
 }
 
-/// The query of a load.
+/// The query of a request that loads rows during a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
@@ -93,27 +93,27 @@ pub struct LoadQuery {
     pub restore: u64,
 }
 
-/// Holds back the messages of services, or lets them go.
+/// Holds back the messages of services during a backup, or releases them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HoldRequest {
-    /// A random number, the same for all steps.
+    /// A random id, the same for all steps of one hold.
     pub id: u64,
-    /// The step.
+    /// Whether to begin, renew or end the hold.
     pub action: HoldAction,
-    /// The senders.
+    /// The services whose outgoing messages are held.
     pub services: Vec<String>,
 }
 
-/// A step of a hold. It lapses 30 seconds after the last one.
+/// A step of a message hold. The hold expires 30 seconds after its last step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum HoldAction {
-    /// Starts it.
+    /// Starts the hold.
     Begin,
-    /// Prolongs it, and fails if it has been broken since it began.
+    /// Extends the hold, and fails if it was interrupted since it began.
     Renew,
-    /// Ends it.
+    /// Ends the hold.
     End,
 }
 
@@ -121,7 +121,7 @@ pub enum HoldAction {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreRequest {
-    /// A random number, the same for all steps.
+    /// A random id, the same for all steps of one restore.
     pub id: u64,
     /// How the ring of the backup hashed keys.
     #[schema(value_type = String)]
@@ -133,13 +133,13 @@ pub struct RestoreRequest {
     pub replace: bool,
 }
 
-/// A step of the lease that keeps other admin operations away from a restore or an import.
+/// A step of the lease that locks out other admin operations during a restore or an import.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LeaseRequest {
     /// The id of the restore, or a random number that is the same for all steps of the import.
     pub id: u64,
-    /// The step.
+    /// Whether to take, renew or end the lease.
     pub step: LeaseStep,
 }
 
@@ -148,14 +148,14 @@ pub struct LeaseRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LeaseStep {
-    /// Takes it for an import.
+    /// Takes the lease for an import.
     Import {
         /// The service that receives the rows.
         service: String,
     },
-    /// Prolongs it, if it has not ended.
+    /// Extends the lease, if it has not ended.
     Renew,
-    /// Ends it. A restore that has not finished is abandoned.
+    /// Ends the lease. An unfinished restore is abandoned.
     End,
 }
 
@@ -182,7 +182,7 @@ pub struct ImportQuery {
     pub dry_run: bool,
 }
 
-/// The answer to a step that has no result.
+/// The response to a backup or restore step that has no result.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct StepDone {

@@ -64,7 +64,7 @@ pub struct ChangeRequest {
 pub struct Change {
     /// The kind of change.
     pub action: ChangeAction,
-    /// The member that it concerns.
+    /// The member that the change applies to.
     pub node: String,
     /// For `replace` and `force-replace`: the node that takes over.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -169,7 +169,7 @@ pub struct ChangeOutcome {
 pub struct Cleared {
     /// Always empty.
     pub staged: Vec<Change>,
-    /// The nodes whose joins were discarded. They stop.
+    /// The nodes whose joins were discarded. These nodes stop.
     pub withdrawn: Vec<String>,
     /// The version of the cluster map afterwards.
     pub epoch: u64,

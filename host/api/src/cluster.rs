@@ -19,8 +19,8 @@ pub struct Cluster {
     pub epoch: u64,
     /// The member that coordinates changes; null during an election.
     pub claimant: Option<String>,
-    /// The formats that all members use. It rises once every member is upgraded, and never falls.
-    /// Absent before version 0.1.1.
+    /// The feature level, which selects the formats that all members use. It rises once every
+    /// member is upgraded, and never falls. Absent before version 0.1.1.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub feature_level: Option<u16>,
@@ -38,8 +38,8 @@ pub struct Cluster {
     /// is an active member.
     #[schema(required = true, nullable = false)]
     pub ready: Option<bool>,
-    /// The ranges of strong services that are being copied to a node, taken from one, or about to
-    /// return to their preferred primary.
+    /// The number of ranges of strong services that are being copied to a node, removed from one,
+    /// or about to return to their preferred primary.
     pub moving_ranges: usize,
     /// The members, by name.
     pub members: Vec<Member>,
@@ -53,35 +53,36 @@ pub struct Cluster {
 pub struct Member {
     /// The name of the node.
     pub name: String,
-    /// Its membership status.
+    /// The node's membership status.
     pub status: MemberStatus,
-    /// Whether the answering node can reach it.
+    /// Whether the answering node can reach this member.
     #[schema(required = true, nullable = false)]
     pub up: Option<bool>,
-    /// Whether the answering node has found out yet if it is up.
+    /// Whether the answering node has determined yet if this member is up.
     #[schema(required = true, nullable = false)]
     pub heard: Option<bool>,
-    /// Whether it votes on cluster changes.
+    /// Whether the member is a Raft voter.
     #[schema(required = true, nullable = false)]
     pub votes: Option<bool>,
-    /// The fraction of the ring that it owns, from 0 to 1.
+    /// The fraction of the ring that the member owns, from 0 to 1.
     pub ring_share: f64,
-    /// The fraction that it will own after the pending transfers; null if there are none.
+    /// The fraction of the ring that the member will own after the pending transfers; null if there
+    /// are none.
     pub pending_share: Option<f64>,
-    /// The number of partitions that it owns.
+    /// The number of partitions that the member owns.
     pub partitions: usize,
-    /// The number that it will own after the pending transfers.
+    /// The number of partitions that the member will own after the pending transfers.
     pub next_partitions: usize,
-    /// The host version that it last reported; null if it has not answered yet.
+    /// The host version that the member last reported; null if it has not answered yet.
     pub host_version: Option<String>,
-    /// The services that it runs.
+    /// The services that the member runs.
     pub guests: Vec<MemberGuest>,
-    /// Its failure domain, such as a rack.
+    /// The member's failure domain, such as a rack.
     pub location: Option<String>,
-    /// Its relative share of the ring; 100 by default.
+    /// The member's relative share of the ring; 100 by default.
     #[schema(required = true, nullable = false)]
     pub weight: Option<u16>,
-    /// Where it listens.
+    /// The addresses that the member listens on.
     pub addresses: Addresses,
 }
 
@@ -132,7 +133,7 @@ pub struct MemberGuest {
     pub digest: String,
     /// The version that is being rolled out, if any.
     pub next_version: Option<String>,
-    /// The digest of that version.
+    /// The digest of the version that is being rolled out, if any.
     pub next_digest: Option<String>,
 }
 
@@ -140,11 +141,11 @@ pub struct MemberGuest {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Addresses {
-    /// For Redis clients.
+    /// The address for Redis clients.
     pub resp: String,
-    /// For this API.
+    /// The address of the HTTP API.
     pub http: String,
-    /// For other nodes.
+    /// The address for other nodes.
     pub peer: String,
 }
 

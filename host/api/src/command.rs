@@ -39,11 +39,11 @@ pub struct CommandRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub w: Option<u8>,
-    /// Primaries among the replicas of a read.
+    /// Partition owners (not fallbacks) required among the replicas of a read.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub pr: Option<u8>,
-    /// Primaries among the replicas of a write.
+    /// Partition owners (not fallbacks) required among the replicas of a write.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub pw: Option<u8>,
@@ -51,7 +51,7 @@ pub struct CommandRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub dw: Option<u8>,
-    /// Distinct nodes among the replicas.
+    /// Distinct nodes required among the replicas.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub node_confirms: Option<u8>,
@@ -71,13 +71,13 @@ pub struct CommandReply {
     pub replicas: Option<Vec<TraceStep>>,
 }
 
-/// The part of one vnode in a command.
+/// What one vnode did for a traced command.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct TraceStep {
     /// The node of the vnode.
     pub node: String,
-    /// Its partition.
+    /// The partition of the vnode.
     pub partition: u16,
     /// Whether the node owns the partition.
     pub kind: ReplicaKind,
@@ -97,7 +97,7 @@ pub enum StreamLine {
     Items {
         /// The node that sent the items.
         node: String,
-        /// The partition that they belong to.
+        /// The partition that the items belong to.
         partition: u16,
         /// The items.
         #[schema(value_type = Vec<Value>)]

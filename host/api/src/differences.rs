@@ -21,7 +21,7 @@ pub struct Differences {
 pub struct CommandDifferences {
     /// The name of the command.
     pub command: String,
-    /// The counts.
+    /// The comparison counts for the command.
     pub tally: Tally,
     /// The first call that differed, if any. `running` is the new version, `shadow` the old one.
     pub example: Option<Difference>,

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 #[serde(default)]
 #[non_exhaustive]
 pub struct AllEffects {
-    /// Removed services are included.
+    /// The effects of each service, including removed services.
     pub services: Vec<Effects>,
 }
 
@@ -19,20 +19,20 @@ pub struct AllEffects {
 pub struct Effects {
     /// The name of the service.
     pub service: String,
-    /// An operator has paused them.
+    /// Whether an operator has paused the effects.
     pub paused: bool,
-    /// The service is removed, so they wait until it is deployed again.
+    /// Whether the service is removed. Its effects then wait until it is deployed again.
     pub removed: bool,
     /// Pending timers.
     pub timers: u64,
-    /// Messages that it has yet to deliver.
+    /// Messages that the service has yet to deliver.
     pub messages: u64,
-    /// HTTP requests that it has yet to complete.
+    /// HTTP requests that the service has yet to complete.
     pub requests: u64,
-    /// Those of all kinds that have failed too often.
+    /// Timers, messages and HTTP requests that have failed too often.
     pub dead_letters: u64,
-    /// Describes the pending ones whose command is gone, or will be after the current rollout.
+    /// Describes the pending effects whose command is gone, or will be after the current rollout.
     pub stranded: Vec<String>,
-    /// Every range has answered. Otherwise the counts are too low.
+    /// Whether every range has answered. If not, the counts are too low.
     pub complete: bool,
 }

@@ -8,7 +8,7 @@ use utoipa::{IntoParams, ToSchema};
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, default)]
 pub struct LogsQuery {
-    /// The most entries: 100 by default, 1000 at most.
+    /// The maximum number of entries: 100 by default, 1000 at most.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub limit: Option<u32>,
@@ -22,9 +22,9 @@ pub struct LogsQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Logs {
-    /// Oldest first, by the clocks of their nodes.
+    /// The entries, oldest first by the clocks of their nodes.
     pub entries: Vec<LogEntry>,
-    /// The `after` of the next request.
+    /// The value to pass as `after` in the next request.
     pub next: String,
     /// Entries since `after` that were dropped from a node's buffer before they were read.
     pub missed: u64,
@@ -36,26 +36,26 @@ pub struct Logs {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct LogEntry {
-    /// When it was written.
+    /// When the entry was written.
     pub time: String,
     /// The node that ran the guest.
     pub node: String,
-    /// Null if one call into the guest served several partitions.
+    /// The partition; null if one guest call served several partitions.
     pub partition: Option<u16>,
     /// `error`, `warn`, `info`, `debug` or `trace`.
     pub level: String,
     /// `log` or `trap`.
     pub kind: String,
-    /// The text. That of a trap has a further line for each stack frame.
+    /// The text of the entry. A trap has an additional line for each stack frame.
     pub message: String,
 }
 
-/// The query of a list.
+/// A query that limits the length of a list.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, default)]
 pub struct LimitQuery {
-    /// The most items: 100 by default, 1000 at most.
+    /// The maximum number of items: 100 by default, 1000 at most.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub limit: Option<u32>,
@@ -65,19 +65,19 @@ pub struct LimitQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct HotKeys {
-    /// Hottest first.
+    /// The keys, most used first.
     pub keys: Vec<HotKey>,
     /// The members that did not answer.
     pub silent: Vec<String>,
 }
 
-/// One of them.
+/// A frequently used key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct HotKey {
-    /// Its service.
+    /// The service that the key belongs to.
     pub service: String,
-    /// Its first 256 bytes. Bytes that are not UTF-8 are written as `\xNN`.
+    /// The first 256 bytes of the key. Bytes that are not UTF-8 are written as `\xNN`.
     pub key: String,
     /// Commands per second, estimated from a sample.
     pub per_second: f64,
@@ -87,21 +87,21 @@ pub struct HotKey {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct SlowLog {
-    /// Newest first.
+    /// The slow commands, newest first.
     pub entries: Vec<SlowCommand>,
 }
 
-/// One of them.
+/// One entry of the slow log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct SlowCommand {
-    /// Counts up from 0 while the node runs.
+    /// A sequence number that starts at 0 when the node starts.
     pub id: u64,
-    /// When it was answered.
+    /// When the command was answered.
     pub time: String,
-    /// The time from its arrival to its reply.
+    /// The time from the command's arrival to its reply.
     pub duration_us: u64,
-    /// Its name and arguments, shortened. Bytes that are not UTF-8 are written as `\xNN`.
+    /// The command's name and arguments, truncated. Bytes that are not UTF-8 are written as `\xNN`.
     pub arguments: Vec<String>,
     /// The address of a RESP client, or `http`.
     pub client: String,

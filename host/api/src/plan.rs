@@ -38,15 +38,15 @@ pub struct Plan {
 pub struct PlannedMember {
     /// The name of the node.
     pub name: String,
-    /// Its status afterwards; null if it is removed.
+    /// The member's status after the plan; null if it is removed.
     pub status: Option<MemberStatus>,
-    /// The fraction of the ring that it owns now.
+    /// The fraction of the ring that the member owns now.
     pub ring_share: f64,
-    /// The fraction that it will own.
+    /// The fraction of the ring that the member will own.
     pub next_share: f64,
-    /// The number of partitions that it owns now.
+    /// The number of partitions that the member owns now.
     pub partitions: usize,
-    /// The number that it will own.
+    /// The number of partitions that the member will own.
     pub next_partitions: usize,
 }
 
@@ -66,9 +66,9 @@ pub struct PlannedTransfer {
     pub unknown_partitions: usize,
     /// The number of rows, as far as reported.
     pub objects: u64,
-    /// The size of those rows.
+    /// The size of the rows in bytes.
     pub bytes: u64,
-    /// The estimated time to copy them.
+    /// The estimated time to copy the rows.
     pub estimated_seconds: f64,
 }
 
@@ -100,7 +100,7 @@ pub struct PlannedResize {
     pub to: u16,
     /// The number of rows, as far as reported.
     pub objects: u64,
-    /// The size of those rows.
+    /// The size of the rows in bytes.
     pub bytes: u64,
     /// The estimated time for the slowest node.
     pub estimated_seconds: f64,
@@ -116,7 +116,7 @@ pub struct PlanTotal {
     pub unknown_partitions: usize,
     /// The number of rows, as far as reported.
     pub objects: u64,
-    /// The size of those rows.
+    /// The size of the rows in bytes.
     pub bytes: u64,
     /// The estimated time for the slowest sender.
     pub estimated_seconds: f64,
@@ -130,9 +130,9 @@ pub struct PlanTotal {
 pub struct Safety {
     /// The number of replicas.
     pub n: u16,
-    /// The spread over nodes.
+    /// How preference lists are spread over nodes.
     pub nodes: Spread,
-    /// The spread over locations.
+    /// How preference lists are spread over locations.
     pub locations: Spread,
     /// Changes that would each fix a poor spread.
     #[schema(example = json!(["1 more node", "n=2"]))]
@@ -145,7 +145,7 @@ pub struct Safety {
 pub struct Spread {
     /// The number of distinct nodes or locations that each list should span.
     pub wanted: usize,
-    /// The lists that span fewer, each named by its first partition.
+    /// The preference lists that span fewer than `wanted`, each named by its first partition.
     pub bad: Vec<u16>,
     /// The number of bad lists that no ring of these members can avoid.
     pub unavoidable: usize,

@@ -112,7 +112,7 @@ pub struct Preflist {
 pub struct Replica {
     /// The partition.
     pub partition: u16,
-    /// The node that serves it.
+    /// The node that serves the partition.
     pub node: String,
     /// Whether that node owns the partition.
     pub kind: ReplicaKind,
@@ -123,7 +123,7 @@ pub struct Replica {
 }
 
 string_enum! {
-    /// A `primary` owns its partition; a `fallback` stands in for an unreachable owner.
+    /// `primary` is the partition's owner; a `fallback` stands in for an unreachable owner.
     ReplicaKind {
         Primary = "primary",
         Fallback = "fallback",

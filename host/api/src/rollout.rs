@@ -59,11 +59,12 @@ pub struct ActionQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Writes {
-    /// The keys that have their earlier value again.
+    /// The keys that were restored to their earlier value.
     pub restored: Vec<Key>,
-    /// The others. After a restore, these have been written since or have moved to another node.
+    /// The keys that were not restored. After a restore, these have been written since or have
+    /// moved to another node.
     pub kept: Vec<Key>,
-    /// Why there may be more keys.
+    /// Reasons why the lists may be incomplete.
     pub gaps: Vec<String>,
 }
 
@@ -106,11 +107,11 @@ pub struct Release {
     pub digest: String,
     /// The size of the component.
     pub bytes: u64,
-    /// The oldest schema of stored values that it reads.
+    /// The oldest schema of stored values that this version reads.
     pub schema_reads_from: u32,
-    /// The schema that it writes.
+    /// The schema that this version writes.
     pub schema_writes: u32,
-    /// The oldest schema that it can convert its writes to.
+    /// The oldest schema that this version can convert its writes to.
     pub schema_stores_from: u32,
 }
 
@@ -201,7 +202,7 @@ pub struct ChangedCommand {
 pub struct PlannedStage {
     /// The name of the stage.
     pub stage: String,
-    /// The number of partitions that run the new version in it.
+    /// The number of partitions that run the new version in this stage.
     pub partitions: u16,
 }
 
@@ -277,9 +278,9 @@ pub struct Gate {
     pub text: String,
     /// How long the stage has been observed.
     pub watched_milliseconds: u64,
-    /// The commands that the new version ran in that time.
+    /// The commands that the new version ran during the observation.
     pub new: GateSample,
-    /// The commands that the old version ran in that time.
+    /// The commands that the old version ran during the observation.
     pub old: GateSample,
     /// The old version, run as a shadow on the canaries, compared with the new one.
     pub compared: GateComparison,

@@ -38,7 +38,7 @@ pub struct Service {
     pub r: u32,
     /// Replicas that a write waits for.
     pub w: u32,
-    /// Further requirements on those replicas.
+    /// Further requirements on the replicas of read and write quorums.
     pub demands: Demands,
     /// How concurrent versions of a value are resolved.
     pub merge: MergePolicy,
@@ -52,19 +52,19 @@ pub struct Service {
     pub versions: Option<Versions>,
     /// Identifies the service until it is purged; null while the cluster has not adopted it.
     pub id: Option<u64>,
-    /// What the guest reads through `wasi:config`.
+    /// The configuration that the guest reads through `wasi:config`.
     pub config: BTreeMap<String, String>,
-    /// Limits below those of the nodes.
+    /// The service's own limits, which are lower than those of the nodes.
     pub limits: ServiceLimits,
     /// The commands that clients must call as `SERVICE.COMMAND`, because the short name is taken.
     pub qualified_commands: Vec<String>,
     /// How the service is replicated. A strong service ignores `r`, `w` and `demands`.
     pub consistency: Consistency,
-    /// How its keys are spread over the ring.
+    /// How the service's keys are spread over the ring.
     pub placement: Placement,
     /// For a strong service: its ranges, grouped by their in-sync sets.
     pub in_sync: Vec<InSyncSet>,
-    /// The URL prefixes that its guest may call.
+    /// The URL prefixes that the guest may call.
     pub allow_http: Vec<String>,
 }
 
@@ -85,7 +85,7 @@ string_enum! {
     }
 }
 
-/// The ranges of a strong service that have one in-sync set.
+/// The ranges of a strong service that share one in-sync set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct InSyncSet {
@@ -95,7 +95,7 @@ pub struct InSyncSet {
     pub ranges: Vec<u16>,
 }
 
-/// The limits of one service. Where one is null, that of the node applies.
+/// The limits of one service. Where a limit is null, the node's limit applies.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ServiceLimits {
@@ -107,7 +107,7 @@ pub struct ServiceLimits {
     pub memory_bytes: Option<u64>,
     /// How long deleted and expired keys leave a tombstone, in milliseconds.
     pub tombstone_grace_ms: Option<u64>,
-    /// The failures that make a timer, message or HTTP request a dead letter.
+    /// The number of failures after which a timer, message or HTTP request becomes a dead letter.
     pub delivery_attempts: Option<u64>,
 }
 
@@ -136,11 +136,11 @@ pub struct ServiceChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub w: Option<u32>,
-    /// Primaries among the replicas of a read.
+    /// Partition owners (not fallbacks) required among the replicas of a read.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub pr: Option<u32>,
-    /// Primaries among the replicas of a write.
+    /// Partition owners (not fallbacks) required among the replicas of a write.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub pw: Option<u32>,
@@ -148,7 +148,7 @@ pub struct ServiceChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub dw: Option<u32>,
-    /// Distinct nodes among the replicas.
+    /// Distinct nodes required among the replicas.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub node_confirms: Option<u32>,
@@ -169,14 +169,15 @@ pub struct ServiceChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub tombstone_grace_ms: Option<u64>,
-    /// The failures that make a timer, message or HTTP request a dead letter; 0 returns to 12.
+    /// The number of failures after which a timer, message or HTTP request becomes a dead letter; 0
+    /// resets it to 12.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub delivery_attempts: Option<u64>,
     /// URL prefixes that the guest may call from now on.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub allow_http: Vec<String>,
-    /// URL prefixes to remove from those.
+    /// URL prefixes to remove from the allowed list.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deny_http: Vec<String>,
     /// Configuration to set, each as `KEY=VALUE`. A query repeats the parameter.
@@ -211,13 +212,13 @@ pub struct Removed {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Demands {
-    /// Primaries among the replicas of a read.
+    /// Partition owners (not fallbacks) required among the replicas of a read.
     pub pr: u32,
-    /// Primaries among the replicas of a write.
+    /// Partition owners (not fallbacks) required among the replicas of a write.
     pub pw: u32,
     /// Replicas that must have a write on disk.
     pub dw: u32,
-    /// Distinct nodes among the replicas.
+    /// Distinct nodes required among the replicas.
     pub node_confirms: u32,
 }
 
@@ -250,7 +251,7 @@ pub struct Command {
     pub summary: String,
     /// The arguments, in the notation of the Redis documentation.
     pub syntax: String,
-    /// The number of words including the name; -N means N or more.
+    /// The number of arguments including the command name; -N means N or more.
     pub arity: i32,
     /// How the command is routed.
     pub kind: CommandKind,
@@ -272,7 +273,7 @@ pub struct Command {
     pub errors: u64,
 }
 
-/// A command that has not been called yet.
+/// Converts a command's declaration, with its call counts at zero.
 impl From<&CommandSpec> for Command {
     fn from(spec: &CommandSpec) -> Self {
         Self {
@@ -412,13 +413,13 @@ pub struct Vnode {
     pub why: Option<String>,
     /// The number of queued commands.
     pub mailbox: usize,
-    /// The version of its guest.
+    /// The guest version that the vnode runs.
     pub version: String,
     /// The number of live rows.
     pub objects: u64,
-    /// The size of those rows.
+    /// The size of the live rows in bytes.
     pub bytes: u64,
-    /// The memory of its guest instance.
+    /// The memory of the vnode's guest instance in bytes.
     pub guest_memory_bytes: usize,
     /// How often the guest trapped.
     pub traps: u64,

@@ -36,7 +36,7 @@ pub struct ShadowReport {
     pub node: String,
     /// Whether the shadow still runs.
     pub state: ShadowState,
-    /// Why it ended.
+    /// Why the shadow ended, if it has.
     pub why: Option<String>,
     /// The version that serves clients.
     pub running: GuestVersion,
@@ -119,7 +119,7 @@ impl From<&shadow::Tally> for Tally {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ComparedCommand {
-    /// The counts.
+    /// The comparison counts for the command.
     #[serde(flatten)]
     pub tally: Tally,
     /// The name of the command.
@@ -132,9 +132,9 @@ pub struct ComparedCommand {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Timings {
-    /// In the running version.
+    /// The execution time in the running version.
     pub running: Timing,
-    /// In the shadow.
+    /// The execution time in the shadow version.
     pub shadow: Timing,
 }
 
@@ -156,7 +156,7 @@ pub struct Timing {
 pub struct SkippedCommand {
     /// The name of the command.
     pub command: String,
-    /// The reason.
+    /// Why the command cannot be compared.
     pub why: String,
 }
 
@@ -166,7 +166,7 @@ pub struct SkippedCommand {
 pub struct Difference {
     /// The name of the command.
     pub command: String,
-    /// Its first key.
+    /// The first key of the call.
     pub key: String,
     /// What differed.
     pub what: DifferenceKind,
@@ -203,9 +203,9 @@ impl From<&shadow::Difference> for Difference {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PeakMemory {
-    /// Of the running version.
+    /// The peak memory of the running version.
     pub running: u64,
-    /// Of the shadow.
+    /// The peak memory of the shadow version.
     pub shadow: u64,
 }
 
@@ -215,8 +215,8 @@ pub struct PeakMemory {
 pub struct ShadowVnode {
     /// The partition.
     pub partition: u16,
-    /// The state.
+    /// The state of the shadow on this partition.
     pub state: ShadowState,
-    /// The failure that stopped it, if any.
+    /// The failure that stopped the shadow, if any.
     pub why: Option<String>,
 }

@@ -7,31 +7,31 @@ use utoipa::{IntoParams, ToSchema};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct DeadLetters {
-    /// Those of one sender to one receiver are in the order in which they were sent.
+    /// The dead letters. Messages from one sender to one receiver are in the order of sending.
     pub dead_letters: Vec<DeadLetter>,
-    /// The `after` of the next page; null on the last.
+    /// The value to pass as `after` for the next page; null on the last page.
     pub next: Option<String>,
 }
 
-/// One of them.
+/// A timer, message or HTTP request that has failed too often.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct DeadLetter {
-    /// Names it in a retry or a delete.
+    /// The id to use in a retry or a delete.
     pub id: String,
     /// `timer`, `message` or `http`.
     pub kind: String,
-    /// What it was to do, cut if it is long.
+    /// A description of the task's action, truncated if long.
     pub action: String,
-    /// When it was made or last retried, in milliseconds since 1970.
+    /// When the task was created or last retried, in milliseconds since the Unix epoch.
     pub set_at_ms: u64,
-    /// How often it was tried.
+    /// The number of attempts.
     pub attempts: u32,
     /// Why the last attempt failed.
     pub error: String,
 }
 
-/// The query of a listing.
+/// The query of a request that lists dead letters.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, default)]
@@ -46,7 +46,7 @@ pub struct DeadLettersQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Settled {
-    /// Its id.
+    /// The id of the dead letter.
     pub id: String,
 }
 
@@ -55,7 +55,7 @@ pub struct Settled {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, default)]
 pub struct SubscribeQuery {
-    /// A channel.
+    /// A channel to subscribe to.
     pub channel: Vec<String>,
     /// A glob pattern of channels, as in `PSUBSCRIBE`.
     pub pattern: Vec<String>,

@@ -57,7 +57,7 @@ pub struct Transfer {
     pub moved_bytes: u64,
     /// The recent transfer rate.
     pub rate_bytes_per_second: f64,
-    /// The time left at that rate.
+    /// The estimated time left at the recent rate.
     pub eta_seconds: Option<f64>,
     /// Why the transfer is waiting.
     pub reason: Option<String>,
@@ -104,13 +104,13 @@ string_enum! {
 pub struct RetainedRows {
     /// The service of the rows.
     pub service: String,
-    /// Their partition.
+    /// The partition of the rows.
     pub partition: u16,
     /// The number of rows.
     pub objects: u64,
-    /// Their size.
+    /// The size of the rows in bytes.
     pub bytes: u64,
-    /// The time until they are deleted.
+    /// The time until the rows are deleted.
     pub seconds_left: Option<u64>,
 }
 

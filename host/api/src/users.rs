@@ -19,7 +19,7 @@ impl fmt::Debug for Secret {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Users {
-    /// Ordered by name.
+    /// The users, ordered by name.
     pub users: Vec<User>,
 }
 
@@ -27,17 +27,17 @@ pub struct Users {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct User {
-    /// Case matters.
+    /// The user's name, which is case-sensitive.
     pub name: String,
     /// `read`, `write`, `deploy` or `admin`. Each includes the ones before it.
     pub role: String,
-    /// The services that it may use; all if empty.
+    /// The services that the user may use; all if empty.
     pub services: Vec<String>,
-    /// The prefixes of the keys that it may use; all keys if empty.
+    /// The key prefixes that the user may use; all keys if empty.
     pub prefixes: Vec<String>,
-    /// The prefixes of the channels that it may use; if empty, those of its keys.
+    /// The channel prefixes that the user may use; if empty, the key prefixes apply.
     pub channels: Vec<String>,
-    /// How many tokens it has.
+    /// The number of tokens that the user has.
     pub tokens: usize,
 }
 
@@ -45,19 +45,20 @@ pub struct User {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct UserRequest {
-    /// Required for a new user, and only there.
+    /// The user's name. Required for a new user, and not allowed in a change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Required for a new user. In a change, it replaces the role and all three limits.
+    /// The user's role. Required for a new user. In a change, it replaces the role and all three
+    /// limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
-    /// The services that it may use; all if empty.
+    /// The services that the user may use; all if empty.
     pub services: Vec<String>,
-    /// The prefixes of the keys that it may use; all keys if empty.
+    /// The key prefixes that the user may use; all keys if empty.
     pub prefixes: Vec<String>,
-    /// The prefixes of the channels that it may use; if empty, those of its keys.
+    /// The channel prefixes that the user may use; if empty, the key prefixes apply.
     pub channels: Vec<String>,
-    /// Required for a new user.
+    /// The user's password. Required for a new user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
 }
@@ -73,13 +74,13 @@ pub struct UserChanged {
     pub token: Option<Secret>,
     /// Whether the cluster has users now.
     pub access_control: bool,
-    /// The members that have not confirmed the change, and apply it once they hear of it.
+    /// The members that have not confirmed the change. They apply it when they receive it.
     pub unconfirmed: Vec<String>,
-    /// What this node leaves open all the same.
+    /// Warnings about ways to use this node without credentials.
     pub warnings: Vec<String>,
 }
 
-/// The query of a removal.
+/// The query of a request that removes a user.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, default)]
@@ -88,7 +89,7 @@ pub struct RemoveUserQuery {
     pub disable_access_control: bool,
 }
 
-/// The query of a revocation.
+/// The query of a request that revokes tokens.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, default)]
@@ -101,13 +102,13 @@ pub struct RevokeQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Login {
-    /// It may be empty with a token.
+    /// The user's name; may be empty when logging in with a token.
     pub user: String,
     /// The password, or a token.
     pub password: Secret,
 }
 
-/// Who a client is.
+/// The login state of a client.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Session {

@@ -1,7 +1,7 @@
-//! What a guest says of itself, checked once at load: its name, its commands, and how they travel.
+//! A guest's descriptor, validated once at load: its name, its commands, and how they are routed.
 //!
-//! The types mirror `wit/vnode.wit`. Everything past this module may rely on the checks: names are well formed, arities
-//! and key positions agree, and each kind has the aggregate that it needs.
+//! The types mirror `wit/vnode.wit`. Other modules may rely on the validation: names are well
+//! formed, arities and key positions agree, and each kind has the aggregate that it needs.
 
 pub mod changes;
 mod details;
@@ -10,27 +10,28 @@ use serde::Serialize;
 
 pub use self::details::Details;
 
-/// What a guest is. See `descriptor` in wit/vnode.wit.
+/// A guest's description of itself. See `descriptor` in wit/vnode.wit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Descriptor {
     /// Name of the service.
     pub name: String,
-    /// Version of the guest, for people.
+    /// The guest's version, for display.
     pub version: String,
     /// Oldest schema of stored values that the guest reads.
     pub schema_reads_from: u32,
-    /// Schema that it writes, the newest that it reads.
+    /// The schema that the guest writes, which is also the newest that it reads.
     pub schema_writes: u32,
-    /// What becomes of concurrent versions.
+    /// How concurrent versions of a value are resolved.
     pub merge: MergePolicy,
-    /// Its commands, in the order that `handle-batch` counts them.
+    /// The guest's commands; `handle-batch` refers to them by index.
     pub commands: Vec<CommandSpec>,
-    /// Replication, if the guest asks for its own.
+    /// The guest's own replication settings, if any.
     #[serde(flatten)]
     pub quorum: Quorum,
 }
 
-/// Replicas, and how many of them a read and a write wait for. `None` is the level above: service, then cluster.
+/// The number of replicas, and the read and write quorums. `None` inherits from the service, and
+/// then from the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Quorum {
     /// Replicas of each key.
@@ -44,42 +45,42 @@ pub struct Quorum {
 /// One command. See `command-spec` in wit/vnode.wit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct CommandSpec {
-    /// Upper case.
+    /// The command's name, in upper case.
     pub name: String,
-    /// One line for people.
+    /// A one-line description.
     pub summary: String,
-    /// Arguments in a line, as in Redis' documentation.
+    /// The argument syntax, in the notation of the Redis documentation.
     pub syntax: String,
-    /// Number of words with the name; -N means N or more.
+    /// Number of arguments including the command name; -N means N or more.
     pub arity: i32,
-    /// How it travels.
+    /// How the command is routed.
     pub kind: CommandKind,
     /// Which arguments are keys.
     pub keys: Option<KeyRange>,
-    /// Whether it never looks at the values under its keys.
+    /// Whether the command never reads the values of its keys.
     pub blind: bool,
-    /// What becomes of several replies.
+    /// How the replies of several vnodes are combined.
     pub aggregate: Aggregate,
-    /// Replication, if not the service's.
+    /// Replication settings that override the service's.
     #[serde(flatten)]
     pub quorum: Quorum,
 }
 
-/// How a command travels. See `command-kind` in wit/vnode.wit.
+/// How a command is routed. See `command-kind` in wit/vnode.wit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CommandKind {
-    /// Once, on the merged view; may not write.
+    /// Runs once, on the merged values of the replicas, and may not write.
     Read,
-    /// Once, on the coordinating replica; its batch goes to the others.
+    /// Runs once, on the coordinating replica, which sends the writes to the other replicas.
     Write,
-    /// On every replica of the preference list.
+    /// Runs on every replica of the preference list.
     Each,
-    /// On a minimal set of vnodes that covers the ring.
+    /// Runs on a minimal set of vnodes that covers the ring.
     Coverage,
-    /// The same, and may write; its batches go to the other replicas.
+    /// Like `Coverage`, but may write. The writes are sent to the other replicas.
     CoverageWrite,
-    /// Without a key on a random partition.
+    /// Runs on a single partition, which is random if the command has no key.
     Any,
 }
 
@@ -92,15 +93,15 @@ pub struct KeyRange {
     pub last: i32,
     /// Distance from one key to the next, at least 1.
     pub step: u32,
-    /// Put in front of a key when it is hashed; only for [`CommandKind::Any`].
+    /// Prepended to a key before it is hashed; only for [`CommandKind::Any`].
     pub prefix: String,
 }
 
-/// What several replies become. See `aggregate` in wit/vnode.wit.
+/// How several replies are combined. See `aggregate` in wit/vnode.wit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Aggregate {
-    /// There is only ever one.
+    /// The command has exactly one reply.
     Single,
     /// Integers are added.
     Sum,
@@ -112,51 +113,54 @@ pub enum Aggregate {
     Cursor,
 }
 
-/// What becomes of concurrent versions of one key.
+/// How concurrent versions of one key are resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MergePolicy {
-    /// The latest by clock stays, the others are lost.
+    /// The version with the latest timestamp wins, and the others are lost.
     LastWrite,
-    /// All stay until a write replaces them.
+    /// All versions are kept until a write replaces them.
     Siblings,
-    /// The guest's `merge` joins them.
+    /// The guest's `merge` function combines the versions.
     Custom,
 }
 
 /// A descriptor that cannot be served. The message names the field and what it should be.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum DescriptorError {
-    /// The service's name has other characters, or none.
+    /// The service name is empty, too long or has invalid characters.
     #[error(
         "service name {0:?} must be 1 to 32 letters, digits, `-` or `_`, starting with a letter"
     )]
     ServiceName(String),
-    /// The service's name is the host's own.
-    #[error("service name {0:?} is the host's own, as in VNODE.RING; choose another NAME")]
+    /// The service name is reserved for the host.
+    #[error(
+        "service name {0:?} is reserved for the host's own commands, as in VNODE.RING; \
+         choose another NAME"
+    )]
     Reserved(String),
-    /// No command at all, or more than the host takes.
+    /// The guest declares no commands, or more than the maximum.
     #[error("a guest must have 1 to {max} commands, this one has {count}")]
     CommandCount {
-        /// Commands declared.
+        /// Number of commands declared.
         count: usize,
-        /// Most that the host takes.
+        /// Maximum number of commands.
         max: usize,
     },
-    /// A command's name has other characters, or none.
+    /// A command name is empty, too long or has invalid characters.
     #[error(
         "command name {0:?} must be 1 to 32 of A-Z, 0-9, `.`, `-` or `_`, starting with a letter"
     )]
     CommandName(String),
-    /// Two commands have one name.
+    /// Two commands have the same name.
     #[error("command {0} is declared twice")]
     Twice(String),
-    /// Something about one command does not fit together.
+    /// A command's declaration is inconsistent.
     #[error("command {command}: {why}")]
     Command {
-        /// Its name.
+        /// The name of the command.
         command: String,
-        /// What is wrong, and what would be right.
+        /// What is wrong, and how to fix it.
         why: String,
     },
     /// The schema range is empty.
@@ -169,10 +173,10 @@ pub enum DescriptorError {
     },
 }
 
-/// Most commands of one guest; `handle-batch` counts them in 16 bits, people in fewer.
+/// Maximum number of commands of one guest. `handle-batch` indexes them with 16 bits.
 pub const COMMANDS_MAX: usize = 256;
 
-/// Commands of the host's own begin with it.
+/// The service name reserved for the prefix of the host's own commands.
 const RESERVED: &str = "vnode";
 
 /// Checks that a service may have this name.
@@ -212,7 +216,7 @@ impl Descriptor {
         Ok(())
     }
 
-    /// The command of that name, whatever its case, and its position.
+    /// Finds a command and its index by name, ignoring case.
     pub fn command(&self, name: &str) -> Option<(usize, &CommandSpec)> {
         self.commands
             .iter()
@@ -222,18 +226,18 @@ impl Descriptor {
 }
 
 impl CommandSpec {
-    /// Whether the other says the same to whoever runs it; what people read may differ.
+    /// Whether both declarations are equal apart from their documentation (`summary` and `syntax`).
     pub fn is_as(&self, other: &CommandSpec) -> bool {
-        let unread = |spec: &CommandSpec| CommandSpec {
+        let without_docs = |spec: &CommandSpec| CommandSpec {
             summary: String::new(),
             syntax: String::new(),
             ..spec.clone()
         };
-        unread(self) == unread(other)
+        without_docs(self) == without_docs(other)
     }
 
-    /// Whether a call of so many words, the name included, agrees with the arity, and no key lacks a word where it runs once for
-    /// each.
+    /// Whether a call with `words` arguments, including the name, matches the arity. For a command
+    /// that runs once per key, every key must also have all its arguments.
     pub fn takes(&self, words: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
         let enough = if self.arity < 0 {
@@ -241,15 +245,15 @@ impl CommandSpec {
         } else {
             words == arity
         };
-        enough && (self.aggregate == Aggregate::Single || self.behind_keys(words) <= words)
+        enough && (self.aggregate == Aggregate::Single || self.after_keys(words) <= words)
     }
 
-    /// Whether it looks at the values under its keys.
+    /// Whether the command reads the values of its keys.
     pub fn looks(&self) -> bool {
         self.keys.is_some() && !self.blind
     }
 
-    /// Whether it is about the whole ring.
+    /// Whether this is a coverage command, which runs over the whole ring.
     pub fn covers(&self) -> bool {
         matches!(
             self.kind,
@@ -257,7 +261,7 @@ impl CommandSpec {
         )
     }
 
-    /// Whether running it may change what is stored.
+    /// Whether the command may write.
     pub fn writes(&self) -> bool {
         matches!(
             self.kind,
@@ -265,7 +269,7 @@ impl CommandSpec {
         )
     }
 
-    /// Positions of the keys in a call of so many words, the name included.
+    /// Positions of the keys in a call with `words` arguments, including the name.
     #[inline]
     pub fn key_positions(&self, words: usize) -> impl Iterator<Item = usize> + use<> {
         let (first, last) = match &self.keys {
@@ -281,25 +285,26 @@ impl CommandSpec {
         (first..=last).step_by(self.step())
     }
 
-    /// Whether a call of so many words has several keys, and runs once for each.
+    /// Whether a call with `words` arguments has several keys and runs once for each.
     pub fn runs_per_key(&self, words: usize) -> bool {
         self.aggregate != Aggregate::Single && self.key_positions(words).nth(1).is_some()
     }
 
-    /// The calls that become of one with several keys: of each the positions of its words. What stands between two keys belongs to the
-    /// first of them, as the values of an MSET; what stands before the first key and behind the last belongs to all.
+    /// Splits a multi-key call into one call per key, each given as argument positions. Arguments
+    /// between two keys belong to the first, like the values of MSET. Arguments before the first
+    /// key and after the last belong to every call.
     pub fn calls(
         &self,
         words: usize,
     ) -> impl Iterator<Item = impl Iterator<Item = usize> + Clone + use<>> + use<> {
-        let (step, behind) = (self.step(), self.behind_keys(words));
+        let (step, after) = (self.step(), self.after_keys(words));
         let first = self.key_positions(words).next().unwrap_or(words);
         self.key_positions(words)
-            .map(move |key| (0..first).chain(key..key + step).chain(behind..words))
+            .map(move |key| (0..first).chain(key..key + step).chain(after..words))
     }
 
-    /// Where the words begin that stand behind the last key and what belongs to it.
-    fn behind_keys(&self, words: usize) -> usize {
+    /// The position of the first argument after the last key and that key's own arguments.
+    fn after_keys(&self, words: usize) -> usize {
         let last = self.key_positions(words).last();
         last.map_or(words, |last| last + self.step())
     }
@@ -317,7 +322,7 @@ impl CommandSpec {
         }) {
             return Err(DescriptorError::CommandName(self.name.clone()));
         }
-        match self.flaw() {
+        match self.validation_error() {
             None => Ok(()),
             Some(why) => Err(DescriptorError::Command {
                 command: self.name.clone(),
@@ -326,10 +331,10 @@ impl CommandSpec {
         }
     }
 
-    fn flaw(&self) -> Option<String> {
+    fn validation_error(&self) -> Option<String> {
         use CommandKind::{Coverage, CoverageWrite, Each, Read, Write};
         if self.arity == 0 {
-            return Some("arity 0 leaves no room for the name; the least is 1".into());
+            return Some("arity 0 leaves no room for the name; the minimum is 1".into());
         }
         let keyed = matches!(self.kind, Read | Write | Each);
         match &self.keys {
@@ -358,7 +363,8 @@ impl CommandSpec {
                     && self.aggregate != Aggregate::Single =>
             {
                 return Some(
-                    "it runs once for each key, so its last key is counted from the end; -1 is the last word"
+                    "a command that runs once for each key must count its last key from the end; \
+                     -1 is the last argument"
                         .into(),
                 );
             }
@@ -366,7 +372,7 @@ impl CommandSpec {
         }
         let wanted = self.quorum.r.max(self.quorum.w);
         if let Some(n) = self.quorum.n.filter(|n| wanted > Some(*n)) {
-            return Some(format!("it waits for more replicas than it has, n={n}"));
+            return Some(format!("r or w waits for more replicas than n={n}"));
         }
         let covers = matches!(self.kind, Coverage | CoverageWrite);
         match self.aggregate {
@@ -419,7 +425,7 @@ mod tests {
         }
     }
 
-    /// The words of each call that becomes of one.
+    /// Splits a multi-key command line into one line per key.
     fn calls(spec: &CommandSpec, line: &str) -> Vec<String> {
         let words: Vec<&str> = line.split(' ').collect();
         let calls = spec.calls(words.len());
@@ -429,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn each_key_is_called_with_what_belongs_to_it_and_to_all() {
+    fn per_key_call_gets_its_own_and_the_shared_arguments() {
         for (keys, line, expected) in [
             ((1, -1, 1), "DEL a b", ["DEL a", "DEL b"]),
             ((1, -1, 2), "MSET a 1 b 2", ["MSET a 1", "MSET b 2"]),
@@ -443,17 +449,17 @@ mod tests {
     }
 
     #[test]
-    fn a_key_without_its_value_is_refused_where_each_runs_alone() {
+    fn per_key_command_refuses_a_key_without_its_value() {
         let takes = |aggregate, words| write(-3, (1, -1, 2), aggregate).takes(words);
         assert!(takes(Aggregate::AllOk, 3) && takes(Aggregate::AllOk, 5));
         assert!(!takes(Aggregate::AllOk, 2) && !takes(Aggregate::AllOk, 4));
-        assert!(takes(Aggregate::Single, 4), "the guest knows");
+        assert!(takes(Aggregate::Single, 4), "the guest validates single calls");
     }
 
     proptest! {
-        /// Otherwise the guest, and the host too, would take another word for the key.
+        /// Otherwise the guest and the host would treat the wrong argument as the key.
         #[test]
-        fn the_one_key_of_a_call_is_where_the_first_one_was(
+        fn per_key_call_has_its_key_at_the_first_key_position(
             first in 1_u32..4, last in -5_i32..0, step in 1_u32..4, words in 1_usize..20,
         ) {
             let spec = write(-2, (first, last, step), Aggregate::Sum);
@@ -466,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_routed_is_refused() {
+    fn unroutable_command_declarations_are_refused() {
         let one = write(2, (1, 1, 1), Aggregate::Single);
         assert_eq!(one.check(), Ok(()));
         let mut prefixed = one.clone();

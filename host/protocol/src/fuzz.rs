@@ -14,7 +14,7 @@ use crate::resp::value::Value;
 use crate::resp::wire::{self, ReplyLimits, Resp2Form};
 use crate::resp::{Protocol, write};
 
-/// Small enough for the fuzzer to reach.
+/// Parser limits that are small enough for the fuzzer to reach.
 const LIMITS: Limits = Limits {
     arg_bytes_max: 48,
     args_max: 12,
@@ -43,7 +43,7 @@ pub fn check(input: &[u8]) {
     }
 }
 
-/// The requests up to the first error, as a connection finds them that reads `piece` bytes at once.
+/// Parses requests up to the first error, like a connection that reads `piece` bytes at a time.
 fn requests(input: &[u8], piece: usize) -> (Vec<Request>, Option<ProtocolError>) {
     let (mut found, mut args) = (Vec::new(), Args::default());
     let (mut buffer, mut wanted) = (Vec::new(), 1);
@@ -98,7 +98,7 @@ fn check_request(words: &Request) {
     assert_eq!(skip(&bytes, consumed), Ok(Some(consumed)));
 }
 
-/// An accepted reply survives a round trip, and both ways to RESP2 agree.
+/// An accepted reply survives a round trip, and both conversions to RESP2 agree.
 fn check_reply(reply: &[u8], value: &Value) {
     let limits = ReplyLimits::default();
     assert!(wire::check(&reply[..reply.len() - 1], &limits).is_err());
@@ -153,6 +153,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn the_properties_hold_for_the_seeds_and_for_damaged_copies() {
+fn fuzz_properties_hold_for_the_seeds_and_their_mutations() {
     seeds::exercise(&seeds(), check);
 }

@@ -1,4 +1,4 @@
-//! What clients and guests say to a host, without I/O: RESP and the guest's descriptor.
+//! The RESP protocol and the guest descriptor, without any I/O.
 
 pub mod descriptor;
 #[cfg(any(test, feature = "fuzz"))]

@@ -1,13 +1,12 @@
 //! RESP, the protocol of Redis clients, without any I/O: bytes in, bytes out.
 //!
-//! - [`codec`] finds requests in a connection's read buffer.
-//! - [`catalog`] knows every command by name, [`builtin`] answers those that no guest provides, for a [`session`] and
-//!   with [`facts`] that the caller brings.
-//! - [`mod@write`] appends replies to the output buffer, [`value`] holds one as a tree, [`wire`] judges and converts the
-//!   bytes of replies that guests made.
+//! - [`codec`] parses requests in a connection's read buffer.
+//! - [`catalog`] looks commands up by name. [`builtin`] runs those that no guest provides, using
+//!   the connection's [`session`] and the [`facts`] that the caller supplies.
+//! - [`mod@write`] appends replies to the output buffer, [`value`] holds a reply as a tree, and
+//!   [`wire`] validates and converts the encoded replies of guests.
 //!
-//! Nothing here reads a socket, a clock or the ring: callers bring those as plain data. The listener that does is the
-//! parent's business.
+//! Nothing here reads a socket, a clock or the ring: callers pass those in as plain data.
 
 pub mod builtin;
 pub mod catalog;
@@ -22,7 +21,7 @@ pub mod value;
 pub mod wire;
 pub mod write;
 
-/// What a connection speaks. RESP2 until it says `HELLO 3`.
+/// The protocol version of a connection: RESP2 until the client sends `HELLO 3`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
     /// The protocol up to Redis 5.

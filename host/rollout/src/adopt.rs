@@ -1,7 +1,7 @@
-//! Gives `--vnode` its meaning: deploy the service if the cluster has never had it.
+//! Implements `--vnode`: deploys the service if the cluster has never had it.
 //!
 //! The same step adopts the services of a cluster that was upgraded from release 0.1.0, and those
-//! that a node brings along when it joins.
+//! of a joining node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,16 +19,16 @@ use crate::RolloutManager;
 /// The pause between attempts, which wait for the feature level, a commit or a claimant.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Has the cluster adopt this node's services and flags, until the node stops.
+/// Adds this node's services and flags to the cluster map, retrying until the node stops.
 pub async fn run(rollouts: Arc<RolloutManager>) {
     let mut views = rollouts.runtime.router.views();
-    let mut flags_told = false;
+    let mut flags_published = false;
     loop {
         views.mark_unchanged();
         let mut done = rollouts.adopt().await.is_ok_and(|adopted| adopted);
-        if done && !flags_told {
-            flags_told = rollouts.tell_flags().await.is_ok();
-            done = flags_told;
+        if done && !flags_published {
+            flags_published = rollouts.publish_flags().await.is_ok();
+            done = flags_published;
         }
         tokio::select! {
             changed = views.changed() => if changed.is_err() { return },
@@ -44,10 +44,11 @@ impl RolloutManager {
             || !self.runtime.view().map().services().is_empty()
     }
 
-    /// Adds the services of this node that the cluster has never had. False if that has to wait.
+    /// Adds this node's services that the cluster has never had. Returns false if that is not
+    /// possible yet.
     ///
     /// # Errors
-    /// When the change is not agreed on.
+    /// If the proposal is not committed.
     pub async fn adopt(&self) -> Result<bool, ProposeError> {
         let view = self.runtime.view();
         let member = view.map().members().get(view.me());
@@ -70,9 +71,9 @@ impl RolloutManager {
         self.commit(ServiceEvent::Adopted(new)).await.map(|_| true)
     }
 
-    /// Records this node's flags for the services that follow flags, and logs where the cluster
-    /// overrides what the node was started with.
-    async fn tell_flags(&self) -> Result<(), ProposeError> {
+    /// Records this node's flags for services whose settings are not pinned, and logs where the
+    /// cluster overrides the node's startup options.
+    async fn publish_flags(&self) -> Result<(), ProposeError> {
         let view = self.runtime.view();
         let named = self.runtime.services().filter_map(|service| {
             Some((
@@ -96,8 +97,8 @@ impl RolloutManager {
     }
 }
 
-/// Whether flags differ from the cluster's settings. They choose the mode and the placement only
-/// for a new service.
+/// Whether the flags differ from the cluster's settings. Mode and placement are ignored, because
+/// flags set them only for a new service.
 fn differs(flags: &Settings, settings: &Settings) -> bool {
     Settings {
         mode: settings.mode,

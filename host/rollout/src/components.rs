@@ -1,4 +1,4 @@
-//! Brings components to this node, gives them to others, and removes those that are not needed.
+//! Fetches components from other nodes, serves them to other nodes, and removes unused ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,19 +20,20 @@ use crate::versions::Obstacle;
 
 /// Bytes of a component in one RPC. Larger parts would delay liveness messages on the same link.
 const PART_BYTES: usize = 64 << 10;
-/// Time of a node for one part.
+/// Timeout of the RPC that fetches one part.
 const PART_WITHIN: Duration = Duration::from_secs(10);
 /// How long a component is kept for a deploy that is not in the map yet.
 const PINNED_FOR: Duration = Duration::from_secs(300);
 
-/// Components of deploys under way, by digest: when they were pinned, and the guest once compiled.
+/// Components of deploys in progress, by digest: when they were pinned, and the guest once
+/// compiled.
 pub(crate) type Pinned = BTreeMap<String, (Instant, Option<Arc<Guest>>)>;
 
 impl RolloutManager {
-    /// Checks and compiles a component without keeping it.
+    /// Checks and compiles a component without storing it.
     ///
     /// # Errors
-    /// Why it is no guest.
+    /// If the component is not a valid guest.
     pub async fn load(
         &self,
         bytes: impl AsRef<[u8]> + Send + 'static,
@@ -44,8 +45,8 @@ impl RolloutManager {
             .map_err(|error| error.to_string())
     }
 
-    /// Stores a component where other nodes can fetch it, until the map names it or some time has
-    /// passed.
+    /// Stores a component where other nodes can fetch it. It is pinned for `PINNED_FOR`, by when
+    /// the cluster map must refer to it.
     pub(crate) async fn store(
         &self,
         guest: &Arc<Guest>,
@@ -91,18 +92,18 @@ impl RolloutManager {
             }
             _ => {}
         }
-        let bytes = self.fetch(view, release).await.map_err(Obstacle::Passing)?;
+        let bytes = self.fetch(view, release).await.map_err(Obstacle::Transient)?;
         failpoint("version-fetched");
         let (components, digest) = (Arc::clone(&self.components), release.digest.clone());
         match run_blocking(move || components.take_in(&digest, &bytes)).await {
             Ok(Ok(guest)) => Ok(guest),
             Ok(Err(ComponentStoreError::Load(error))) => Err(Obstacle::Unfit(error.to_string())),
-            Ok(Err(error)) => Err(Obstacle::Passing(error.to_string())),
-            Err(error) => Err(Obstacle::Passing(error.to_string())),
+            Ok(Err(error)) => Err(Obstacle::Transient(error.to_string())),
+            Err(error) => Err(Obstacle::Transient(error.to_string())),
         }
     }
 
-    /// Checks that an instance of a configured guest starts, on no rows.
+    /// Checks that an instance of a configured guest starts with an empty store.
     pub(crate) async fn try_start(&self, guest: Arc<Guest>, n: u16) -> Result<(), String> {
         let view = self.runtime.view();
         let started = run_blocking(move || {
@@ -118,19 +119,19 @@ impl RolloutManager {
             let state = VnodeState::new(values, placement, (size, size.at(0)), node, store);
             Instance::start(state.map_err(|error| error.to_string())?)
                 .map(drop)
-                .map_err(|failed| format!("it does not start: {}", failed.1))
+                .map_err(|failed| format!("the guest does not start: {}", failed.1))
         });
         started.await.map_err(|error| error.to_string())?
     }
 
-    /// Gets a component from whoever has it, part by part.
+    /// Fetches a component in parts from the first live node that has it.
     async fn fetch(&self, view: &View, release: &Release) -> Result<Vec<u8>, String> {
         let mut why = "no other node is up".to_owned();
         let others = view.map().members().keys();
         for node in others.filter(|node| *node != view.me() && view.is_up(node)) {
             match self.fetch_from(node, release).await {
                 Ok(bytes) if digest_of(&bytes) == release.digest => return Ok(bytes),
-                Ok(_) => why = format!("{node}: what it has is damaged"),
+                Ok(_) => why = format!("{node}: its copy of the component is damaged"),
                 Err(error) => why = format!("{node}: {error}"),
             }
         }
@@ -140,7 +141,7 @@ impl RolloutManager {
     async fn fetch_from(&self, node: &NodeName, release: &Release) -> Result<Vec<u8>, String> {
         let mut bytes = Vec::new();
         loop {
-            let ask = Rpc::Component(ComponentRpc {
+            let request = Rpc::Component(ComponentRpc {
                 digest: release.digest.clone(),
                 from: bytes.len() as u64,
             });
@@ -148,16 +149,16 @@ impl RolloutManager {
             let answer = self
                 .runtime
                 .cluster
-                .ask_vnodes(node, to_bytes(&ask), deadline);
+                .ask_vnodes(node, to_bytes(&request), deadline);
             let answer = answer.await.map_err(|error| error.to_string())?;
             let part: Result<(u64, Vec<u8>), String> =
                 from_bytes(&answer).map_err(|error| error.to_string())?;
             let (size, part) = part?;
             if size > self.components.bytes_max() as u64 {
-                return Err(format!("it has {size} bytes (component_bytes_max)"));
+                return Err(format!("the component has {size} bytes (component_bytes_max)"));
             }
             if part.is_empty() {
-                return Err("it ends early".into());
+                return Err("the component is truncated".into());
             }
             bytes.extend_from_slice(&part);
             if bytes.len() as u64 >= size {
@@ -166,15 +167,15 @@ impl RolloutManager {
         }
     }
 
-    /// Answers another node that asks for a part of a component.
-    pub async fn component_part(&self, ask: ComponentRpc) -> Result<(u64, Vec<u8>), String> {
+    /// Handles another node's RPC for one part of a component.
+    pub async fn component_part(&self, request: ComponentRpc) -> Result<(u64, Vec<u8>), String> {
         let components = Arc::clone(&self.components);
-        let read = run_blocking(move || components.read(&ask.digest, ask.from, PART_BYTES));
+        let read = run_blocking(move || components.read(&request.digest, request.from, PART_BYTES));
         let read = read.await.map_err(|error| error.to_string())?;
         read.map_err(|error| error.to_string())
     }
 
-    /// The digests of what vnodes run, may go back to, or are about to run.
+    /// The digests of the versions that vnodes run, may roll back to, or are about to run.
     fn needed_versions(&self, map: &ClusterMap) -> BTreeSet<String> {
         let mut pinned = self.pinned.lock();
         pinned.retain(|_, (since, _)| since.elapsed() < PINNED_FOR);
@@ -191,7 +192,7 @@ impl RolloutManager {
         needed
     }
 
-    /// Blocks the cleanup of components while it is held. Clearing the set forces the next cleanup.
+    /// Blocks component cleanup while the guard is held. Clearing the set forces the next cleanup.
     pub async fn keep_versions(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.kept_versions.lock().await
     }
@@ -206,7 +207,7 @@ impl RolloutManager {
         })
     }
 
-    /// Forgets the versions that are not needed, if those that are have changed.
+    /// Removes unneeded guest versions, if the set of needed versions has changed.
     pub(crate) fn forget_versions(&self) {
         let Ok(mut kept) = self.kept_versions.try_lock() else {
             return;
@@ -216,7 +217,8 @@ impl RolloutManager {
             for service in self.runtime.services() {
                 service.retain(&needed);
             }
-            // The component may be the only one that reads such rows.
+            // Keep all components while such rows exist: one may be the only guest that can read
+            // them.
             if !self.stores_unknown_service() {
                 self.components.retain(&needed);
             }

@@ -1,6 +1,6 @@
-//! What an operator asks for: deploy, change or remove a service, or begin a rollout.
+//! Operator requests: deploy, change or remove a service, or begin a rollout.
 //!
-//! Each request is checked and tried before it is proposed, so a refusal changes nothing.
+//! Each request is validated and tested before it is proposed, so a refusal changes nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,20 +21,20 @@ use crate::RolloutManager;
 
 /// Time for a node to fetch and compile a component.
 const PREPARE_WITHIN: Duration = Duration::from_secs(240);
-/// The pause before a node is asked again whose link has failed.
+/// The pause before the prepare RPC is retried after a link failure.
 const PREPARE_RETRY: Duration = Duration::from_millis(200);
 /// Time for all nodes to apply a change.
 const APPLY_WITHIN: Duration = Duration::from_secs(45);
-/// How often they are asked.
+/// How often nodes are polled for having applied a change.
 const APPLY_POLL: Duration = Duration::from_millis(10);
 
-/// Why a request was not carried out, or not everywhere.
+/// Why an operator's request failed, or was not applied on every node.
 #[derive(Debug, thiserror::Error)]
 pub enum DeployError {
-    /// The guest cannot run, or not with these settings.
+    /// The guest cannot run, either at all or with these settings.
     #[error("{0}")]
     Unfit(String),
-    /// Some member would not understand the change.
+    /// A member runs a release that does not support the change.
     #[error(
         "services can be managed once every member has been upgraded and is up; \
          `host cluster status` shows the feature level"
@@ -43,15 +43,15 @@ pub enum DeployError {
     /// The component cannot be written.
     #[error("nothing was changed: {0}")]
     Store(String),
-    /// The cluster refused, or did not decide.
+    /// The cluster rejected the proposal, or did not commit it in time.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The change is made, and one node is behind.
+    /// The change is committed, but one node has not applied it yet.
     #[error("the cluster has the change, but {node} has not applied it yet: {why}")]
     Behind {
-        /// The node.
+        /// The node that is behind.
         node: NodeName,
-        /// What it waits for.
+        /// What the node is waiting for.
         why: String,
     },
 }
@@ -165,7 +165,7 @@ impl RolloutManager {
             .then_some("the versions cannot read each other's values")
     }
 
-    /// Begins the rollout of a checked guest. It is guarded if that is asked for and
+    /// Begins the rollout of a checked guest. It is guarded if requested and
     /// [possible](Self::cannot_guard).
     ///
     /// # Errors
@@ -209,7 +209,8 @@ impl RolloutManager {
         Ok(())
     }
 
-    /// Has the map keep a conversion and a rollout of one service apart, if every member can.
+    /// Wraps an event so that the map refuses a concurrent conversion and rollout of one service,
+    /// if every member supports that.
     fn exclusive(&self, event: ServiceEvent) -> MapEvent {
         match self.has_leases() {
             true => LeaseEvent::Exclusive(Box::new(event)).into(),
@@ -231,7 +232,7 @@ impl RolloutManager {
         self.propose(MapEvent::Service(Box::new(event))).await
     }
 
-    /// Has a change agreed on, and waits until this node routes by it.
+    /// Commits an event to the cluster map, and waits until this node's view includes it.
     pub(crate) async fn propose(&self, event: MapEvent) -> Result<u64, ProposeError> {
         let epoch = self.runtime.cluster.propose(event).await?;
         let mut views = self.runtime.router.views();
@@ -256,35 +257,35 @@ impl RolloutManager {
         settings: &Settings,
         change: &Change,
     ) -> Result<(), DeployError> {
-        let (node, asked) = (guest.engine().limits(), change.limits);
+        let (node, requested) = (guest.engine().limits(), change.limits);
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let memory_min = (VALUE_COPIES * node.value_bytes_max) as u64;
         let ranges = [
             (
                 "request_timeout",
                 "ms",
-                asked.request_timeout_ms,
+                requested.request_timeout_ms,
                 1,
                 ms(self.runtime.limits.request_timeout),
             ),
             (
                 "command_budget",
                 "ms",
-                asked.command_budget_ms,
+                requested.command_budget_ms,
                 1,
                 ms(node.command_budget),
             ),
             (
                 "memory_per_vnode",
                 "bytes",
-                asked.memory_bytes,
+                requested.memory_bytes,
                 memory_min,
                 node.memory_bytes_max as u64,
             ),
             (
                 "tombstone_grace",
                 "ms",
-                asked.tombstone_grace_ms,
+                requested.tombstone_grace_ms,
                 1,
                 ms(self.runtime.limits.tombstone_grace),
             ),
@@ -306,7 +307,7 @@ impl RolloutManager {
         })
     }
 
-    /// Waits until every other member that is up has fetched and compiled a component. One that is
+    /// Waits until every other live member has fetched and compiled a component. A member that is
     /// down does so when it returns.
     pub(crate) async fn prepare_others(&self, release: &Release) -> Result<(), DeployError> {
         let view = self.runtime.view();
@@ -332,18 +333,19 @@ impl RolloutManager {
             match answer.await {
                 Ok(None | Some(Ok::<(), String>(()))) => return Ok(()),
                 Ok(Some(Err(why))) => {
-                    return Err(DeployError::Unfit(format!("{node} cannot run it: {why}")));
+                    return Err(DeployError::Unfit(format!("{node} cannot run the guest: {why}")));
                 }
                 Err(_) => tokio::time::sleep(PREPARE_RETRY).await,
             }
         }
         Err(DeployError::Unfit(format!(
-            "{node} is up, but has not compiled it within {} s; try again when it is less busy",
+            "{node} is up, but has not compiled the guest within {} s; retry when it is less busy",
             PREPARE_WITHIN.as_secs()
         )))
     }
 
-    /// Waits until a service is converted, and until the ranges of a strong one serve.
+    /// Waits until a service's conversion is complete and, if it is strong, all its ranges are
+    /// available.
     pub(crate) async fn await_strong(&self, name: &str) -> Result<(), DeployError> {
         let is_done = |view: &Arc<View>| {
             let mode = view

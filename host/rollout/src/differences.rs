@@ -9,7 +9,7 @@ use vnode_ring::{Rollout, View};
 use crate::RolloutManager;
 
 impl RolloutManager {
-    /// What the nodes that are up have recorded, by command. `running` is the new version.
+    /// The comparison results from all live nodes, by command. `running` is the new version.
     pub async fn differences(
         &self,
         view: &View,

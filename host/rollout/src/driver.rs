@@ -1,8 +1,8 @@
-//! Driving rollouts: the claimant lets a rollout go on when all nodes have done what a stage asks and the gate is open, and sends
-//! it back when it is shut.
+//! Drives rollouts. The claimant advances a rollout when all nodes have completed the current step
+//! and the gate (the stage's health check) passes, and rolls it back when the gate fails.
 //!
-//! Where a rollout stands is in the cluster map; how long a stage has been watched, and what was seen, only here. So whoever becomes
-//! the claimant goes on where the one before was, and watches the stage anew.
+//! A rollout's stage is in the cluster map, but its observation time and samples are only in
+//! memory. A new claimant therefore continues at the same stage and restarts the observation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,41 +22,41 @@ use vnode_runtime::peer::rpc::{self, Rpc};
 
 use crate::RolloutManager;
 
-/// How often a rollout is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How often rollouts are evaluated.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What the driver of a rollout thinks of its present stage.
+/// The claimant's assessment of the current stage of a rollout.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Gate {
-    /// Which rollout it is about: another one may have begun since.
+    /// The id of the assessed rollout; a newer one may have begun since.
     pub rollout: u64,
     /// `waiting`, `watching`, `too little traffic`, `guarding` or `good`.
     pub state: String,
-    /// More of that, for people.
+    /// A human-readable explanation of `state`.
     pub text: String,
-    /// How long the stage has been watched, milliseconds.
+    /// How long the stage has been observed, in milliseconds.
     pub watched_ms: u64,
-    /// What the new version has done meanwhile.
+    /// The new version's counters during the observation.
     pub new: Sample,
-    /// What the old one has done.
+    /// The old version's counters during the observation.
     pub old: Sample,
-    /// What the old one, beside the new one on the canaries, has done otherwise since the rollout began.
+    /// How the old version, run as a shadow on the canaries, has differed since the rollout began.
     pub compared: Tally,
 }
 
-/// A stage that is being watched.
-struct Watch {
-    /// The rollout, its stage, and whether all nodes have done their part.
+/// The observation of one rollout stage.
+struct StageWatch {
+    /// The rollout id, its stage, and whether all nodes have completed the step.
     of: (u64, Stage, bool),
     since: Instant,
     baseline: Baseline,
 }
 
-/// Drives all rollouts for as long as this node is the claimant; until the node ends.
+/// Drives all rollouts whenever this node is the claimant. Runs until the node stops.
 pub async fn drive(rollouts: Arc<RolloutManager>) {
     let mut views = rollouts.runtime.router.views();
-    let mut look = tokio::time::interval(LOOK_EVERY);
-    let mut watched: BTreeMap<String, Watch> = BTreeMap::new();
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
+    let mut watched: BTreeMap<String, StageWatch> = BTreeMap::new();
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         let leads = view.claimant() == Some(view.me());
@@ -73,24 +73,24 @@ pub async fn drive(rollouts: Arc<RolloutManager>) {
         }
         tokio::select! {
             changed = views.changed() => if changed.is_err() { return },
-            _ = look.tick() => {}
+            _ = ticks.tick() => {}
         }
     }
 }
 
 impl RolloutManager {
-    /// Looks at one rollout. Returns what is watched from now on.
+    /// Evaluates one rollout. Returns the stage observation to continue with, if any.
     async fn drive_one(
         &self,
         view: &View,
         service: &str,
         rollout: &Rollout,
-        watch: Option<Watch>,
-    ) -> Option<Watch> {
+        watch: Option<StageWatch>,
+    ) -> Option<StageWatch> {
         let (waits_for, unreachable) = nodes(view, service, rollout);
         let waits_for = waits_for.join(", ");
         if let Some(why) = &rollout.paused {
-            self.think((service, rollout.id), "paused", why.clone());
+            self.set_gate((service, rollout.id), "paused", why.clone());
             return None;
         }
         let advance = RolloutEvent::Advanced {
@@ -100,12 +100,12 @@ impl RolloutManager {
         };
         match rollout.stage {
             Stage::Distributing | Stage::Done if !waits_for.is_empty() => {
-                self.think((service, rollout.id), "waiting", format!("for {waits_for}"));
+                self.set_gate((service, rollout.id), "waiting", format!("for {waits_for}"));
                 None
             }
             Stage::Distributing => {
                 failpoint("rollout-distributed");
-                self.tell(service, advance).await;
+                self.propose_rollout_event(service, advance).await;
                 None
             }
             Stage::Done if view.map().guarding(service) == Guarding::On => {
@@ -113,7 +113,7 @@ impl RolloutManager {
                 None
             }
             Stage::Done => {
-                self.think(
+                self.set_gate(
                     (service, rollout.id),
                     "good",
                     "everything runs the new version".into(),
@@ -127,30 +127,30 @@ impl RolloutManager {
         }
     }
 
-    /// Watches a stage. The rollout goes back as soon as something is wrong, and on when all nodes have done their part and nothing was
-    /// for long enough since.
+    /// Observes a stage. Rolls back as soon as the gate fails, and advances once all nodes have
+    /// completed the step and the soak time has passed since.
     async fn watch(
         &self,
         view: &View,
         service: &str,
         rollout: &Rollout,
-        watch: Option<Watch>,
+        watch: Option<StageWatch>,
         (waits_for, advance): (String, RolloutEvent),
-    ) -> Option<Watch> {
+    ) -> Option<StageWatch> {
         let of = (rollout.id, rollout.stage, waits_for.is_empty());
         let counted = self.samples(view, service, rollout).await;
         let watch = watch.filter(|watch| watch.of == of);
-        let mut watch = watch.unwrap_or_else(|| Watch {
+        let mut watch = watch.unwrap_or_else(|| StageWatch {
             of,
             since: Instant::now(),
             baseline: Baseline::default(),
         });
         let [new, mut old] = watch.baseline.since(&counted);
         if !waits_for.is_empty() {
-            // Commands wait for vnodes that get their version now, which says nothing of versions.
+            // Ignore latencies: commands are delayed by ongoing swaps, regardless of version.
             old = old.without_durations();
         }
-        // What it needed earlier in the rollout counts as well: in the end nothing runs it.
+        // Keep the old version's earlier peak memory, because in the last stage no vnode runs it.
         let before = self.gate_here(service);
         let before = before.filter(|gate| gate.rollout == rollout.id);
         let needed = before.map(|gate| gate.old.memory_percent);
@@ -187,8 +187,8 @@ impl RolloutManager {
                 watched >= soak,
             ),
             Verdict::TooLittle { commands, wanted } if watched >= soak => {
-                let text = format!("{commands} of {wanted} commands that a judgement needs");
-                // A guard stays on until enough has been compared.
+                let text = format!("{commands} of the {wanted} commands needed for a verdict");
+                // Advance anyway: a guard, if any, stays on until enough commands are compared.
                 (gate("too little traffic", text), watched >= soak * 2)
             }
             Verdict::TooLittle { .. } => {
@@ -209,12 +209,12 @@ impl RolloutManager {
             .feed()
             .add("rollout", None, epoch, text);
         failpoint("rollout-advances");
-        self.tell(service, advance).await;
+        self.propose_rollout_event(service, advance).await;
         failpoint("rollout-advanced");
         None
     }
 
-    /// Judges an unguarded version by the canaries' samples, and by what both versions have done.
+    /// Judges an unguarded version by the canaries' comparisons and the counters of both versions.
     async fn judge_samples(
         &self,
         view: &View,
@@ -229,34 +229,34 @@ impl RolloutManager {
         let all = compared
             .values()
             .fold(Tally::default(), |all, one| all.and(&one.tally));
-        let wrong = breach(
+        let divergence = breach(
             &compared,
             &rollout.terms.expected,
             limits.divergence_per_mille,
         );
-        let why = wrong.or_else(|| slower(&compared, limits.time_percent));
+        let why = divergence.or_else(|| slower(&compared, limits.time_percent));
         (
             all,
             why.map_or_else(|| judge(new, old, &limits.gate), Verdict::Breach),
         )
     }
 
-    /// Shows a gate that has found a breach, and proposes the rollback.
+    /// Records a gate that has found a breach, and proposes the rollback.
     pub(crate) async fn roll_back(&self, service: &str, rollout: &Rollout, gate: Gate) {
         let (id, why) = (rollout.id, format!("{}: {}", rollout.stage, gate.text));
         self.gates().insert(service.to_owned(), gate);
         failpoint("rollout-breached");
-        self.tell(service, RolloutEvent::RolledBack { id, why })
+        self.propose_rollout_event(service, RolloutEvent::RolledBack { id, why })
             .await;
     }
 
-    async fn tell(&self, service: &str, event: RolloutEvent) {
+    async fn propose_rollout_event(&self, service: &str, event: RolloutEvent) {
         let event = MapEvent::Rollout {
             service: service.to_owned(),
             event,
         };
         if let Err(error) = self.runtime.cluster.propose(event).await {
-            tracing::debug!(%error, service, "a rollout does not go on yet");
+            tracing::debug!(%error, service, "cannot commit the rollout step yet");
         }
     }
 
@@ -264,7 +264,7 @@ impl RolloutManager {
         self.gates.lock()
     }
 
-    fn think(&self, (service, rollout): (&str, u64), state: &str, text: String) {
+    fn set_gate(&self, (service, rollout): (&str, u64), state: &str, text: String) {
         let gate = Gate {
             rollout,
             state: state.into(),
@@ -279,18 +279,18 @@ impl RolloutManager {
         self.gates().get(service).cloned()
     }
 
-    /// What the claimant thinks of the rollout of a service, if it can be asked.
+    /// Fetches the gate of a service's rollout from the claimant, if it is reachable.
     pub async fn gate(&self, service: &str) -> Option<Gate> {
         let view = self.runtime.view();
         let claimant = view.claimant()?;
         if claimant == view.me() {
             return self.gate_here(service);
         }
-        let ask = Rpc::Gate(service.to_owned());
-        rpc::query(&self.runtime, claimant, &ask).await?
+        let request = Rpc::Gate(service.to_owned());
+        rpc::query(&self.runtime, claimant, &request).await?
     }
 
-    /// What the new version and the old one of a rollout have done, by node, of those that are up and answer.
+    /// The counters of a rollout's new and old version, from each live node that answers.
     async fn samples(
         &self,
         view: &View,
@@ -300,12 +300,12 @@ impl RolloutManager {
         let digests = &[rollout.to.digest.clone(), rollout.from.digest.clone()];
         let members = view.map().members().keys();
         let up = members.filter(|node| view.is_up(node));
-        let asked = up.map(|node| async move {
-            let said = self.samples_of(view, node, service, digests).await;
-            said.map(|samples| (node.clone(), samples))
+        let calls = up.map(|node| async move {
+            let response = self.samples_of(view, node, service, digests).await;
+            response.map(|samples| (node.clone(), samples))
         });
-        let said = join_all(asked.collect()).await;
-        said.into_iter().flatten().collect()
+        let responses = join_all(calls.collect()).await;
+        responses.into_iter().flatten().collect()
     }
 
     async fn samples_of(
@@ -318,11 +318,11 @@ impl RolloutManager {
         if node == view.me() {
             return Some(self.samples_here(service, digests));
         }
-        let ask = Rpc::Samples(service.to_owned(), digests.clone());
-        rpc::query(&self.runtime, node, &ask).await
+        let request = Rpc::Samples(service.to_owned(), digests.clone());
+        rpc::query(&self.runtime, node, &request).await
     }
 
-    /// What two versions of a service have done on this node.
+    /// The counters of two versions of a service on this node.
     pub fn samples_here(&self, service: &str, digests: &[String; 2]) -> [Sample; 2] {
         let mut samples = [Sample::default(); 2];
         let Some(service) = self.runtime.registry.service(service) else {
@@ -339,7 +339,8 @@ impl RolloutManager {
 }
 
 impl RolloutManager {
-    /// Linear memory of the largest instance of a version on this node, percent of what one may have, rounded up.
+    /// Linear memory of a version's largest instance on this node, as a percentage of the limit,
+    /// rounded up.
     fn memory_percent(&self, service: &Service, guest_version: &GuestVersion) -> u64 {
         let partitions = self.runtime.ring_size().partitions();
         let cells = partitions.map(|partition| {
@@ -357,7 +358,8 @@ impl RolloutManager {
     }
 }
 
-/// Those who have not done yet what the present step asks, and those who serve and cannot be reached.
+/// The live nodes that have not completed the current step, and the unreachable nodes that run the
+/// service.
 pub fn nodes(view: &View, service: &str, rollout: &Rollout) -> (Vec<String>, BTreeSet<NodeName>) {
     let (mut waits_for, mut unreachable) = (Vec::new(), BTreeSet::new());
     for (node, member) in view.map().members() {
@@ -374,7 +376,7 @@ pub fn nodes(view: &View, service: &str, rollout: &Rollout) -> (Vec<String>, BTr
     (waits_for, unreachable)
 }
 
-/// What has happened to rollouts between two maps, for those who watch.
+/// Describes the rollout changes between two maps, for the event feed.
 pub fn news(old: &BTreeMap<String, Versions>, new: &BTreeMap<String, Versions>) -> Vec<String> {
     let mut news = Vec::new();
     for (service, versions) in new {

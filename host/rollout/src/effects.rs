@@ -7,7 +7,7 @@ use crate::RolloutManager;
 use crate::deploy::DeployError;
 
 impl RolloutManager {
-    /// Returns once every node that is up has applied the change.
+    /// Pauses or resumes a service's effects. Returns once every live node has applied the change.
     ///
     /// # Errors
     /// See [`DeployError`].

@@ -14,7 +14,7 @@ use crate::RolloutManager;
 use crate::driver::Gate;
 
 impl RolloutManager {
-    /// What this node's guard of a rollout has found.
+    /// The findings of this node's guard for a rollout.
     pub fn findings_here(&self, service: &str, rollout: u64) -> Findings {
         let service = self.runtime.registry.service(service);
         let guard = service.and_then(|service| service.guard(rollout));
@@ -29,8 +29,8 @@ impl RolloutManager {
         rollout: u64,
     ) -> (Findings, bool) {
         let up = view.nodes().iter().filter(|node| view.is_up(node));
-        let asked = up.map(|node| self.findings_of(view, node, service, rollout));
-        let answers = join_all(asked.collect()).await;
+        let calls = up.map(|node| self.findings_of(view, node, service, rollout));
+        let answers = join_all(calls.collect()).await;
         let complete = answers.iter().all(Option::is_some);
         let all = answers
             .into_iter()
@@ -61,12 +61,12 @@ impl RolloutManager {
             traps_per_mille: limits.gate.traps_per_mille,
             divergence_per_mille: limits.divergence_per_mille,
         };
-        let wrong = findings.breach(tolerance);
-        wrong.or_else(|| slower(&findings.commands, limits.time_percent))
+        let divergence = findings.breach(tolerance);
+        divergence.or_else(|| slower(&findings.commands, limits.time_percent))
     }
 
-    /// Judges a stage. Of the samples only traffic and memory count: the errors and latencies of a
-    /// guarded vnode are those of the old version, or of both together.
+    /// Judges a stage of a guarded rollout. Only the samples' traffic and memory are used, because
+    /// a guarded vnode's errors and latencies belong to the old version, or to both.
     pub(crate) async fn judge_guarded(
         &self,
         view: &View,
@@ -115,7 +115,7 @@ impl RolloutManager {
         let unchecked = match unchecked.is_empty() {
             true => unchecked,
             false => {
-                format!("; not compared, since the old version differs from itself: {unchecked}")
+                format!("; not compared, since the old version is nondeterministic: {unchecked}")
             }
         };
         if let Some(shortfall) = findings.shortfall(commands_min, guard.compared_writes()) {

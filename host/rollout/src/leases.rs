@@ -17,13 +17,15 @@ use crate::deploy::DeployError;
 
 /// A lease expires after this time without a renewal. Its holder retries a request for as long.
 const EXPIRE_AFTER: Duration = Duration::from_secs(30);
-/// It expires sooner if another operation waits for it. The CLI renews it every two seconds.
+/// The shorter expiry time used while another operation waits for the lease. The CLI renews a lease
+/// every two seconds.
 const YIELD_AFTER: Duration = Duration::from_secs(6);
-/// Rows that arrive this long after a renewal renew the lease too, for clients that do not.
+/// Rows that arrive this long after the last renewal renew the lease, for clients that send no
+/// renewals.
 const IMPLY_RENEWAL_AFTER: Duration = Duration::from_secs(3);
 
-/// Expires the leases that are not renewed, until the node stops. Every node does, since a second
-/// expiry changes nothing.
+/// Expires leases that are not renewed, until the node stops. It runs on every node, because expiry
+/// is idempotent.
 pub async fn expire(rollouts: Arc<RolloutManager>) {
     let mut views = rollouts.runtime.router.views();
     loop {
@@ -39,7 +41,7 @@ pub async fn expire(rollouts: Arc<RolloutManager>) {
 }
 
 impl RolloutManager {
-    /// Whether every member knows leases.
+    /// Whether every member supports leases.
     #[doc(hidden)]
     pub fn has_leases(&self) -> bool {
         self.runtime.cluster.feature_level() >= FeatureLevel::V3
@@ -74,7 +76,7 @@ impl RolloutManager {
     /// Renews a lease, if it exists.
     ///
     /// # Errors
-    /// When the cluster does not decide.
+    /// If the proposal is not committed.
     #[doc(hidden)]
     pub async fn renew_lease(&self, id: u64) -> Result<(), ProposeError> {
         let view = self.runtime.view();
@@ -90,17 +92,17 @@ impl RolloutManager {
         Ok(())
     }
 
-    /// Takes a request of a lease's holder as a sign of life.
+    /// Treats a request from a lease's holder as an implicit renewal.
     #[doc(hidden)]
     pub async fn note_lease_use(&self, id: u64) {
         let since = *self.renewed.lock().entry(id).or_insert_with(Instant::now);
         if since.elapsed() >= IMPLY_RENEWAL_AFTER {
-            // The next request tries again.
+            // On failure, the next request retries the renewal.
             drop(self.renew_lease(id).await);
         }
     }
 
-    /// Ends a lease. If it is that of a restore, waits until the rows that it loaded are deleted.
+    /// Ends a lease. For a restore's lease, also waits until the loaded rows are deleted.
     ///
     /// # Errors
     /// See [`DeployError`].
@@ -117,7 +119,8 @@ impl RolloutManager {
         Ok(())
     }
 
-    /// Returns when a lease is renewed or ends. After `patience`, it proposes its expiry.
+    /// Waits until a lease is renewed or ends, and proposes its expiry if that takes over
+    /// `patience`.
     async fn await_renewal(&self, id: u64, renewals: u64, patience: Duration) {
         let mut views = self.runtime.router.views();
         let has_changed = |view: &Arc<View>| {
@@ -127,7 +130,7 @@ impl RolloutManager {
         if timeout(patience, views.wait_for(has_changed)).await.is_ok() {
             return;
         }
-        tracing::info!(id, "ending a restore or import that has gone silent");
+        tracing::info!(id, "ending a restore or import whose lease was not renewed");
         if let Err(error) = self.propose_lease(LeaseEvent::Expire(id, renewals)).await {
             tracing::debug!(id, %error, "cannot expire a lease");
         }

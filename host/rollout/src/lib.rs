@@ -57,7 +57,7 @@ pub struct RolloutManager {
 }
 
 impl RolloutManager {
-    /// A manager of the components in `components`.
+    /// Creates a manager that stores its components in `components`.
     pub fn new(runtime: Arc<Runtime>, components: Arc<ComponentStore>) -> RolloutManager {
         RolloutManager {
             first_epoch: runtime.view().map().epoch(),
@@ -78,7 +78,7 @@ impl RolloutManager {
         &self.components
     }
 
-    /// How long commands waited for swaps.
+    /// The histogram of how long commands waited during guest version swaps.
     pub fn pauses(&self) -> &Pauses {
         &self.pauses
     }

@@ -1,5 +1,5 @@
-//! Replaces services by those of a backup. Their rows are loaded between the two steps, while the
-//! old services still serve.
+//! Replaces services with those of a backup in two steps, begin and finish. The rows are loaded in
+//! between, while the old services still serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ impl RolloutManager {
     /// The bytes of a component, which is fetched from another node if necessary.
     ///
     /// # Errors
-    /// Why it cannot be had.
+    /// If the component cannot be fetched, compiled or read.
     pub async fn component_bytes(&self, release: &Release) -> Result<Vec<u8>, String> {
         let guest = self.component(&self.runtime.view(), release).await;
         guest.map_err(|why| why.to_string())?;
@@ -34,7 +34,7 @@ impl RolloutManager {
         Ok(read.map_err(|error| error.to_string())?.1)
     }
 
-    /// Gives all nodes a component that a restore is about to name.
+    /// Distributes a component to all nodes before a restore refers to it.
     ///
     /// # Errors
     /// See [`DeployError`].
@@ -60,7 +60,8 @@ impl RolloutManager {
         }
     }
 
-    /// The same for the restore with this id, which replaces services only with `replace`.
+    /// Like [`Self::begin_restore`] for the restore `id`, but replaces existing services only with
+    /// `replace`.
     ///
     /// # Errors
     /// See [`DeployError`].
@@ -101,7 +102,7 @@ impl RolloutManager {
         let (mut trial, mut events) = (self.runtime.view().map().as_ref().clone(), Vec::new());
         for service in services {
             let known = trial.services().get(&service.deployment.name);
-            // The request may be a repeated one.
+            // Skip services that an earlier attempt of this request has added.
             if known.is_none_or(|known| known.restore != Some(service.id)) {
                 let event = MapEvent::Service(Box::new(ServiceEvent::RestoreBegun(service)));
                 trial.apply(&event).map_err(ProposeError::Refused)?;
@@ -114,7 +115,7 @@ impl RolloutManager {
         Ok(())
     }
 
-    /// Puts the services of a restore in place, all in one step.
+    /// Atomically puts the services of a restore in place.
     ///
     /// # Errors
     /// See [`DeployError`].
@@ -126,7 +127,7 @@ impl RolloutManager {
         self.switch(Switch::new(id, services)).await
     }
 
-    /// The same with the options of a switch.
+    /// Like [`Self::finish_restore`], with the options in `switch`.
     ///
     /// # Errors
     /// See [`DeployError`].
@@ -143,7 +144,7 @@ impl RolloutManager {
                     .await
             }
         }?;
-        // A node has applied the end of a staged name once it has deleted the replaced rows.
+        // A node reports a staged name as applied only after it has deleted the replaced rows.
         let names = names.iter().map(String::as_str);
         for name in names.chain(loaded_by(&before, id)) {
             // The restore has finished, and must not be repeated because a node is slow or down.

@@ -1,9 +1,10 @@
-//! Stored values and the schemas of versions that migrate: whether a version can take over what a vnode holds, and bringing what is
-//! stored into the schema of a version that is final.
+//! Schema migration of stored values: a dry run that checks whether a new version can take over a
+//! vnode's rows, and the conversion of the rows once that version is final.
 //!
-//! Both read the rows in pages between the vnode's commands, and migrate them beside it. Trying writes nothing. What is brought up is merged
-//! into the vnode under the histories that it had: what was written meanwhile stays, and a node that ends in between leaves
-//! some values in one schema and some in the other, as they may be at any time.
+//! Both read rows in pages between the vnode's commands and migrate them outside the vnode. The dry
+//! run writes nothing. Converted rows are merged back with their original causal histories, so
+//! concurrent writes are kept. If the node stops midway, values remain in mixed schemas, which is
+//! always allowed.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -26,25 +27,25 @@ use vnode_wasm::Values;
 
 use crate::versions::Obstacle;
 
-/// How often it is looked whether something is to be brought up, besides at each change of the map.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Clients have the node to themselves after each page for so many times as long as it took.
-const LET_GO: u32 = 3;
+/// How often to check for values to migrate, in addition to each change of the map.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Throttle: after each migrated page, sleep this many times as long as the page took.
+const THROTTLE_FACTOR: u32 = 3;
 
-/// What becomes of migrated rows.
+/// What to do with migrated rows.
 #[derive(Clone, Copy)]
-enum Then {
-    /// Nothing: it was only tried.
-    Nothing,
-    /// The vnode takes them in.
+enum MigrationMode {
+    /// Discard the rows.
+    DryRun,
+    /// Merge the rows into the vnode.
     Merge,
 }
 
-/// Brings values into the schemas of versions that are final, until the node ends.
+/// Migrates stored values to the schema of each finalized version, until the node stops.
 pub async fn keep_up(runtime: Arc<Runtime>) {
     let mut views = runtime.router.views();
-    let mut look = tokio::time::interval(LOOK_EVERY);
-    // By service: the version, and the epoch at which all that was here had its schema.
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
+    // By service: the version digest, and the epoch at which all local rows had its schema.
     let mut done: BTreeMap<u16, (Arc<str>, u64)> = BTreeMap::new();
     loop {
         let view = Arc::clone(&views.borrow_and_update());
@@ -59,30 +60,31 @@ pub async fn keep_up(runtime: Arc<Runtime>) {
             if !view.map().transfers().is_empty() {
                 continue;
             }
-            // What comes in from now on is taken down again.
-            let came = service.schemas.take_older();
-            if !came && done.get(&service.index) == Some(&now) {
+            // Clear the flag; rows that arrive in an older schema from now on set it again.
+            let received_older = service.schemas.take_older();
+            if !received_older && done.get(&service.index) == Some(&now) {
                 continue;
             }
             done.remove(&service.index);
-            match bring_up(&runtime, service, &guest_version).await {
+            match migrate_service(&runtime, service, &guest_version).await {
                 Ok(()) => drop(done.insert(service.index, now)),
                 Err(why) => tracing::warn!(
                     service = service.name(),
                     version = &**guest_version.version(),
                     why,
-                    "values stay in an older schema for now"
+                    "schema migration failed; retrying"
                 ),
             }
         }
         tokio::select! {
             changed = views.changed() => if changed.is_err() { return },
-            _ = look.tick() => {}
+            _ = ticks.tick() => {}
         }
     }
 }
 
-/// The version of a service that is final and migrates, if it is here. What is stored from now on may be in its schema.
+/// The service's finalized version, if it is loaded and migrates values. Also allows new writes to
+/// use its schema.
 fn final_version(view: &View, service: &Service) -> Option<Arc<GuestVersion>> {
     let versions = view.map().versions().get(service.name_in(view.map()))?;
     if versions.under_way().is_some() {
@@ -93,7 +95,7 @@ fn final_version(view: &View, service: &Service) -> Option<Arc<GuestVersion>> {
     guest_version.guest.migrates().then_some(guest_version)
 }
 
-/// Whether every vnode runs this version alone. One that is still guarded writes the old schema.
+/// Whether every vnode runs this version unguarded. A guarded vnode still writes the old schema.
 fn runs_everywhere(runtime: &Runtime, service: &Service, version: &Arc<GuestVersion>) -> bool {
     let (assignment, scheduler) = (Assignment::plain(Arc::clone(version)), &runtime.scheduler);
     runtime.ring_size().partitions().all(|partition| {
@@ -104,37 +106,37 @@ fn runs_everywhere(runtime: &Runtime, service: &Service, version: &Arc<GuestVers
     })
 }
 
-/// Has a version read all that the vnode of a partition holds, and write it back as it would have to. Nothing comes of it.
+/// Dry-runs the migration of all rows of a partition with a guest version. Nothing is written.
 ///
 /// # Errors
-/// Why it cannot take over, or that the rows cannot be had now.
-pub(crate) async fn rehearse(
+/// If the version cannot migrate the rows, or they cannot be read now.
+pub(crate) async fn dry_run(
     runtime: &Runtime,
     service: &Arc<Service>,
     partition: PartitionId,
     guest_version: &GuestVersion,
 ) -> Result<(), Obstacle> {
-    let migrated = migrate(runtime, service, partition, guest_version, Then::Nothing);
+    let migrated = migrate(runtime, service, partition, guest_version, MigrationMode::DryRun);
     migrated.await.map(drop)
 }
 
-async fn bring_up(
+async fn migrate_service(
     runtime: &Runtime,
     service: &Arc<Service>,
     guest_version: &GuestVersion,
 ) -> Result<(), String> {
-    let (mut brought, mut failed) = (0_u64, None);
+    let (mut migrated_pages, mut failed) = (0_u64, None);
     for partition in runtime.ring_size().partitions() {
-        match migrate(runtime, service, partition, guest_version, Then::Merge).await {
-            Ok(pages) => brought += pages,
-            // One value that cannot be brought up must not keep the others where they are.
+        match migrate(runtime, service, partition, guest_version, MigrationMode::Merge).await {
+            Ok(pages) => migrated_pages += pages,
+            // Continue, so that one unmigratable value does not block the other partitions.
             Err(why) => failed = failed.or(Some(format!("partition {partition}: {why}"))),
         }
     }
     if let Some(why) = failed {
         return Err(why);
     }
-    if brought > 0 {
+    if migrated_pages > 0 {
         let (name, version) = (service.name(), guest_version.version());
         let schema = guest_version.guest.descriptor().schema_writes;
         let text = format!("{name} {version}: all values here are in schema {schema} now");
@@ -148,25 +150,25 @@ async fn bring_up(
     Ok(())
 }
 
-/// Migrates the rows of a vnode page by page. Returns how many pages had some of another schema.
+/// Migrates the rows of a vnode page by page. Returns the number of pages that had rows to migrate.
 async fn migrate(
     runtime: &Runtime,
     service: &Arc<Service>,
     partition: PartitionId,
     guest_version: &GuestVersion,
-    then: Then,
+    mode: MigrationMode,
 ) -> Result<u64, Obstacle> {
     let mut values = Values::new(
         Arc::clone(&guest_version.guest),
         Arc::clone(&service.schemas),
     );
-    let (mut place, mut pages) = (Vec::new(), 0);
+    let (mut cursor, mut pages) = (Vec::new(), 0);
     loop {
         let begun = Instant::now();
-        let page = replicas::local_rows(runtime, service, partition, &place).await;
-        let passing = |failure: Failure| Obstacle::Passing(failure.to_string());
-        let (rows, next) = page.map_err(passing)?;
-        // A guest must not keep a control thread.
+        let page = replicas::local_rows(runtime, service, partition, &cursor).await;
+        let transient = |failure: Failure| Obstacle::Transient(failure.to_string());
+        let (rows, next) = page.map_err(transient)?;
+        // Guest code must not block a control thread.
         let migrated = run_blocking(move || {
             let migrated = values.bring_up(&rows);
             (values, migrated)
@@ -177,19 +179,19 @@ async fn migrate(
         let migrated = migrated.map_err(|refusal| unfit(&refusal))?;
         if !migrated.is_empty() {
             pages += 1;
-            match then {
-                Then::Nothing => failpoint("migration-tried"),
-                Then::Merge => {
+            match mode {
+                MigrationMode::DryRun => failpoint("migration-tried"),
+                MigrationMode::Merge => {
                     let merged = merge_here(runtime, service, partition, migrated.as_bytes());
-                    merged.await.map_err(Obstacle::Passing)?;
+                    merged.await.map_err(Obstacle::Transient)?;
                 }
             }
-            tokio::time::sleep(begun.elapsed() * LET_GO).await;
+            tokio::time::sleep(begun.elapsed() * THROTTLE_FACTOR).await;
         }
         if next.is_empty() {
             return Ok(pages);
         }
-        place = next;
+        cursor = next;
     }
 }
 

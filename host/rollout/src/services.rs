@@ -1,7 +1,7 @@
-//! Makes this node run the services that the cluster map has: installs new ones, follows each one's
+//! Keeps this node's services in sync with the cluster map: installs new ones, follows each one's
 //! versions, and deletes the rows of purged ones.
 //!
-//! Everything follows from the map, so a node that starts, joins or was cut off does the same as
+//! All state is derived from the map, so a node that starts, joins or was partitioned ends up like
 //! one that saw each change.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,12 +27,12 @@ const PURGE_ROWS: usize = 1024;
 /// The pause of a purge while the store is behind with its writes.
 const PURGE_PAUSE: Duration = Duration::from_millis(20);
 
-/// How far this node has followed the map for one service.
+/// This node's progress in applying the cluster map to one service.
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// The newest epoch that it has fully applied.
+    /// The newest epoch that is fully applied.
     epoch: u64,
-    /// Why it has not applied the one after that.
+    /// Why a newer epoch is not applied yet.
     obstacle: Option<String>,
 }
 
@@ -100,7 +100,7 @@ pub async fn purge(rollouts: Arc<RolloutManager>) {
     }
 }
 
-/// How far this node has followed the map.
+/// This node's progress in applying the cluster map to all services.
 #[derive(Default)]
 pub(crate) struct AllProgress {
     services: BTreeMap<String, Progress>,
@@ -109,14 +109,15 @@ pub(crate) struct AllProgress {
 }
 
 impl RolloutManager {
-    /// Whether this node runs a service, or has deleted it, as the map of that epoch says.
+    /// Checks that this node has applied the map of `epoch` to a service, by running or deleting
+    /// it.
     ///
     /// # Errors
-    /// What it is waiting for.
+    /// What the node is still waiting for.
     pub fn has_applied(&self, service: &str, epoch: u64) -> Result<(), String> {
         let view = self.runtime.view();
         if view.map().epoch() < epoch {
-            return Err("it has not received the change".into());
+            return Err("the node has not received the change".into());
         }
         let all = self.progress.lock();
         if !view
@@ -125,7 +126,7 @@ impl RolloutManager {
             .get(service)
             .is_some_and(Entry::is_hosted)
         {
-            let deleting = || "it is deleting the rows".into();
+            let deleting = || "the node is deleting the rows".into();
             return (all.purged_at >= epoch).then_some(()).ok_or_else(deleting);
         }
         match all.services.get(service) {
@@ -134,12 +135,11 @@ impl RolloutManager {
                 obstacle: Some(why),
                 ..
             }) => Err(why.clone()),
-            _ => Err("it is starting the service".into()),
+            _ => Err("the node is starting the service".into()),
         }
     }
 
-    /// The services of the cluster that this node has tried in vain to install, each with the
-    /// reason.
+    /// The cluster's services that this node has failed to install, each with the reason.
     pub fn missing_services(&self) -> Vec<(String, String)> {
         let (view, all) = (self.runtime.view(), self.progress.lock());
         let pending = self.runtime.registry.pending(view.map()).into_iter();
@@ -179,7 +179,7 @@ impl RolloutManager {
         versions: &Versions,
     ) -> Result<Arc<Service>, String> {
         let index = self.runtime.registry.next_index();
-        let index = index.ok_or("too many services were deployed since it started; restart it")?;
+        let index = index.ok_or("too many services were deployed since startup; restart the node")?;
         let guest = self.component(view, versions.current()).await;
         let spec = ServiceSpec {
             name: name.to_owned(),
@@ -226,7 +226,7 @@ fn open(runtime: &Runtime, service: &Arc<Service>, size: RingSize) -> Result<(),
     Ok(())
 }
 
-/// Refuses what waits for the vnodes of a purged service, and drops them.
+/// Refuses the queued requests of a purged service's vnodes, and drops the vnodes.
 async fn close(runtime: &Arc<Runtime>, service: &Service) {
     let scheduler = &runtime.scheduler;
     for number in scheduler.cells().numbers_of(service.index.into()) {
@@ -248,7 +248,7 @@ async fn close(runtime: &Arc<Runtime>, service: &Service) {
     service.retain(&BTreeSet::new());
 }
 
-/// Deletes the stored rows of every service that this member was told to purge.
+/// Deletes the stored rows of every service that the map lists as purged on this member.
 async fn delete_purged_rows(runtime: &Runtime, view: &View) -> Result<(), String> {
     let Some(member) = view.map().members().get(view.me()) else {
         return Ok(());

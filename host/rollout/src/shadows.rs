@@ -1,9 +1,10 @@
-//! Which vnodes of this node have another version beside their own: the canaries of a rollout the old one, and those that an operator
-//! has chosen a version that is to be tried.
+//! Decides which vnodes of this node run a shadow version. A rollout's canaries shadow the old
+//! version, and an operator can request a shadow of a version under test.
 //!
-//! The first is a function of the cluster map; the second is known to this node alone and ends with it. Both are brought about by the
-//! same loop that gives vnodes their versions ([`versions`](crate::versions)), so a vnode is never taken out of turn for two reasons at
-//! once. What is seen stays in memory.
+//! Canary shadows follow from the cluster map; requested shadows are local to this node and end
+//! when it stops. Both are applied by the loop that assigns guest versions
+//! ([`versions`](crate::versions)), so a vnode is never held for two reasons at once. Results are
+//! kept only in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,80 +24,82 @@ use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc::{self, Rpc};
 
 use crate::RolloutManager;
-use crate::swap::Held;
+use crate::swap::CommandHold;
 
-/// Commands that a canary gives the old version in a second: a rollout is to cost little, and a wrong answer shows soon enough.
+/// Maximum commands per second that a canary also runs on the old version. This keeps rollouts
+/// cheap and still finds divergence quickly.
 const CANARY_PER_SECOND: u32 = 250;
 
-/// What this node knows of shadows.
+/// The shadows of this node.
 #[derive(Default)]
 pub(crate) struct Shadows {
-    known: Mutex<Known>,
-    /// An operator has asked for something.
+    table: Mutex<ShadowTable>,
+    /// Signalled when an operator starts or stops a shadow.
     changed: watch::Sender<()>,
 }
 
 #[derive(Default)]
-struct Known {
-    /// What operators have asked for, by service: what runs, or ran last.
-    asked: BTreeMap<String, Asked>,
-    /// The rollouts whose canaries are watched, by service.
+struct ShadowTable {
+    /// The current or last operator-requested shadow of each service.
+    requested: BTreeMap<String, Asked>,
+    /// The rollout id and comparison of each service's canary shadows.
     canaries: BTreeMap<String, (u64, Arc<Comparison>)>,
     /// The cells whose vnodes have a shadow.
     placed: BTreeMap<usize, Arc<Comparison>>,
-    /// What was seen of those that are forgotten, by service and command.
+    /// The accumulated counts of discarded comparisons, by service and command.
     past: BTreeMap<(String, String), Tally>,
 }
 
-/// A version that an operator wants to try.
+/// A shadow run that an operator has requested.
 #[derive(Clone)]
 pub struct Asked {
-    /// The version that serves, which it is compared with.
+    /// The serving version, against which the shadow is compared.
     pub running: Arc<GuestVersion>,
-    /// The version, and what is seen of it.
+    /// The shadow version and its comparison results.
     pub comparison: Arc<Comparison>,
-    /// Whose commands it gets.
+    /// The partitions whose commands the shadow receives.
     pub partitions: BTreeSet<PartitionId>,
-    /// How long it is to run.
+    /// The requested duration.
     pub within: Duration,
-    /// For how long it has run, and why no longer.
+    /// Once the run has ended: how long it ran, and why it ended.
     pub ended: Option<(Duration, String)>,
 }
 
-impl Known {
-    /// Remembers what was counted before it is forgotten.
-    fn bury(&mut self, service: &str, comparison: &Comparison) {
+impl ShadowTable {
+    /// Adds a comparison's counts to `past` before the comparison is discarded.
+    fn archive_counts(&mut self, service: &str, comparison: &Comparison) {
         for (command, seen) in comparison.seen().commands {
             let past = self.past.entry((service.to_owned(), command)).or_default();
             *past = past.and(&seen.compared.tally);
         }
     }
 
-    /// Ends what an operator has asked for.
+    /// Marks the requested shadow of a service as ended.
     fn end(&mut self, service: &str, why: &str) {
-        if let Some(asked) = self.asked.get_mut(service) {
-            let ran = asked.comparison.since.elapsed().min(asked.within);
-            asked.ended.get_or_insert((ran, why.to_owned()));
+        if let Some(requested) = self.requested.get_mut(service) {
+            let ran = requested.comparison.since.elapsed().min(requested.within);
+            requested.ended.get_or_insert((ran, why.to_owned()));
         }
     }
 }
 
 impl Shadows {
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock()
+    fn lock(&self) -> MutexGuard<'_, ShadowTable> {
+        self.table.lock()
     }
 
-    /// Changes whenever an operator asks for something.
+    /// A receiver that is notified when an operator starts or stops a shadow.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 }
 
 impl RolloutManager {
-    /// Has a version run beside the serving one in these partitions of this node, for so long.
+    /// Starts running `tried` as a shadow of `running` on these partitions of this node, for the
+    /// duration `within`.
     ///
     /// # Errors
-    /// The version that is tried already.
+    /// Returns the other version if one is already running as a shadow.
     pub fn begin_shadow(
         &self,
         service: &Service,
@@ -106,59 +109,59 @@ impl RolloutManager {
         within: Duration,
     ) -> Result<(), Arc<GuestVersion>> {
         let comparison = Comparison::new(tried, u32::MAX, Some(within));
-        let asked = Asked {
+        let requested = Asked {
             running,
             comparison: Arc::new(comparison),
             partitions,
             within,
             ended: None,
         };
-        let mut known = self.shadows.lock();
-        if let Some(other) = known.asked.get(service.name()).filter(|one| one.is_open()) {
+        let mut table = self.shadows.lock();
+        if let Some(other) = table.requested.get(service.name()).filter(|one| one.is_open()) {
             return Err(Arc::clone(&other.comparison.edition));
         }
-        if let Some(old) = known.asked.insert(service.name().to_owned(), asked) {
-            known.bury(service.name(), &old.comparison);
+        if let Some(old) = table.requested.insert(service.name().to_owned(), requested) {
+            table.archive_counts(service.name(), &old.comparison);
         }
-        drop(known);
+        drop(table);
         self.shadows.changed.send_replace(());
         Ok(())
     }
 
-    /// Ends what an operator has asked for.
+    /// Stops the operator-requested shadow of a service.
     pub fn end_shadow(&self, service: &Service) {
-        let mut known = self.shadows.lock();
-        known.end(service.name(), "an operator asked for it");
-        drop(known);
+        let mut table = self.shadows.lock();
+        table.end(service.name(), "an operator asked for it");
+        drop(table);
         self.shadows.changed.send_replace(());
     }
 
-    /// What an operator has asked for, or did last.
+    /// The current or last operator-requested shadow of a service.
     pub fn shadow(&self, service: &Service) -> Option<Asked> {
-        let mut known = self.shadows.lock();
-        // Whoever asks is not to see it run past its time until the loop comes by.
-        let over = known.asked.get(service.name());
-        if over.is_some_and(|asked| asked.comparison.is_over()) {
-            known.end(service.name(), "its time is over");
+        let mut table = self.shadows.lock();
+        // End an expired shadow here, so that callers need not wait for the loop to notice.
+        let over = table.requested.get(service.name());
+        if over.is_some_and(|requested| requested.comparison.is_over()) {
+            table.end(service.name(), "its time is over");
         }
-        known.asked.get(service.name()).cloned()
+        table.requested.get(service.name()).cloned()
     }
 
-    /// What the shadows of this node have seen since it began, and its current guards, by service
-    /// and command.
+    /// The comparison counts of all shadows since this node started, plus those of its current
+    /// guards, by service and command.
     pub fn shadowed(&self) -> BTreeMap<(String, String), Tally> {
-        let mut known = self.shadows.lock();
-        let past = known.past.clone();
-        let asked = known.asked.iter();
-        let asked = asked.map(|(service, asked)| (service.clone(), Arc::clone(&asked.comparison)));
-        let canaries = known.canaries.iter();
+        let mut table = self.shadows.lock();
+        let past = table.past.clone();
+        let requested = table.requested.iter();
+        let requested = requested.map(|(service, requested)| (service.clone(), Arc::clone(&requested.comparison)));
+        let canaries = table.canaries.iter();
         let canaries = canaries.map(|(service, (_, seen))| (service.clone(), Arc::clone(seen)));
-        let live: Vec<_> = asked.chain(canaries).collect();
+        let live: Vec<_> = requested.chain(canaries).collect();
         for (service, comparison) in live {
-            known.bury(&service, &comparison);
+            table.archive_counts(&service, &comparison);
         }
-        let mut all = std::mem::replace(&mut known.past, past);
-        drop(known);
+        let mut all = std::mem::replace(&mut table.past, past);
+        drop(table);
         for (service, versions) in self.runtime.view().map().versions() {
             let findings = versions
                 .rollout()
@@ -171,32 +174,32 @@ impl RolloutManager {
         all
     }
 
-    /// Gives the vnodes of a service the shadows that they are to have, and takes away those that they are not.
-    /// Returns whether there are any to look after.
+    /// Starts and stops shadows on a service's vnodes to match the desired state. Returns whether
+    /// any shadow needs further polling.
     pub(crate) async fn follow_shadows(&self, view: &View, service: &Service) -> bool {
-        let wanted: BTreeMap<_, _> = self.wanted(view, service).into_iter().collect();
-        let is_asked = self
+        let desired: BTreeMap<_, _> = self.desired_shadows(view, service).into_iter().collect();
+        let is_requested = self
             .shadows
             .lock()
-            .asked
+            .requested
             .get(service.name())
             .is_some_and(|one| one.ended.is_none());
         let mut placed = self.shadows.lock().placed.clone();
         placed.retain(|number, _| {
             self.runtime.scheduler.cells().service_of(*number) == usize::from(service.index)
         });
-        let any = is_asked || !placed.is_empty();
+        let any = is_requested || !placed.is_empty();
         for (number, old) in placed {
             let stays = |new: &Arc<Comparison>| Arc::ptr_eq(new, &old);
-            if !wanted.get(&number).is_some_and(stays) {
-                let ended = self.out_of_turn(number, Vnode::end_shadow).await;
-                // Where there is no vnode any more there is no shadow.
+            if !desired.get(&number).is_some_and(stays) {
+                let ended = self.with_held_vnode(number, Vnode::end_shadow).await;
+                // A cell without a vnode has no shadow either.
                 if ended.is_ok() || self.runtime.scheduler.cells().is_vacant(number) {
                     self.shadows.lock().placed.remove(&number);
                 }
             }
         }
-        for (number, comparison) in wanted {
+        for (number, comparison) in desired {
             let Some(partition) = self.runtime.scheduler.cells().partition_of(number) else {
                 continue;
             };
@@ -211,44 +214,44 @@ impl RolloutManager {
                 .placed
                 .insert(number, Arc::clone(&comparison));
             let started = move |vnode: &mut Vnode| vnode.start_shadow(&comparison);
-            if let Err(why) = self.out_of_turn(number, started).await {
-                tracing::debug!(%partition, why, "a vnode gets its shadow later");
+            if let Err(why) = self.with_held_vnode(number, started).await {
+                tracing::debug!(%partition, why, "cannot start the vnode's shadow; retrying");
             }
         }
         any
     }
 
-    /// The cells of a service whose vnodes are to have a shadow, and which.
-    fn wanted(&self, view: &View, service: &Service) -> Vec<(usize, Arc<Comparison>)> {
+    /// The cells of a service that should run a shadow, each with its comparison.
+    fn desired_shadows(&self, view: &View, service: &Service) -> Vec<(usize, Arc<Comparison>)> {
         let versions = view.map().versions().get(service.name());
         let rollout = versions.and_then(Versions::under_way);
         let samples = view.map().guarding(service.name()) == Guarding::Off;
         let canaries = rollout.filter(|rollout| samples && !rollout.shadowed().is_empty());
-        let mut known = self.shadows.lock();
-        let watched = known.canaries.get(service.name()).map(|(id, _)| *id);
+        let mut table = self.shadows.lock();
+        let watched = table.canaries.get(service.name()).map(|(id, _)| *id);
         if watched != canaries.map(|rollout| rollout.id)
-            && let Some((_, old)) = known.canaries.remove(service.name())
+            && let Some((_, old)) = table.canaries.remove(service.name())
         {
-            known.bury(service.name(), &old);
+            table.archive_counts(service.name(), &old);
         }
-        let asked = known.asked.get(service.name());
-        let open = asked.filter(|one| one.ended.is_none());
-        // A rollout that is done is only not final yet.
+        let requested = table.requested.get(service.name());
+        let open = requested.filter(|one| one.ended.is_none());
+        // A rollout in stage `Done` only awaits finalization, so it does not end a shadow.
         let moving = rollout.filter(|rollout| rollout.stage != Stage::Done);
-        let serves = |asked: &Asked| {
+        let serves = |requested: &Asked| {
             let done = rollout.map(|rollout| &rollout.to);
             let current = done.or_else(|| versions.map(Versions::current));
-            current.is_none_or(|release| release.digest == **asked.running.digest())
+            current.is_none_or(|release| release.digest == **requested.running.digest())
         };
         match open {
-            Some(asked) if asked.comparison.is_over() => {
-                known.end(service.name(), "its time is over")
+            Some(requested) if requested.comparison.is_over() => {
+                table.end(service.name(), "its time is over")
             }
-            Some(_) if moving.is_some() => known.end(service.name(), "a rollout has begun"),
-            Some(asked) if !serves(asked) => known.end(service.name(), "another version serves"),
+            Some(_) if moving.is_some() => table.end(service.name(), "a rollout has begun"),
+            Some(requested) if !serves(requested) => table.end(service.name(), "another version serves"),
             _ => {}
         }
-        let (comparison, partitions, runs) = match (canaries, known.asked.get(service.name())) {
+        let (comparison, partitions, runs) = match (canaries, table.requested.get(service.name())) {
             (Some(rollout), _) => {
                 let Some(old) = service.guest_version(&rollout.from.digest) else {
                     return Vec::new();
@@ -257,7 +260,7 @@ impl RolloutManager {
                     let comparison = Comparison::new(old, CANARY_PER_SECOND, None);
                     (rollout.id, Arc::new(comparison))
                 };
-                let canaries = &mut known.canaries;
+                let canaries = &mut table.canaries;
                 let watched = canaries.entry(service.name().to_owned());
                 let (_, comparison) = watched.or_insert_with(fresh);
                 let partitions = rollout.shadowed().to_vec();
@@ -267,14 +270,14 @@ impl RolloutManager {
                     rollout.to.digest.clone(),
                 )
             }
-            (None, Some(asked)) if asked.is_open() => (
-                Arc::clone(&asked.comparison),
-                asked.partitions.iter().copied().collect(),
-                asked.running.digest().to_string(),
+            (None, Some(requested)) if requested.is_open() => (
+                Arc::clone(&requested.comparison),
+                requested.partitions.iter().copied().collect(),
+                requested.running.digest().to_string(),
             ),
             _ => return Vec::new(),
         };
-        drop(known);
+        drop(table);
         let numbers = partitions.into_iter().map(|partition| {
             self.runtime
                 .scheduler
@@ -295,30 +298,30 @@ impl RolloutManager {
             .collect()
     }
 
-    /// Does something with a vnode between two of its commands, which wait meanwhile.
-    async fn out_of_turn(
+    /// Runs `act` on a vnode between two commands, holding its queued commands meanwhile.
+    async fn with_held_vnode(
         &self,
         number: usize,
         act: impl FnOnce(&mut Vnode) + Send + 'static,
     ) -> Result<(), String> {
         let runtime = Arc::clone(&self.runtime);
-        let held = Held::new(self, number);
-        self.settled(number).await.map_err(|why| why.to_string())?;
-        // A guest must not keep a control thread.
+        let held = CommandHold::new(self, number);
+        self.await_vnode(number).await.map_err(|why| why.to_string())?;
+        // Guest code must not block a control thread.
         let acted = run_blocking(move || runtime.scheduler.cells().with(number, act));
         let acted = acted.await;
         drop(held);
         match acted {
             Ok(Some(())) => Ok(()),
-            Ok(None) => Err("the vnode was taken away".into()),
+            Ok(None) => Err("the vnode was removed".into()),
             Err(error) => Err(error.to_string()),
         }
     }
 
-    /// What the canaries of a rollout on this node have seen, by command.
+    /// The comparison results of a rollout's canaries on this node, by command.
     pub fn compared_here(&self, service: &str, rollout: u64) -> BTreeMap<String, Compared> {
-        let known = self.shadows.lock();
-        let canaries = known.canaries.get(service);
+        let table = self.shadows.lock();
+        let canaries = table.canaries.get(service);
         let Some((_, comparison)) = canaries.filter(|(id, _)| *id == rollout) else {
             return BTreeMap::new();
         };
@@ -327,7 +330,7 @@ impl RolloutManager {
             .collect()
     }
 
-    /// What the canaries of a rollout have seen on all nodes that are up, by command.
+    /// The comparison results of a rollout's canaries on all live nodes, by command.
     pub(crate) async fn compared(
         &self,
         view: &View,
@@ -337,10 +340,10 @@ impl RolloutManager {
         let owners = rollout.shadowed().iter();
         let owners = owners.map(|partition| view.ring().owner(*partition));
         let owners: BTreeSet<&NodeName> = owners.filter(|node| view.is_up(node)).collect();
-        let asked = owners.into_iter();
-        let asked = asked.map(|node| self.compared_of(view, node, service, rollout.id));
+        let owners = owners.into_iter();
+        let calls = owners.map(|node| self.compared_of(view, node, service, rollout.id));
         let mut all = BTreeMap::<String, Compared>::new();
-        for (command, seen) in join_all(asked.collect()).await.into_iter().flatten() {
+        for (command, seen) in join_all(calls.collect()).await.into_iter().flatten() {
             let sum = all.entry(command).or_default();
             *sum = std::mem::take(sum).and(seen);
         }
@@ -357,15 +360,15 @@ impl RolloutManager {
         if node == view.me() {
             return self.compared_here(service, rollout);
         }
-        let ask = Rpc::Compared(service.to_owned(), rollout);
-        rpc::query(&self.runtime, node, &ask)
+        let request = Rpc::Compared(service.to_owned(), rollout);
+        rpc::query(&self.runtime, node, &request)
             .await
             .unwrap_or_default()
     }
 }
 
 impl Asked {
-    /// Whether it has not ended.
+    /// Whether the shadow is still running.
     pub fn is_open(&self) -> bool {
         self.ended.is_none() && !self.comparison.is_over()
     }

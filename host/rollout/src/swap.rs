@@ -1,7 +1,7 @@
-//! Another version for one vnode, between two of its commands.
+//! Swaps the guest version of one vnode, between two of its commands.
 //!
-//! Its commands wait in their mailbox until it is over, in order; none fails because of it. What the vnode holds is not touched:
-//! the old version would find the same rows again, and does when the new one does not start.
+//! Commands wait in the mailbox during the swap, in order, and none fails because of it. The rows
+//! are not touched, so the old version can resume if the new one does not start.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,15 +15,15 @@ use vnode_runtime::blocking::run_blocking;
 use crate::RolloutManager;
 use crate::versions::Obstacle;
 
-/// A vnode that is not back in its cell for that long keeps its version for now.
-const BACK_WITHIN: Duration = Duration::from_secs(30);
+/// How long a swap waits for a busy vnode to return to its cell before it gives up.
+const VNODE_RETURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Upper bounds of the buckets of [`Pauses`], microseconds; the last bucket has none.
 pub const PAUSE_BUCKETS_US: [u64; 10] = [
     500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000, 500_000, 1_000_000,
 ];
 
-/// For how long the commands of vnodes waited because those got another version.
+/// A histogram of how long commands waited during guest version swaps.
 #[derive(Default)]
 pub struct Pauses {
     buckets: [AtomicU64; PAUSE_BUCKETS_US.len() + 1],
@@ -40,7 +40,7 @@ impl Pauses {
         self.total_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// How many there were in each bucket, and their sum in microseconds.
+    /// The count of each bucket, and the sum of all pauses in microseconds.
     pub fn counts(&self) -> ([u64; PAUSE_BUCKETS_US.len() + 1], u64) {
         let counts = self.buckets.each_ref();
         let counts = counts.map(|count| count.load(Ordering::Relaxed));
@@ -48,22 +48,22 @@ impl Pauses {
     }
 }
 
-/// Commands of a cell wait as long as it lives.
-pub(crate) struct Held<'a> {
+/// A guard that keeps a cell's commands queued until it is dropped.
+pub(crate) struct CommandHold<'a> {
     rollouts: &'a RolloutManager,
     number: usize,
 }
 
-impl<'a> Held<'a> {
-    pub(crate) fn new(rollouts: &'a RolloutManager, number: usize) -> Held<'a> {
+impl<'a> CommandHold<'a> {
+    pub(crate) fn new(rollouts: &'a RolloutManager, number: usize) -> CommandHold<'a> {
         if let Some(mut cell) = rollouts.runtime.scheduler.cells().lock(number) {
             cell.set_held(true);
         }
-        Held { rollouts, number }
+        CommandHold { rollouts, number }
     }
 }
 
-impl Drop for Held<'_> {
+impl Drop for CommandHold<'_> {
     fn drop(&mut self) {
         if let Some(mut cell) = self.rollouts.runtime.scheduler.cells().lock(self.number) {
             cell.set_held(false);
@@ -73,17 +73,18 @@ impl Drop for Held<'_> {
 }
 
 impl RolloutManager {
-    /// Gives the vnode of a cell another version.
+    /// Swaps the guest version of the vnode in a cell.
     ///
     /// # Errors
-    /// Why the new version does not start, and the vnode runs the old one then; or that there is no vnode.
+    /// If the new version does not start, in which case the vnode keeps the old one, or if the cell
+    /// has no vnode.
     pub(crate) async fn swap(&self, number: usize, assignment: Assignment) -> Result<(), Obstacle> {
         let runtime = Arc::clone(&self.runtime);
         let since = Instant::now();
-        let held = Held::new(self, number);
-        self.settled(number).await?;
+        let held = CommandHold::new(self, number);
+        self.await_vnode(number).await?;
         failpoint("swap-held");
-        // A guest must not keep a control thread.
+        // Guest code must not block a control thread.
         let swapped = run_blocking(move || {
             let cells = &runtime.scheduler.cells();
             let starts = cells.lock(number).is_some_and(|cell| cell.is_owned());
@@ -95,15 +96,15 @@ impl RolloutManager {
         self.pauses.add(since.elapsed());
         match swapped {
             Ok(Some(outcome)) => outcome.map_err(Obstacle::Unfit),
-            Ok(None) => Err(gone()),
+            Ok(None) => Err(vnode_removed()),
             Err(error) => Err(Obstacle::Unfit(error.to_string())),
         }
     }
 
-    /// Has the vnode of a cell serve nothing until it gets another version.
+    /// Stops the vnode in a cell from serving until it is assigned another version.
     pub(crate) async fn withhold(&self, number: usize, why: &str) {
-        let _held = Held::new(self, number);
-        if self.settled(number).await.is_ok() {
+        let _held = CommandHold::new(self, number);
+        if self.await_vnode(number).await.is_ok() {
             self.runtime
                 .scheduler
                 .cells()
@@ -111,24 +112,24 @@ impl RolloutManager {
         }
     }
 
-    /// Waits until the vnode of a cell that is held is there.
+    /// Waits until the vnode of a held cell has returned to it.
     ///
     /// # Errors
-    /// When the cell has none any more, or its vnode is not back in time.
-    pub(crate) async fn settled(&self, number: usize) -> Result<(), Obstacle> {
+    /// If the cell is vacant, or its vnode does not return in time.
+    pub(crate) async fn await_vnode(&self, number: usize) -> Result<(), Obstacle> {
         let returned = self.runtime.scheduler.vnode_returned(number);
-        if tokio::time::timeout(BACK_WITHIN, returned).await.is_err() {
+        if tokio::time::timeout(VNODE_RETURN_TIMEOUT, returned).await.is_err() {
             return Err(Obstacle::Unfit(format!(
-                "the vnode was busy for {BACK_WITHIN:?}"
+                "the vnode was busy for {VNODE_RETURN_TIMEOUT:?}"
             )));
         }
         match self.runtime.scheduler.cells().is_vacant(number) {
-            true => Err(gone()),
+            true => Err(vnode_removed()),
             false => Ok(()),
         }
     }
 }
 
-fn gone() -> Obstacle {
-    Obstacle::Passing("the vnode was taken away".into())
+fn vnode_removed() -> Obstacle {
+    Obstacle::Transient("the vnode was removed".into())
 }

@@ -28,29 +28,29 @@ use vnode_store::{Batch, Changes, RowKey};
 
 use crate::{RolloutManager, driver};
 
-/// Keys in one RPC.
+/// Maximum number of keys in one RPC.
 const PAGE_KEYS: usize = 128;
-/// Time for a node to restore them.
+/// Timeout for a node to restore one page of keys.
 const PAGE_WITHIN: Duration = Duration::from_secs(30);
 /// Time for all nodes to return to the old version.
 const RETURN_WITHIN: Duration = Duration::from_secs(5);
 
-/// Some keys of one node's record.
+/// One page of a node's undo record.
 #[derive(Default, Serialize, Deserialize)]
 pub struct UndoPage {
-    /// Each with whether it is restored.
+    /// The keys, each with whether it has been restored.
     keys: Vec<(Vec<u8>, bool)>,
     unrecorded: u64,
-    /// The node has started since the rollout began.
+    /// Whether the node has restarted since the rollout began.
     restarted: bool,
 }
 
 /// The keys that a version wrote without the old version's confirmation.
 #[derive(Default)]
 pub struct Writes {
-    /// Each with whether it is restored.
+    /// The keys, each with whether it has been restored.
     pub keys: BTreeMap<Vec<u8>, bool>,
-    /// Why there may be more.
+    /// Reasons why `keys` may be incomplete.
     pub gaps: Vec<String>,
 }
 
@@ -73,7 +73,7 @@ impl RolloutManager {
             };
             let outcome = match view.is_up(node) {
                 true => self.collect_writes(node, request, &mut writes).await,
-                false => Err("it is not up".into()),
+                false => Err("the node is not up".into()),
             };
             writes
                 .gaps
@@ -82,7 +82,8 @@ impl RolloutManager {
         writes
     }
 
-    /// Waits for some time while nodes are still returning to the old version, and may add keys.
+    /// Waits, up to a timeout, for nodes that are still rolling back, because they may record more
+    /// keys.
     async fn await_rolled_back(&self, service: &str) {
         let mut views = self.runtime.router.views();
         let returned = views.wait_for(|view| {
@@ -123,21 +124,21 @@ impl RolloutManager {
                 (None, 0, false) => return Ok(()),
                 (None, 0, true) => {
                     return Err(
-                        "it has started during the rollout, and has no record of earlier writes"
+                        "the node started during the rollout, and has no record of earlier writes"
                             .into(),
                     );
                 }
                 (None, count, _) => {
-                    return Err(format!("its record had no room for {count} writes"));
+                    return Err(format!("the undo record had no room for {count} writes"));
                 }
             }
         }
     }
 
-    /// Answers with the next keys of this node's record.
+    /// Returns the next page of this node's undo record, restoring its keys first if requested.
     ///
     /// # Errors
-    /// Why they cannot be restored now. Trying again is safe.
+    /// If the keys cannot be restored now. Retrying is safe.
     pub async fn undo_page(&self, request: &UndoRpc) -> Result<UndoPage, String> {
         let mut page = UndoPage {
             restarted: request.rollout <= self.first_epoch,
@@ -188,7 +189,7 @@ impl RolloutManager {
             .and_then(Versions::rollout);
         match rollout.filter(|one| one.id == id && one.stage == Stage::RolledBack) {
             Some(rollout) if rollout.has_reported(view.me()) => Ok(()),
-            _ => Err("it has not returned to the old version yet; run the restore again".into()),
+            _ => Err("the node has not rolled back yet; run the restore again".into()),
         }
     }
 
@@ -204,7 +205,7 @@ impl RolloutManager {
             return self.restore_strong(service, guard, range, keys).await;
         }
         let holders = view.holders(range, service.n());
-        // Only the coordinator sees every later write before it restores.
+        // Only the coordinating replica sees every later write before it restores.
         let coordinator = view.coordinator(range, service.n());
         let Some(Holder { partition, .. }) = coordinator.filter(|one| view.is_here(one)) else {
             return Ok(());
@@ -247,14 +248,14 @@ impl RolloutManager {
         for change in Changes::new(&rows) {
             guard.undo().mark_restored(change.row.key);
         }
-        // Should this fail, anti-entropy or a hint completes it.
+        // If this fails, anti-entropy or hinted handoff completes the replication.
         for holder in holders {
             replicas::entrust(runtime, service, range, To::Holder(*holder), &rows).await?;
         }
         Ok(())
     }
 
-    /// In a strong service a restore is one more batch of the range's primary.
+    /// In a strong service, the range's primary restores the keys as one more log entry.
     async fn restore_strong(
         &self,
         service: &Arc<Service>,

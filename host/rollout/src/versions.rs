@@ -1,8 +1,8 @@
-//! Which version of a guest each vnode of this node runs: the one that the cluster map says, or none.
+//! Makes each vnode of this node run the guest version that the cluster map assigns, or none.
 //!
-//! Whatever was decided while this node was away, joining or starting, it does the same: it gets the components that it lacks from
-//! other nodes, gives each vnode its version, and says so. A vnode whose version is not here serves nothing until it is.
-//! Who decides is `driver`.
+//! The steps are the same after a restart, a join or an outage: fetch missing components from other
+//! nodes, swap each vnode to its version, and report the outcome. A vnode whose version is missing
+//! serves nothing until it arrives. The `driver` module decides when a rollout advances.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,25 +23,26 @@ use crate::{RolloutManager, schemas};
 /// The pause before unfinished work is tried again, unless the map changes first.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Why a vnode does not run its version.
+/// Why a vnode does not run its assigned version.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Obstacle {
-    /// It may later.
+    /// A transient failure; retrying may succeed.
     #[error("{0}")]
-    Passing(String),
-    /// The version is here and cannot serve it.
+    Transient(String),
+    /// The version is available but cannot serve the vnode.
     #[error("{0}")]
     Unfit(String),
 }
 
-/// Sees to the versions of a service's vnodes until it is purged or the node stops. Services do not
-/// wait for each other: one may have to try many values while another has to go back.
+/// Keeps a service's vnodes on their assigned versions until it is purged or the node stops. Each
+/// service has its own task, so that a long migration dry run cannot delay another service's
+/// rollback.
 pub async fn follow(rollouts: Arc<RolloutManager>, service: Arc<Service>) {
     let mut views = rollouts.runtime.router.views();
-    let mut asked = rollouts.shadows.changes();
+    let mut shadow_requests = rollouts.shadows.changes();
     loop {
         let view = Arc::clone(&views.borrow_and_update());
-        asked.mark_unchanged();
+        shadow_requests.mark_unchanged();
         if service.is_retired() {
             return;
         }
@@ -56,14 +57,15 @@ pub async fn follow(rollouts: Arc<RolloutManager>, service: Arc<Service>) {
         busy |= rollouts.follow_shadows(&view, &service).await;
         tokio::select! {
             changed = views.changed() => if changed.is_err() { return },
-            Ok(()) = asked.changed() => {}
+            Ok(()) = shadow_requests.changed() => {}
             () = tokio::time::sleep(RETRY_AFTER), if busy => {}
         }
     }
 }
 
 impl RolloutManager {
-    /// Opens what is here of the versions that the map asks for; before the vnodes start.
+    /// Loads the versions that the map needs from the local component store. Call it before the
+    /// vnodes start.
     pub fn open_versions(&self, map: &ClusterMap) {
         for service in self.runtime.services() {
             let versions = map.versions().get(service.name());
@@ -77,7 +79,7 @@ impl RolloutManager {
                 match self.components.open(&release.digest) {
                     Ok(guest) => drop(service.add(guest)),
                     Err(error) => {
-                        tracing::warn!(%error, service = service.name(), version = release.version, "other nodes will be asked for a version");
+                        tracing::warn!(%error, service = service.name(), version = release.version, "cannot open the guest version; fetching it from other nodes");
                     }
                 }
             }
@@ -92,15 +94,15 @@ impl RolloutManager {
         service: &Arc<Service>,
         versions: &Versions,
     ) -> Result<(), String> {
-        // Before anything runs a version that could store something else.
+        // Set the schema ceiling first, before any version that could write a newer schema runs.
         service.schemas.set_ceiling(versions.ceiling());
         let rollout = versions.rollout();
         let reports = |rollout: &&Rollout| {
             view.map().members().contains_key(view.me()) && !rollout.has_reported(view.me())
         };
         let report = rollout.filter(reports);
-        self.withhold_strangers(service, versions).await;
-        let mut passing = None;
+        self.withhold_unknown_versions(service, versions).await;
+        let mut transient = None;
         for release in versions.at_hand() {
             let Err(obstacle) = self.obtain(view, service, release).await else {
                 continue;
@@ -110,14 +112,14 @@ impl RolloutManager {
                 service = service.name(),
                 version,
                 why = %obstacle,
-                "a version is not here"
+                "cannot obtain the guest version"
             );
             match (obstacle, report) {
                 (Obstacle::Unfit(why), Some(rollout)) if rollout.to == *release => {
                     let why = format!("version {version} is not served: {why}");
                     return self.report(service, rollout, Err(why)).await;
                 }
-                (why, _) => passing = Some(why.to_string()),
+                (why, _) => transient = Some(why.to_string()),
             }
         }
         if let Some(current) = service.guest_version(&versions.current().digest) {
@@ -133,30 +135,31 @@ impl RolloutManager {
             }
             match self.follow_vnode(view, service, versions, partition).await {
                 Ok(()) => {}
-                Err(Obstacle::Passing(why)) => {
-                    passing = Some(format!("partition {partition}: {why}"));
+                Err(Obstacle::Transient(why)) => {
+                    transient = Some(format!("partition {partition}: {why}"));
                 }
                 Err(Obstacle::Unfit(why)) => {
                     unfit = unfit.or(Some(format!("partition {partition}: {why}")));
-                    // No other vnode is to stay with what was given up.
+                    // Stop early during a rollout. In a rollback, continue so that no vnode keeps
+                    // the abandoned version.
                     if versions.under_way().is_some() {
                         break;
                     }
                 }
             }
         }
-        match (report, unfit, passing) {
+        match (report, unfit, transient) {
             (Some(rollout), Some(why), _) => self.report(service, rollout, Err(why)).await,
             (Some(rollout), None, None) => {
                 failpoint("swap-done");
                 self.report(service, rollout, Ok(())).await
             }
-            // Nothing is said yet: it is tried again.
+            // Report nothing to the claimant yet; the caller retries.
             (_, None, Some(why)) | (None, Some(why), _) => {
                 tracing::warn!(
                     service = service.name(),
                     why,
-                    "a vnode does not run its version"
+                    "a vnode does not run its assigned guest version"
                 );
                 Err(why)
             }
@@ -164,9 +167,9 @@ impl RolloutManager {
         }
     }
 
-    /// Has the vnodes serve nothing whose version the cluster does not know, until the right one is here: those of a node that comes
-    /// from a cluster of its own.
-    async fn withhold_strangers(&self, service: &Arc<Service>, versions: &Versions) {
+    /// Stops vnodes that run a version unknown to the cluster until the right one is fetched. This
+    /// happens on a node that comes from a cluster of its own.
+    async fn withhold_unknown_versions(&self, service: &Arc<Service>, versions: &Versions) {
         let is_missing = |release: &Release| service.guest_version(&release.digest).is_none();
         if !versions.at_hand().into_iter().any(is_missing) {
             return;
@@ -177,22 +180,22 @@ impl RolloutManager {
                 .runtime
                 .scheduler
                 .cell(usize::from(service.index), partition);
-            let stranger = self
+            let runs_unknown_version = self
                 .runtime
                 .scheduler
                 .cells()
                 .lock(number)
                 .is_some_and(|cell| {
                     let figures = cell.figures();
-                    !figures.withheld && !knows(versions, figures)
+                    !figures.withheld && !is_active_version(versions, figures)
                 });
-            if stranger && is_missing(release) {
+            if runs_unknown_version && is_missing(release) {
                 self.withhold(number, &not_here(release)).await;
             }
         }
     }
 
-    /// The partitions in the order in which they get their versions: those that go back, the newest first.
+    /// The order in which partitions are swapped. A rollback reverses the order of the rollout.
     fn order(&self, rollout: Option<&Rollout>) -> Vec<PartitionId> {
         let size = self.runtime.ring_size();
         let in_use = |rollout: &Rollout| {
@@ -200,7 +203,7 @@ impl RolloutManager {
             partitions.all(|partition| size.contains(*partition))
         };
         match rollout {
-            // The ring may have been resized since.
+            // The recorded order is unusable if the ring was resized since the rollout.
             Some(rollout) if rollout.moved().is_empty() && in_use(rollout) => {
                 let order = rollout.order().partitions.iter();
                 order.rev().copied().collect()
@@ -209,7 +212,7 @@ impl RolloutManager {
         }
     }
 
-    /// Gives a vnode the version that it is to run.
+    /// Swaps a vnode to its assigned version, if necessary.
     async fn follow_vnode(
         &self,
         view: &View,
@@ -235,29 +238,29 @@ impl RolloutManager {
             Ok(assignment) => assignment,
             Err(why) => {
                 self.withhold(number, &why).await;
-                return Err(Obstacle::Passing(why));
+                return Err(Obstacle::Transient(why));
             }
         };
         let version = &assignment.version;
         let is_serving = |now: &Figures| now.digest == *version.digest() && !now.withheld;
         if let Some(rollout) = versions.under_way()
             && rollout.to.digest == **version.digest()
-            && rehearses(rollout, &version.guest)
-            // A change of the guard or the settings needs no second trial.
+            && needs_dry_run(rollout, &version.guest)
+            // A change of the guard or the settings needs no second dry run.
             && !cell().is_some_and(|cell| is_serving(cell.figures()))
         {
             let mut views = self.runtime.router.views();
             tokio::select! {
-                tried = schemas::rehearse(&self.runtime, service, partition, version) => tried?,
+                tried = schemas::dry_run(&self.runtime, service, partition, version) => tried?,
                 _ = views.wait_for(|view| is_outdated(view, service, versions)) => {
-                    return Err(Obstacle::Passing("it is not asked for any more".into()));
+                    return Err(Obstacle::Transient("the version is no longer assigned".into()));
                 }
             }
         }
         self.swap(number, assignment).await
     }
 
-    /// Sees to it that a version is here, checked and compiled.
+    /// Ensures that a version is fetched, checked and compiled on this node.
     async fn obtain(
         &self,
         view: &View,
@@ -273,15 +276,15 @@ impl RolloutManager {
         started.map_err(Obstacle::Unfit)?;
         failpoint("version-here");
         self.add_version(service, guest);
-        // The cluster may have given it up meanwhile.
+        // Force a cleanup, because the cluster may have abandoned the version meanwhile.
         self.keep_versions().await.clear();
         Ok(())
     }
 
-    /// Checks that a guest is a version of a service, and that it starts on no rows.
+    /// Checks that a guest is a version of a service, and that it starts with an empty store.
     ///
     /// # Errors
-    /// Why not.
+    /// The reason why the guest is unsuitable.
     pub async fn check_version(
         &self,
         service: &Arc<Service>,
@@ -290,14 +293,14 @@ impl RolloutManager {
         let (name, running) = (guest.declared_name(), service.base_version());
         if name != service.name() && name != running.guest.declared_name() {
             return Err(format!(
-                "it is a guest of {name}, not of {}",
+                "the component is a guest of {name}, not of {}",
                 service.name()
             ));
         }
         if guest.is_strong() && !running.guest.is_strong() && !service.is_strong() {
             return Err(format!(
-                "it declares strong consistency, and {0} is causal; convert the service first with \
-                 `host service set {0} --consistency strong`",
+                "the guest declares strong consistency, and {0} is causal; convert the service \
+                 first with `host service set {0} --consistency strong`",
                 service.name()
             ));
         }
@@ -305,7 +308,7 @@ impl RolloutManager {
         self.try_start(configured, service.n()).await
     }
 
-    /// Takes a version in that was checked.
+    /// Registers a checked guest as a version of a service.
     pub fn add_version(&self, service: &Service, guest: Arc<Guest>) {
         service.add(guest);
         let _topology = self.runtime.scheduler.topology();
@@ -330,28 +333,30 @@ impl RolloutManager {
             event,
         };
         if let Err(error) = self.runtime.cluster.propose(event).await {
-            tracing::debug!(%error, "a step of a rollout could not be reported; it is tried again");
+            tracing::debug!(%error, "cannot report the rollout step; retrying");
             return Err(error.to_string());
         }
         reported
     }
 }
 
-/// Whether the map asks something else of the nodes by now than these versions do.
+/// Whether the service was purged, or its rollout has moved to another step, since `versions` was
+/// read.
 fn is_outdated(view: &View, service: &Service, versions: &Versions) -> bool {
     let step = |versions: &Versions| versions.rollout().map(|rollout| (rollout.id, rollout.step));
     let now = view.map().versions().get(service.name_in(view.map()));
     service.is_retired() || now.and_then(step) != step(versions)
 }
 
-/// Whether the version that a vnode runs is one that the cluster may run now.
-fn knows(versions: &Versions, figures: &Figures) -> bool {
+/// Whether the version that a vnode runs is one of the cluster's active versions.
+fn is_active_version(versions: &Versions, figures: &Figures) -> bool {
     let mut known = versions.at_hand().into_iter();
     known.any(|release| *release.digest == *figures.digest)
 }
 
-/// Whether what is stored may be something that the new version cannot read, and no operator has said that this is known.
-fn rehearses(rollout: &Rollout, guest: &Guest) -> bool {
-    let unread = rollout.to.schema_reads_from > FIRST_SCHEMA && !rollout.terms.forced;
-    guest.migrates() || unread
+/// Whether a migration dry run is needed: the new version migrates values, or may be unable to read
+/// them and the rollout is not forced.
+fn needs_dry_run(rollout: &Rollout, guest: &Guest) -> bool {
+    let may_be_unreadable = rollout.to.schema_reads_from > FIRST_SCHEMA && !rollout.terms.forced;
+    guest.migrates() || may_be_unreadable
 }

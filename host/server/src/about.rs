@@ -1,4 +1,4 @@
-//! What built-in commands tell of the node: plain data, and counters that others keep.
+//! Node information for built-in commands such as `INFO`: static data and shared counters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,29 +19,29 @@ use crate::health::verdict;
 use crate::metrics::{CommandTotals, peak_bytes, resident_bytes};
 use crate::stats::Stats;
 
-/// One node, as its clients may see it.
+/// The information about this node that built-in commands report to clients.
 pub struct About {
     /// Name of the node.
     pub node: String,
-    /// Differs with each start.
+    /// A random id that changes on every start.
     pub run_id: String,
-    /// The process.
+    /// The operating system's process id.
     pub process_id: u32,
-    /// Port of the RESP door.
+    /// Port of the RESP listener.
     pub tcp_port: u16,
     /// When the node started.
     pub started: Instant,
     /// Names and values for CONFIG GET.
     pub settings: Vec<(String, String)>,
-    /// Most clients at once.
+    /// Maximum number of simultaneous client connections.
     pub clients_max: usize,
-    /// Clients so far; gives each its id.
+    /// Number of connections accepted so far; also the source of client ids.
     pub clients: AtomicU64,
-    /// Clients for whom there was no room.
+    /// Number of connections rejected at the connection limit.
     pub refused: AtomicU64,
-    /// The last seconds.
+    /// Recent per-second statistics.
     pub stats: Arc<Stats>,
-    /// Knows the cluster, the services and the clients.
+    /// Gives access to the cluster view, the services and the client connections.
     pub coordinator: Arc<Coordinator>,
 }
 
@@ -131,7 +131,8 @@ impl NodeInfo for About {
                 digest: guest_version.digest().to_string(),
                 vnodes: owned.count(),
                 restarts_total: vnodes.map(|vnode| vnode.figures.restarts).sum(),
-                // With more replicas a vnode has rows of other vnodes' keys, too.
+                // With n > 1 a vnode also stores replicas of other vnodes' keys, so the sum would
+                // overcount.
                 keys: (service.n() == 1).then_some(rows),
                 ..GuestCounters::default()
             };

@@ -1,4 +1,4 @@
-//! Access control outside the listeners: joining nodes, and warnings about what is left open.
+//! Access control outside the listeners: authenticates joining nodes and warns of open ports.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use vnode_ring::NodeName;
 
 use crate::shared::Shared;
 
-/// The credentials with which this node joins a cluster: those of its environment, or else those of
-/// the request that tells it to.
+/// The credentials with which this node joins a cluster: from its environment, or else from the
+/// HTTP request that triggered the join.
 pub(crate) fn join_credentials(requested_with: Option<Credentials>) -> Option<JoinCredentials> {
     let credentials = Credentials::from_environment().or(requested_with)?;
     Some(JoinCredentials(credentials.to_header()))
@@ -23,7 +23,7 @@ pub(crate) async fn admit(
     credentials: &JoinCredentials,
 ) -> Result<(), NotAdmitted> {
     let credentials = Credentials::from_header(credentials.0.as_bytes());
-    let credentials = credentials.ok_or(NotAdmitted::Denied("they cannot be read".into()))?;
+    let credentials = credentials.ok_or(NotAdmitted::Denied("malformed credentials".into()))?;
     // RPCs have no client address, so all joining nodes share one limit on failures.
     let caller = access
         .log_in(&credentials, Ipv4Addr::UNSPECIFIED.into())
@@ -38,8 +38,8 @@ pub(crate) async fn admit(
     allowed.map_err(|why| NotAdmitted::Denied(why.to_string()))
 }
 
-/// Logs what the network can reach without credentials, at the start and whenever access control
-/// is turned on or off.
+/// Logs a warning for each endpoint that is reachable without credentials, at startup and whenever
+/// access control is turned on or off.
 pub(crate) async fn warn_of_exposure(node: Arc<Shared>) {
     let mut users = node.runtime().access.watch();
     loop {
@@ -57,28 +57,28 @@ pub(crate) async fn warn_of_exposure(node: Arc<Shared>) {
     }
 }
 
-/// What is open on this node, with or without users.
+/// Returns one warning for each way to use this node without credentials.
 pub(crate) fn warnings(node: &Shared, has_users: bool) -> Vec<String> {
     let (addresses, config) = (node.addresses, &node.config);
     let mut warnings = Vec::new();
     for address in [addresses.resp, addresses.http] {
         if !has_users && !address.ip().is_loopback() {
             warnings.push(format!(
-                "the cluster has no users, so whoever reaches {address} can do anything; add one \
+                "the cluster has no users, so any client of {address} has full access; add one \
                  with `host user add NAME --role admin --password-stdin`"
             ));
         }
     }
     if has_users && config.tls_dir.is_none() && !addresses.peer.ip().is_loopback() {
         warnings.push(format!(
-            "whoever reaches the peer port {} can bypass access control; start the nodes with \
-             --tls-dir, or firewall it",
+            "any host that reaches the peer port {} can bypass access control; start the nodes \
+             with --tls-dir, or firewall the port",
             addresses.peer
         ));
     }
     if has_users && config.recover_users {
         warnings.push(
-            "anybody on this machine can manage users; restart the node without --recover-users"
+            "any local process can manage users; restart the node without --recover-users"
                 .into(),
         );
     }

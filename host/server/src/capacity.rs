@@ -1,4 +1,4 @@
-//! Whether the operating system lets this process run a number of guest instances.
+//! Checks that operating system limits allow a given number of guest instances.
 //!
 //! Each instance takes memory mappings and address space. A process that runs out of either fails
 //! at its next allocation, wherever that is, so the need is checked beforehand.
@@ -6,15 +6,15 @@
 use bytesize::ByteSize;
 use vnode_config::Config;
 
-/// Stack, data image, heap and reserved remainder of a linear memory.
+/// Mappings of one linear memory: stack, data image, heap and reserved remainder.
 const MAPPINGS_PER_INSTANCE: u64 = 4;
-/// Stacks and guard pages of a data thread and a slow thread.
+/// Stacks and guard pages of one executor thread and one blocking-pool thread.
 const MAPPINGS_PER_EXECUTOR: u64 = 8;
-/// For the program, its heap and compiled guests.
+/// Mappings reserved for the program, its heap and compiled guests.
 const MAPPINGS_RESERVED: u64 = 4096;
-/// The same in bytes of address space.
+/// Address space reserved for the program, its heap and compiled guests, in bytes.
 const ADDRESS_SPACE_RESERVED: u64 = 2 << 30;
-/// Half of what a 64-bit process can address.
+/// Half of the address space of a 64-bit process.
 const ADDRESS_SPACE_MAX: u64 = 1 << 46;
 
 /// A limit that the vnodes would exceed.
@@ -37,7 +37,7 @@ pub(crate) enum Shortage {
 }
 
 impl Shortage {
-    /// What the operator can do.
+    /// Advice for the operator on how to remove the shortage.
     pub(crate) fn hint(&self) -> String {
         let remedy = match self {
             Self::Mappings { needed, .. } => {
@@ -52,7 +52,7 @@ impl Shortage {
     }
 }
 
-/// The limits of a process; `None` where there is none.
+/// The resource limits of a process; `None` means unlimited.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Capacity {
     mappings: Option<u64>,
@@ -69,7 +69,7 @@ impl Capacity {
         }
     }
 
-    /// Whether instances must reserve no more address space than they may use.
+    /// Whether address space is limited, so that instances must not reserve more than they may use.
     pub(crate) fn limits_address_space(self) -> bool {
         self.address_space.is_some()
     }
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn linux_by_default_has_mappings_for_three_services_on_the_largest_ring() {
+    fn default_max_map_count_fits_three_services_on_the_largest_ring() {
         let check = |services: usize, mappings| {
             Capacity {
                 mappings: Some(mappings),

@@ -12,7 +12,7 @@ use vnode_ring::NodeName;
 
 use crate::health::Problem;
 
-/// How often the files are compared with those in use.
+/// How often the certificate files are checked for changes.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
 /// How the RESP and HTTP listeners use TLS.
@@ -29,7 +29,7 @@ pub(crate) struct Certificates {
     pub(crate) peer: Option<Arc<Tls>>,
     pub(crate) client: Option<ListenerTls>,
     warn_within: Duration,
-    /// Why the latest reload failed, by `peer` or `client`.
+    /// The error of the latest failed reload, keyed by `peer` or `client`.
     failures: Mutex<BTreeMap<&'static str, TlsError>>,
 }
 
@@ -59,7 +59,7 @@ impl Certificates {
         peer.chain(client.map(|tls| ("client", &*tls.certificate as &dyn Reload)))
     }
 
-    /// Reloads for as long as the node runs.
+    /// Reloads the certificates on change or SIGHUP until the node stops.
     #[allow(clippy::disallowed_methods, reason = "not simulated")]
     pub(crate) async fn watch(self: Arc<Self>, mut hangup: Signal) {
         let has_any = self.all().next().is_some();
@@ -90,7 +90,8 @@ impl Certificates {
                 Err(error) => {
                     let summary = error.summary();
                     let earlier = self.failures.lock().insert(certificate, error);
-                    // Every poll tries again, and the reason may contain the current time.
+                    // Log once: every poll retries, and the error text may contain the current
+                    // time.
                     if force || earlier.is_none() {
                         tracing::warn!(certificate, error = summary, "certificate not reloaded");
                     }
@@ -123,7 +124,7 @@ impl Certificates {
     }
 }
 
-/// The problem with a certificate at `now`, which counts from 1970.
+/// Reports a certificate that has expired or soon will. `now` is the time since the Unix epoch.
 fn expiring(expiry: &Expiry, now: Duration, warn_within: Duration) -> Option<Problem> {
     let not_after = Duration::from_secs(expiry.not_after.try_into().unwrap_or(0));
     let (code, verb) = match not_after.checked_sub(now) {
@@ -149,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_reported_from_the_warning_period_on() {
+    fn certificate_is_reported_once_its_warning_period_starts() {
         let expiry = Expiry {
             certificate: "peer",
             file: "/certs/node.pem".into(),

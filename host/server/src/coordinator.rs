@@ -18,8 +18,8 @@ use vnode_wasm::component_store::ComponentStore;
 use crate::health::HealthReport;
 use crate::observe::Observer;
 
-/// The parts that act on a node's vnodes. It has no state of its own: it passes new views and the
-/// RPCs of other nodes on to them.
+/// Holds the components that manage a node's vnodes. It has no state of its own: it dispatches new
+/// views and incoming RPCs to the components.
 pub struct Coordinator {
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) handoff: Arc<HandoffManager>,
@@ -30,7 +30,7 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// Creates the parts for `services` on `executors` executors.
+    /// Creates the runtime and the managers for `services`, with `executors` executor threads.
     pub fn new(
         services: Vec<Arc<Service>>,
         view: View,

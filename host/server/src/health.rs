@@ -1,4 +1,5 @@
-//! What is wrong with a node and its cluster, in words for operators. Every door tells the same.
+//! Health problems of a node and its cluster, described for operators. RESP and HTTP report the
+//! same list.
 
 pub(crate) mod clocks;
 mod effects;
@@ -20,19 +21,19 @@ use vnode_store::Health;
 use crate::certificates::Certificates;
 use crate::supervisor::Supervisor;
 
-/// Something that somebody should look at.
+/// A health problem that needs an operator's attention.
 pub struct Problem {
-    /// Names its kind; never changes.
+    /// A stable identifier for the kind of problem.
     pub code: &'static str,
-    /// The node or service that it is about; empty for this node.
+    /// The affected node or service; empty for this node.
     about: String,
-    /// What it is, with names and numbers.
+    /// A description of the problem, with names and numbers.
     pub text: String,
-    /// What helps.
+    /// The suggested remedy.
     pub hint: String,
-    /// Whether this node serves nothing because of it.
+    /// Whether the problem keeps this node from serving any command.
     stops: bool,
-    /// When it was first seen, milliseconds since 1970.
+    /// When the problem was first seen, in milliseconds since the Unix epoch.
     pub since_ms: u64,
 }
 
@@ -62,7 +63,7 @@ impl Problem {
     }
 }
 
-/// How a node with these problems is, in a word: `ok`, `degraded` or `down`.
+/// Summarizes a node's problems as `ok`, `degraded` or `down`.
 pub fn verdict(problems: &[Problem]) -> &'static str {
     match problems {
         [] => "ok",
@@ -71,20 +72,20 @@ pub fn verdict(problems: &[Problem]) -> &'static str {
     }
 }
 
-/// Since when there is a problem of that code about that node or service, milliseconds since 1970.
-pub(crate) type Known = BTreeMap<(&'static str, String), u64>;
+/// When each problem was first seen, in Unix milliseconds, by code and affected node or service.
+pub(crate) type FirstSeen = BTreeMap<(&'static str, String), u64>;
 
 /// Collects the problems of a node and its cluster.
 pub struct HealthReport {
     pub(crate) runtime: Arc<Runtime>,
     handoff: Arc<HandoffManager>,
     rollouts: Arc<RolloutManager>,
-    /// Runs the background loops, whose failures are among the problems.
+    /// Runs the background tasks; their panics are reported as problems.
     pub(crate) supervisor: Supervisor,
     /// Set while the node starts; a simulated node has none.
     pub(crate) certificates: OnceLock<Arc<Certificates>>,
     pub(crate) clocks: clocks::PeerClocks,
-    first_seen: Mutex<Known>,
+    first_seen: Mutex<FirstSeen>,
 }
 
 impl HealthReport {
@@ -104,7 +105,7 @@ impl HealthReport {
         }
     }
 
-    /// The problems that other members have reported lately.
+    /// The problems that other members have reported recently.
     fn reported_by_peers(&self) -> Vec<Problem> {
         let reports = self.runtime.peer_health.reports(&self.runtime.view());
         let all = reports
@@ -118,16 +119,16 @@ impl HealthReport {
         all.collect()
     }
 
-    /// What is wrong as this node sees it, the worst first. Nothing while all is well.
+    /// The current problems as this node sees them, most severe first. Empty if healthy.
     pub fn problems(&self) -> Vec<Problem> {
         let view = self.runtime.view();
         let mut problems: Vec<Problem> = self.draining_now().into_iter().collect();
         problems.extend(self.runtime.cluster.is_orphaned().then(membership_lost));
         problems.extend(awaiting_voters(&self.runtime));
-        problems.extend(self.ailments(&view));
+        problems.extend(self.local_problems(&view));
         problems.extend(self.reported_by_peers());
         problems.extend(unreachable(&view));
-        problems.extend(given_up(&view));
+        problems.extend(marked_down(&view));
         problems.extend(self.joining());
         problems.extend(missing_services(&view));
         if view.claimant().is_none() {
@@ -149,11 +150,12 @@ impl HealthReport {
                 format!("{moving} partitions wait for their new owners: transfers are paused");
             problems.push(Problem::new("transfers_paused", text, why));
         }
-        self.date(&mut problems);
+        self.set_first_seen(&mut problems);
         problems
     }
 
-    /// Adds to the feed of events that commands of a service have trapped, if some have.
+    /// Adds an event saying that `commands` commands of `service` trapped, unless the count is
+    /// zero.
     pub fn tell_of_traps(&self, service: &str, commands: u64) {
         let text = match commands {
             0 => return,
@@ -167,8 +169,8 @@ impl HealthReport {
         feed.add("trap", Some(view.me().as_str()), epoch, text);
     }
 
-    /// Fills in since when they are known, and forgets those that are gone.
-    fn date(&self, problems: &mut [Problem]) {
+    /// Sets each problem's first-seen time, and forgets problems that are resolved.
+    fn set_first_seen(&self, problems: &mut [Problem]) {
         let now = self.runtime.clock.now_ms();
         let mut known = self.first_seen.lock();
         let before = std::mem::take(&mut *known);
@@ -190,8 +192,8 @@ impl HealthReport {
         })
     }
 
-    /// What is wrong with this node itself. The others hear of it, too.
-    pub(crate) fn ailments(&self, view: &View) -> Vec<Problem> {
+    /// The problems of this node itself, which are also gossiped to the other members.
+    pub(crate) fn local_problems(&self, view: &View) -> Vec<Problem> {
         let mut problems: Vec<_> = failed_tasks(&self.supervisor).collect();
         if let Some(budget) = self
             .runtime
@@ -209,7 +211,7 @@ impl HealthReport {
             problems.push(Problem::new(
                 "storage_read_only",
                 format!("writes are refused: {why} ({})", path.display()),
-                "delete keys, purge a service, or free space on the disk; replace a disk that has failed; reads go on",
+                "delete keys, purge a service, or free space on the disk; replace a disk that has failed; reads still work",
             ));
         }
         problems.extend(readiness::replica_problem(&self.runtime.replica_state));
@@ -224,7 +226,7 @@ impl HealthReport {
         for (service, why) in self.rollouts.missing_services() {
             let text = format!("this node cannot run {service}: {why}");
             let hint =
-                "it keeps trying; start a node that has the component, or raise this node's limits";
+                "this node keeps retrying; start a node that has the component, or raise this node's limits";
             problems.push(Problem::new("service_missing", text, hint).about(&service));
         }
         problems.extend(clocks::own_problem(&self.runtime));
@@ -250,7 +252,7 @@ impl HealthReport {
                     format!(
                         "{count} vnodes do not start, the first is {service} {partition}: {why}"
                     ),
-                    "look at the guest's init; the node keeps trying to start them",
+                    "check the guest's init function; the node keeps trying to start the vnodes",
                 )
                 .stopping(!runs),
             );
@@ -309,8 +311,8 @@ fn awaiting_voters(runtime: &Runtime) -> Option<Problem> {
         .then(|| problem.stopping(cluster.is_restored_and_alone()))
 }
 
-/// What has become of the partitions of a member that is not up.
-fn whereabouts(view: &View, member: &NodeName) -> String {
+/// Describes which nodes serve the partitions of a member that is not up.
+fn describe_fallbacks(view: &View, member: &NodeName) -> String {
     let partitions = view.ring().partitions_of(member).count();
     let dead = match view.map().is_dead(member) {
         true => "; it counts as dead, so spare nodes restore its copies",
@@ -325,22 +327,22 @@ fn unreachable(view: &View) -> impl Iterator<Item = Problem> {
         members.filter(|(name, member)| !view.is_seen(name) && member.status != MemberStatus::Down);
     gone.map(|(name, _)| {
         let hint = match view.claimant() {
-            None => "start it again".into(),
+            None => "restart that node".into(),
             Some(_) => format!(
-                "start it again; if it is gone for good: host cluster down {name}, then replace or force-remove it"
+                "restart that node; if it is lost permanently: host cluster down {name}, then replace or force-remove it"
             ),
         };
         Problem::new(
             "member_unreachable",
-            format!("{name} is unreachable: {}", whereabouts(view, name)),
+            format!("{name} is unreachable: {}", describe_fallbacks(view, name)),
             hint,
         )
         .about(name.as_str())
     })
 }
 
-/// Those that an operator has called down and that still own something.
-fn given_up(view: &View) -> impl Iterator<Item = Problem> {
+/// Reports members that an operator has marked down and that still own partitions.
+fn marked_down(view: &View) -> impl Iterator<Item = Problem> {
     let members = view.map().members().iter();
     let down = members.filter(|(_, member)| member.status == MemberStatus::Down);
     down.filter_map(|(name, _)| {
@@ -348,8 +350,8 @@ fn given_up(view: &View) -> impl Iterator<Item = Problem> {
         (partitions > 0).then(|| {
             Problem::new(
                 "member_down",
-                format!("{name} is down: {}", whereabouts(view, name)),
-                format!("host cluster force-replace {name} NODE, or force-remove {name}, then plan and commit; or start it again"),
+                format!("{name} is down: {}", describe_fallbacks(view, name)),
+                format!("host cluster force-replace {name} NODE, or force-remove {name}, then plan and commit; or restart that node"),
             )
             .about(name.as_str())
         })
@@ -364,7 +366,7 @@ fn missing_services(view: &View) -> impl Iterator<Item = Problem> {
                 "{} does not serve {service}, which other members do: commands fail where it has a replica",
                 lacking.join(", ")
             ),
-            format!("start it again with the guest of {service}, too"),
+            format!("restart that node with the guest of {service} added"),
         )
         .about(service)
     })
@@ -386,8 +388,8 @@ fn paused_rollouts(view: &View) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// The services that some members serve and others do not, with those others. Once the cluster has
-/// services of its own, every member fetches all of them.
+/// Maps each service that only some members serve to the members that lack it. Empty once the
+/// cluster map lists services, because every member then fetches all of them.
 pub(crate) fn lacking(map: &ClusterMap) -> BTreeMap<&str, Vec<&str>> {
     let members = map.members().iter();
     let serving = members.filter(|(_, member)| member.status == MemberStatus::Valid);

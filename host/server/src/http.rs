@@ -37,7 +37,7 @@ mod transfers;
 mod transport;
 mod users;
 
-/// Resolves the address that a node was told to join.
+/// Resolves a join address to a peer address.
 pub mod join {
     pub use crate::peer_address::peer_address;
 }
@@ -88,7 +88,7 @@ pub fn router(shared: Arc<Shared>) -> Router {
         })
         .layer(map_response(problem::reword))
         .layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX))
-        .layer(from_fn_with_state(Arc::clone(&shared), serve::in_time))
+        .layer(from_fn_with_state(Arc::clone(&shared), serve::body_timeout))
         .layer(from_fn_with_state(Arc::clone(&shared), guard::same_site))
         .with_state(shared)
 }

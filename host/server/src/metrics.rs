@@ -1,7 +1,7 @@
 //! The node's metrics in Prometheus' text format, with the prefixes `vnode_` and `process_`.
 //!
-//! Counters live where they are counted, one set for each executor and service, and are added up here when somebody
-//! asks. Nothing here waits for an executor, so metrics come even while every guest loops.
+//! Each executor has its own counters for each service, and they are summed here on each scrape.
+//! Nothing here waits for an executor, so metrics are served even while every guest loops.
 
 mod access;
 mod certificates;
@@ -38,27 +38,27 @@ use vnode_store::{Engine, Health, MemoryBudget};
 use crate::coordinator::Coordinator;
 use crate::health::readiness;
 
-/// What one command did on all executors.
+/// The counters of one command, summed over all executors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandTotals {
-    /// Replies of the guest.
+    /// Calls that the guest answered successfully.
     pub ok: u64,
-    /// Refusals and other failures.
+    /// Calls that were refused or returned an error.
     pub error: u64,
-    /// Traps.
+    /// Calls in which the guest trapped.
     pub trap: u64,
-    /// Deadlines.
+    /// Calls that exceeded their deadline.
     pub timeout: u64,
-    /// Those that never had their turn.
+    /// Calls that were rejected as busy and never ran.
     pub busy: u64,
-    /// Counts for `DURATION_BUCKETS_US` and one more.
+    /// Histogram counts: one for each of `DURATION_BUCKETS_US`, plus an overflow bucket.
     pub durations: [u64; DURATION_BUCKETS_US.len() + 1],
     /// Sum of the durations, microseconds.
     pub duration_us: u64,
 }
 
 impl CommandTotals {
-    /// Adds up what all versions did under the number of a command.
+    /// Sums the counters of command number `command` over all guest versions.
     pub fn of(service: &Service, command: u16) -> CommandTotals {
         let mut totals = CommandTotals::default();
         for counters in service.counters() {
@@ -80,7 +80,7 @@ impl CommandTotals {
         }
     }
 
-    /// Adds what one version did.
+    /// Adds the counters of one guest version.
     fn count(&mut self, counters: &Counters, command: u16) {
         let totals = self;
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -97,14 +97,14 @@ impl CommandTotals {
         }
     }
 
-    /// What one version did under the number of a command.
+    /// The counters of command number `command` for one guest version.
     fn of_version(guest_version: &GuestVersion, command: u16) -> CommandTotals {
         let mut totals = CommandTotals::default();
         totals.count(guest_version.counters(), command);
         totals
     }
 
-    /// How they ended, for the label.
+    /// The count of each outcome, with its metric label.
     fn outcomes(&self) -> [(&'static str, u64); 5] {
         [
             ("ok", self.ok),
@@ -115,7 +115,7 @@ impl CommandTotals {
         ]
     }
 
-    /// Adds those of another command.
+    /// Adds the totals of another command.
     pub fn add(&mut self, other: &CommandTotals) {
         self.ok += other.ok;
         self.error += other.error;
@@ -128,19 +128,19 @@ impl CommandTotals {
         }
     }
 
-    /// Commands that ended, however.
+    /// Number of finished calls, whatever their outcome.
     pub fn calls(&self) -> u64 {
         self.ok + self.error + self.trap + self.timeout + self.busy
     }
 }
 
-/// A registry of one node.
+/// The metrics registry of one node.
 pub struct Metrics {
     registry: Registry,
 }
 
 impl Metrics {
-    /// Metrics of the node that these belong to.
+    /// Creates the registry for the node that owns `coordinator` and `engine`.
     pub fn new(coordinator: Arc<Coordinator>, engine: Arc<Engine>, started: Instant) -> Metrics {
         let mut registry = Registry::default();
         let uptime_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(0);
@@ -165,7 +165,7 @@ impl Metrics {
         self
     }
 
-    /// The whole text.
+    /// Encodes all metrics in the OpenMetrics text format.
     pub fn text(&self) -> Result<String, fmt::Error> {
         let mut text = String::new();
         text::encode(&mut text, &self.registry)?;
@@ -218,7 +218,8 @@ impl NodeCollector {
         Ok(())
     }
 
-    /// The same for each version that is here. There are as many as vnodes run or may go back to.
+    /// Calls `each` for every command of every loaded guest version: those that vnodes run or may
+    /// roll back to.
     fn each_command_of_versions(
         &self,
         mut each: impl FnMut(&[(&str, &str)], &CommandTotals) -> fmt::Result,
@@ -243,10 +244,10 @@ impl NodeCollector {
     }
 
     fn commands(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Commands of guests, by the reply that a client of this node got";
+        let help = "Guest commands from this node's clients, by outcome";
         let mut family = encoder.encode_descriptor("commands", help, None, MetricType::Counter)?;
         self.each_command(|labels, totals| outcomes(&mut family, labels, totals))?;
-        let help = "Commands of guests, by the version that ran them and how they ended";
+        let help = "Guest commands, by guest version and outcome";
         let name = "version_commands";
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         self.each_command_of_versions(|labels, totals| outcomes(&mut family, labels, totals))
@@ -280,7 +281,7 @@ impl NodeCollector {
 
     fn transfers(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let transfers = self.coordinator.handoff.transfers();
-        let help = "Transfers that this node sends or makes";
+        let help = "Outgoing and local transfers of this node";
         let mut family = encoder.encode_descriptor("transfers", help, None, MetricType::Gauge)?;
         for kind in Kind::ALL {
             let (running, waiting) = transfers.count(kind);
@@ -298,12 +299,12 @@ impl NodeCollector {
             ("transfer_rows", "Rows sent", |totals| totals.sent.objects),
             (
                 "transfers_finished",
-                "Transfers that came to their end",
+                "Transfers that completed",
                 |totals| totals.finished,
             ),
             (
                 "transfers_failed",
-                "Tries of transfers that failed",
+                "Transfer attempts that failed",
                 |totals| totals.failed,
             ),
         ];
@@ -316,7 +317,7 @@ impl NodeCollector {
                     .encode_counter::<NoLabelSet, _, u64>(&total, None)?;
             }
         }
-        let help = "Age of the transfer that waits longest";
+        let help = "Age of the longest-waiting transfer";
         let oldest = transfers.oldest_wait(self.coordinator.runtime.clock.steady_ms()) / 1000;
         let gauge = ConstGauge::new(i64::try_from(oldest).unwrap_or(i64::MAX));
         let unit = Some(&Unit::Seconds);
@@ -329,7 +330,7 @@ impl NodeCollector {
     }
 
     fn pauses(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Time that the commands of a vnode waited because it got another version";
+        let help = "Time that a vnode's commands waited while its guest version was swapped";
         let unit = Some(&Unit::Seconds);
         let (counts, total_us) = self.coordinator.rollouts.pauses().counts();
         encoder
@@ -342,9 +343,10 @@ impl NodeCollector {
             )
     }
 
-    /// What shadows have made of the commands of vnodes on this node: tried versions, and the old one on the canaries of rollouts.
+    /// Encodes the comparison results of shadows on this node: trial versions, and the old version
+    /// on a rollout's canaries.
     fn shadows(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Commands that another version ran beside the serving one, by how that compared";
+        let help = "Commands that a shadow version ran, by comparison result";
         let name = "shadow_commands";
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for ((service, command), seen) in self.coordinator.rollouts.shadowed() {
@@ -434,7 +436,7 @@ impl NodeCollector {
             let gauge = ConstGauge::new(value);
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }
-        let help = "Rows sent to a replica that lacked them, by what noticed";
+        let help = "Rows sent to a replica that lacked them, by repair mechanism";
         let mut family =
             encoder.encode_descriptor("healed_rows", help, None, MetricType::Counter)?;
         for (noticed, rows) in self.coordinator.runtime.repairs.counts() {
@@ -442,7 +444,7 @@ impl NodeCollector {
                 .encode_family(&[("noticed", noticed)])?
                 .encode_counter::<NoLabelSet, _, u64>(&rows, None)?;
         }
-        let help = "Marks of deleted keys that were removed from all replicas";
+        let help = "Tombstones that were removed from all replicas";
         encoder
             .encode_descriptor("reaped_tombstones", help, None, MetricType::Counter)?
             .encode_counter::<NoLabelSet, _, u64>(
@@ -474,7 +476,7 @@ impl NodeCollector {
                 family.encode_family(&labels)?.encode_gauge(&1_i64)?;
             }
         }
-        let help = "1, with the version of the host";
+        let help = "Always 1; the label is the version of the host";
         encoder
             .encode_descriptor("build_info", help, None, MetricType::Gauge)?
             .encode_family(&[("version", env!("CARGO_PKG_VERSION"))])?
@@ -482,7 +484,7 @@ impl NodeCollector {
     }
 }
 
-/// A counter for each way in which commands ended.
+/// Encodes one counter for each command outcome.
 fn outcomes(
     family: &mut MetricEncoder<'_>,
     labels: &[(&str, &str)],
@@ -497,7 +499,7 @@ fn outcomes(
     Ok(())
 }
 
-/// A histogram of how long commands took.
+/// Encodes a histogram of command durations.
 fn duration(
     family: &mut MetricEncoder<'_>,
     labels: &[(&str, &str)],
@@ -513,14 +515,15 @@ fn duration(
         )
 }
 
-/// What is in each bucket, with its upper bound in seconds; the last has none.
+/// Pairs each bucket's count with its upper bound in seconds; the last bound is infinite.
 fn buckets(bounds_us: &[u64], counts: impl IntoIterator<Item = u64>) -> Vec<(f64, u64)> {
     let bounds = bounds_us.iter().map(|us| *us as f64 / 1e6);
     let bounds = bounds.chain(std::iter::once(f64::INFINITY));
     bounds.zip(counts).collect()
 }
 
-/// Prometheus' older text format, of the newer one: there the name of a counter has its ending in the lines about it, too.
+/// Converts OpenMetrics text to the classic Prometheus format, in which the `# HELP` and `# TYPE`
+/// lines of a counter include the `_total` suffix.
 pub fn classic(text: &str) -> String {
     let counter = |line: &str| {
         let family = line.strip_prefix("# TYPE ")?.strip_suffix(" counter")?;
@@ -542,7 +545,7 @@ pub fn classic(text: &str) -> String {
     classic
 }
 
-/// Resident memory of this process, bytes; 0 where the system does not tell.
+/// Resident memory of this process in bytes; 0 if the system does not report it.
 pub fn resident_bytes() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm")
         .ok()
@@ -551,7 +554,7 @@ pub fn resident_bytes() -> u64 {
     pages * 4096
 }
 
-/// The most that it ever was, bytes; 0 where the system does not tell.
+/// Peak resident memory of this process in bytes; 0 if the system does not report it.
 pub fn peak_bytes() -> u64 {
     let kilobytes = std::fs::read_to_string("/proc/self/status")
         .ok()
@@ -570,7 +573,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_older_format_names_counters_as_their_samples() {
+    fn classic_format_adds_total_suffix_to_counter_metadata() {
         let newer = "\
 # HELP vnode_commands Commands, by outcome.
 # TYPE vnode_commands counter

@@ -1,7 +1,7 @@
-//! A node: builds every part, holds them together, and takes them down in order.
+//! Assembles a node, runs it, and shuts it down in order.
 //!
-//! Nothing is global, so several nodes can live in one process. What may refuse a start (ports, components, data
-//! directory) is asked in an order that leaves nothing written when the answer is no.
+//! Nothing is global, so several nodes can live in one process. The checks that can fail a start
+//! (ports, components, data directory) are ordered so that a failed start leaves nothing on disk.
 
 mod banner;
 mod frontends;
@@ -61,18 +61,18 @@ pub use crate::observe::log_level::LogLevel;
 pub use crate::shared::{Addresses, Shared};
 pub use guests::{BUILT_IN, GuestError, component, inspect, lacks_guests};
 
-/// Time for the last HTTP answers of a node that ends.
+/// Time allowed for the last HTTP responses during shutdown.
 const HTTP_END_WITHIN: Duration = Duration::from_secs(1);
-/// How often a node that drains looks whether its vnodes are done.
+/// How often a draining node checks whether its vnodes are idle.
 const DRAIN_POLL: Duration = Duration::from_millis(5);
 
-/// Why a node did not start. Says what, where and what next.
+/// Why a node failed to start. Each message says what failed, where, and what to do next.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// A guest cannot be served.
     #[error(transparent)]
     Guest(#[from] GuestError),
-    /// An address cannot be listened on.
+    /// A listener cannot bind its address.
     #[error(
         "cannot listen on {address} for {purpose}\n  next: stop what listens there, or choose another port with --port or --{purpose}"
     )]
@@ -81,22 +81,22 @@ pub enum NodeError {
         address: SocketAddr,
         /// `resp`, `http` or `peer`.
         purpose: &'static str,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The data directory refuses.
+    /// The data directory cannot be opened or updated.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// The data directory, or the cluster that is to be joined, has another ring.
+    /// A ring setting conflicts with the data directory or the cluster to join.
     #[error(
-        "{setting} is {found} in {place}, and {wanted} is asked for\n  next: leave the setting out, or start a new cluster in another directory"
+        "{setting} is {found} in {place}, but {wanted} is configured\n  next: leave the setting out, or start a new cluster in another directory"
     )]
     OtherRing {
-        /// The setting.
+        /// The name of the conflicting setting.
         setting: &'static str,
-        /// What the directory says.
+        /// The value in the data directory or the cluster.
         found: String,
-        /// What the settings say.
+        /// The value in this node's settings.
         wanted: String,
         /// The directory or the cluster.
         place: String,
@@ -107,34 +107,34 @@ pub enum NodeError {
     /// The node cannot take part in its cluster.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// The node that this one was to join does not let it.
+    /// Joining the cluster failed or was refused.
     #[error("cannot join through {address}: {source}{}", join_hint(source))]
     Join {
-        /// The address.
+        /// The `--join` addresses.
         address: String,
-        /// Why not.
+        /// The reason for the failure.
         source: Box<JoinError>,
     },
-    /// The ring size is not one.
+    /// The ring size is invalid.
     #[error(transparent)]
     Index(#[from] IndexError),
-    /// The name is not one.
+    /// The node name is invalid.
     #[error(transparent)]
     Name(#[from] RingError),
-    /// The store does not open.
+    /// The store cannot be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The operating system refuses something that every node needs.
+    /// An essential operating system call failed.
     #[error("cannot {what}")]
     System {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// Why not.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
 }
 
-/// Other refusals name their own remedy.
+/// A hint for join errors whose own message suggests no remedy.
 fn join_hint(error: &JoinError) -> &'static str {
     match error {
         JoinError::Dial(_) | JoinError::Itself { .. } => {
@@ -163,7 +163,7 @@ pub struct Node {
     frontends: Frontends,
     started_in: Duration,
     new_directory: bool,
-    /// Listened for from the start: whoever reads that the node is ready may end it at once.
+    /// Registered at startup, so that a SIGTERM sent right after the ready line is handled.
     terminate: Signal,
     _data_dir: Arc<Mutex<DataDir>>,
 }
@@ -215,7 +215,7 @@ impl Node {
             search: None,
         };
         if new_directory {
-            // First, so that a node that finds no cluster leaves no directory behind.
+            // Find the cluster first, so that a failed join leaves no directory behind.
             startup.ring_to_join(&config)?;
         }
         let (mut data_dir, components, guests) = guests::load(&config, &path, &name)?;
@@ -294,7 +294,7 @@ impl Node {
         })
     }
 
-    /// What its parts share.
+    /// The state shared by the node's components.
     pub fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }
@@ -304,12 +304,12 @@ impl Node {
         self.started_in
     }
 
-    /// Whether this start made the data directory.
+    /// Whether this start created the data directory.
     pub fn is_new_directory(&self) -> bool {
         self.new_directory
     }
 
-    /// Waits until a signal or a front door asks the node to end.
+    /// Waits for a shutdown signal or a drain request.
     pub fn wait(&mut self) {
         let (terminate, shared) = (&mut self.terminate, &self.shared);
         self.control.block_on(async {
@@ -321,8 +321,9 @@ impl Node {
         });
     }
 
-    /// Ends the node: refuses new work, finishes what is under way, flushes. Whatever is not done after the drain
-    /// timeout is left to a crash-safe store.
+    /// Shuts the node down: refuses new work, finishes the work in progress, and flushes the store.
+    /// Work still running after the drain timeout is abandoned, which is safe because the store is
+    /// crash-safe.
     pub fn drain(self) -> Result<(), NodeError> {
         let coordinator = Arc::clone(&self.shared.coordinator);
         self.control
@@ -352,7 +353,7 @@ impl Node {
             }
             Err(_) => tracing::warn!(
                 ?timeout,
-                "commands were still under way when the drain timeout passed"
+                "commands were still running when the drain timeout expired"
             ),
         }
         self.shared.engine.close()?;
@@ -372,18 +373,18 @@ async fn await_idle(runtime: &Runtime) {
     for drained in waiting {
         drop(drained.await);
     }
-    // No Redis client waits for anything now; requests by HTTP may.
+    // No RESP command is pending now, but HTTP requests may be.
     while !runtime.router.is_idle() || !runtime.scheduler.cells().idle() {
         tokio::time::sleep(DRAIN_POLL).await;
     }
 }
 
-/// Runs a node until a signal or a front door ends it. Prints the banner to stdout.
+/// Runs a node until a signal or a drain request stops it. Prints the banner to stdout.
 pub fn run(config: Config) -> Result<(), NodeError> {
     run_with(config, None)
 }
 
-/// The same for a process whose log level operators may change.
+/// Like [`run`], with a handle through which operators can change the log level.
 pub fn run_with(config: Config, log_level: Option<LogLevel>) -> Result<(), NodeError> {
     use std::io::Write;
     if config.storage == StorageKind::Disk {
@@ -400,7 +401,7 @@ pub fn run_with(config: Config, log_level: Option<LogLevel>) -> Result<(), NodeE
             .log_level
             .get_or_init(|| log_level);
     }
-    // Nobody may be reading; that is no reason not to serve.
+    // Ignore write errors: the node must serve even if stdout is closed.
     drop(std::io::stdout().write_all(banner::banner(&node).as_bytes()));
     drop(std::io::stdout().flush());
     systemd::ready();
@@ -410,12 +411,12 @@ pub fn run_with(config: Config, log_level: Option<LogLevel>) -> Result<(), NodeE
     node.drain()
 }
 
-/// Has the system hand out memory in its smallest pages from now on, where it knows of others. What is written waits in memory for its
-/// table and is freed then, so memory is new again and again, and a data thread stands still while two megabytes are zeroed.
+/// Disables transparent huge pages. Write buffers are freed after each flush, so the node keeps
+/// faulting in new memory, and zeroing a 2 MiB page would stall an executor.
 fn use_small_pages() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
-        tracing::debug!(%error, "memory is still handed out in huge pages");
+        tracing::debug!(%error, "cannot disable transparent huge pages");
     }
 }
 
@@ -440,7 +441,7 @@ fn addresses(
     })
 }
 
-/// What a node is made of before anything of it runs.
+/// The components of a node before any of them runs.
 struct Parts {
     config: Config,
     services: Vec<Arc<Service>>,
@@ -453,7 +454,7 @@ struct Parts {
 }
 
 impl Parts {
-    /// Puts the parts together that every node has, on threads or not.
+    /// Assembles the components that real and simulated nodes have in common.
     fn assemble(self, membership: &Membership, stamps: Stamps) -> (Arc<Shared>, Arc<About>) {
         let first_view = membership.first_view();
         let name = first_view.me().clone();

@@ -17,10 +17,10 @@ use vnode_runtime::{Runtime, join_all};
 use self::log_level::LogLevel;
 use crate::coordinator::Coordinator;
 
-/// Time for a member's answer.
+/// Timeout for a member's RPC response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-/// The monitoring state that belongs to no other part of a node.
+/// Monitoring state that no other component owns.
 #[derive(Default)]
 pub(crate) struct Observer {
     /// Unset in a node that is embedded in another program, which does its own logging.
@@ -48,9 +48,9 @@ pub(crate) async fn count_ring_changes(node: Arc<Coordinator>) {
     }
 }
 
-/// Answers another node, in the form that [`rpc::call_optional`] expects.
-pub(crate) fn answer(runtime: &Runtime, question: &Observe) -> Vec<u8> {
-    match question {
+/// Handles a monitoring RPC, encoding the response as [`rpc::call_optional`] expects.
+pub(crate) fn answer(runtime: &Runtime, request: &Observe) -> Vec<u8> {
+    match request {
         Observe::Clock => to_bytes(&Ok::<_, String>(runtime.clock.now_ms())),
         Observe::HotKeys => to_bytes(&Ok::<_, String>(hot_keys::local(runtime))),
         Observe::Logs {
@@ -63,39 +63,39 @@ pub(crate) fn answer(runtime: &Runtime, question: &Observe) -> Vec<u8> {
     }
 }
 
-/// Asks a node. `None` if it is down, slow or of a release that does not know the question.
-pub(crate) async fn ask<T: DeserializeOwned>(
+/// Sends a monitoring RPC to a node. `None` if it is down, times out or is too old to know the RPC.
+pub(crate) async fn query_node<T: DeserializeOwned>(
     runtime: &Runtime,
     node: &NodeName,
-    question: Observe,
+    request: Observe,
 ) -> Option<T> {
     let view = runtime.view();
     if node == view.me() {
-        let answer = rpc::from_bytes::<Result<T, String>>(&answer(runtime, &question));
+        let answer = rpc::from_bytes::<Result<T, String>>(&answer(runtime, &request));
         return answer.ok()?.ok();
     }
     if !view.is_up(node) {
         return None;
     }
-    let question = Rpc::Observe(question);
-    let answer = rpc::call_optional_within(runtime, node, &question, ANSWER_WITHIN);
+    let request = Rpc::Observe(request);
+    let answer = rpc::call_optional_within(runtime, node, &request, ANSWER_WITHIN);
     answer.await.ok()?
 }
 
-/// The answers of all members, this node included, and the names of those that gave none.
-async fn ask_all<T: DeserializeOwned>(
+/// Queries all members, including this node. Returns the responses and the members that gave none.
+async fn query_all<T: DeserializeOwned>(
     runtime: &Runtime,
-    question: impl Fn(&NodeName) -> Observe,
+    request: impl Fn(&NodeName) -> Observe,
 ) -> (Vec<(String, T)>, Vec<String>) {
     let view = runtime.view();
     let mut nodes: Vec<&NodeName> = view.nodes().iter().collect();
     if !nodes.contains(&view.me()) {
         nodes.push(view.me());
     }
-    let asked = nodes.iter().map(|node| ask(runtime, node, question(node)));
-    let asked = join_all(asked.collect()).await;
+    let calls = nodes.iter().map(|node| query_node(runtime, node, request(node)));
+    let responses = join_all(calls.collect()).await;
     let (mut answers, mut silent) = (Vec::new(), Vec::new());
-    for (node, answer) in nodes.into_iter().zip(asked) {
+    for (node, answer) in nodes.into_iter().zip(responses) {
         match answer {
             Some(answer) => answers.push((node.to_string(), answer)),
             None => silent.push(node.to_string()),

@@ -4,11 +4,11 @@ use std::io::{Error, Result};
 
 use vnode_config::Limits;
 
-/// The lowest limit that leaves room for the store, a few peers and a few clients.
+/// The lowest open-file limit that leaves room for the store, a few peers and a few clients.
 const LIMIT_MIN: usize = 256;
 /// Half of the limit, up to this many, is kept for the store, peers and health checks.
 const RESERVE_MAX: usize = 4096;
-/// If the rest is too little for both ports, HTTP gets one descriptor in this many.
+/// If the remaining descriptors are too few for both ports, HTTP gets one in this many.
 const HTTP_SHARE: usize = 8;
 
 /// How many client connections each port accepts.
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_ports_together_leave_the_reserve() {
+    fn resp_and_http_limits_leave_the_reserved_descriptors_free() {
         for (limit, resp, http) in [
             (1024, 448, 64),
             (20_000, 10_000, 5904),

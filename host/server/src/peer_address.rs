@@ -6,7 +6,7 @@ use std::time::Duration;
 use vnode_api::cluster::Cluster;
 
 /// Timeout of the lookup. A peer or RESP listener closes the connection or answers at once.
-const WITHIN: Duration = Duration::from_secs(3);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The response header in which a node gives its current peer address. Release 0.1.0 lacks it.
 pub(crate) const PEER_HEADER: &str = "vnode-peer-address";
@@ -26,7 +26,8 @@ pub async fn peer_address(address: &str) -> String {
     let given = host_and_port(address).to_owned();
     let url = format!("http://{given}/v1/cluster");
     let found = tokio::task::spawn_blocking(move || look_up(&url)).await;
-    // Anything that does not speak HTTP is taken for a peer address; dialling it will tell.
+    // Treat an address that does not speak HTTP as a peer address; connecting to it will verify
+    // that.
     found.ok().flatten().unwrap_or(given)
 }
 
@@ -34,7 +35,7 @@ fn look_up(url: &str) -> Option<String> {
     let agent: ureq::Agent = ureq::Agent::config_builder()
         .proxy(None)
         .http_status_as_error(false)
-        .timeout_global(Some(WITHIN))
+        .timeout_global(Some(LOOKUP_TIMEOUT))
         .build()
         .into();
     let mut response = agent.get(url).call().ok()?;

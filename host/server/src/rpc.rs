@@ -14,7 +14,7 @@ use vnode_runtime::router::coverage;
 use crate::coordinator::Coordinator;
 use crate::vnodes;
 
-/// Answers one encoded request.
+/// Handles one encoded RPC and returns the encoded response.
 pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
     let Coordinator {
         runtime,
@@ -23,7 +23,7 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
         ..
     } = node;
     if let Some(Extension::Clocks) = Extension::decode(request) {
-        return understood(runtime.clock.report());
+        return encode_ok(runtime.clock.report());
     }
     let request = match from_bytes(request) {
         Ok(request) => request,
@@ -44,28 +44,28 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
             runtime.peer_health.record(report);
             to_bytes(&())
         }
-        Rpc::Report => understood(survey::report(handoff)),
-        Rpc::Lineage(theirs, action) => understood(lineage::answer(runtime, &theirs, action).await),
-        Rpc::Manifest(manifest) => understood(runtime.replica_state.expect(manifest)),
-        Rpc::Verify(request) => understood(restore::verify(handoff, &request).await),
-        Rpc::Prepare(release) => understood(rollouts.prepare(&release).await),
-        Rpc::Applied(service, epoch) => understood(rollouts.has_applied(&service, epoch)),
-        Rpc::Findings(service, id) => understood(rollouts.findings_here(&service, id)),
-        Rpc::Undo(request) => understood(rollouts.undo_page(&request).await),
-        Rpc::Handover(peer, stage) => understood(handover::answer(runtime, peer, stage).await),
+        Rpc::Report => encode_ok(survey::report(handoff)),
+        Rpc::Lineage(theirs, action) => encode_ok(lineage::answer(runtime, &theirs, action).await),
+        Rpc::Manifest(manifest) => encode_ok(runtime.replica_state.expect(manifest)),
+        Rpc::Verify(request) => encode_ok(restore::verify(handoff, &request).await),
+        Rpc::Prepare(release) => encode_ok(rollouts.prepare(&release).await),
+        Rpc::Applied(service, epoch) => encode_ok(rollouts.has_applied(&service, epoch)),
+        Rpc::Findings(service, id) => encode_ok(rollouts.findings_here(&service, id)),
+        Rpc::Undo(request) => encode_ok(rollouts.undo_page(&request).await),
+        Rpc::Handover(peer, stage) => encode_ok(handover::answer(runtime, peer, stage).await),
         Rpc::Notices(notices) => {
             for notice in &notices {
                 runtime.pubsub.deliver(notice);
             }
-            understood(())
+            encode_ok(())
         }
-        Rpc::Epoch => understood(runtime.view().map().epoch()),
-        Rpc::KeyCounts(queries) => understood(keyspace::local::answer(runtime, &queries).await),
+        Rpc::Epoch => encode_ok(runtime.view().map().epoch()),
+        Rpc::KeyCounts(queries) => encode_ok(keyspace::local::answer(runtime, &queries).await),
         Rpc::Observe(question) => crate::observe::answer(runtime, &question),
     }
 }
 
-/// Encodes the answer to an RPC that older releases do not know, and answer with `Err`.
-fn understood<T: Serialize>(answer: T) -> Vec<u8> {
+/// Encodes the response to a newer RPC as `Ok`. Older releases that do not know the RPC send `Err`.
+fn encode_ok<T: Serialize>(answer: T) -> Vec<u8> {
     to_bytes(&Ok::<T, String>(answer))
 }

@@ -19,29 +19,29 @@ use crate::health::HealthReport;
 use crate::metrics::Metrics;
 use crate::stats::Stats;
 
-/// What every part of a running node may look at.
+/// The state shared by all components of a running node.
 pub struct Shared {
     /// Name of the node.
     pub name: NodeName,
-    /// Random name of this start of the node, hexadecimal.
+    /// A random hexadecimal id that changes on every start.
     pub run_id: String,
-    /// Its settings.
+    /// The node's settings.
     pub config: Config,
     /// Services, routing and executors.
     pub coordinator: Arc<Coordinator>,
-    /// What the node knows of its cluster, and can ask of it.
+    /// The control plane: the cluster map, membership and proposals.
     pub cluster: Arc<Cluster>,
-    /// The plan that this node has shown last.
+    /// The id of the plan that this node last returned from `GET /v1/plan`.
     pub shown_plan: Mutex<Option<PlanId>>,
-    /// The last minutes, second by second.
+    /// Per-second statistics of the last 15 minutes.
     pub stats: Arc<Stats>,
     /// The store.
     pub engine: Arc<Engine>,
-    /// Prometheus.
+    /// The Prometheus metrics registry.
     pub metrics: Metrics,
-    /// Addresses that clients use.
+    /// The addresses that the node listens on.
     pub addresses: Addresses,
-    /// When it started.
+    /// When the node started.
     pub started: Instant,
     /// Notified to drain and stop the node.
     pub drain: tokio::sync::Notify,
@@ -53,7 +53,7 @@ impl Shared {
         &self.coordinator.runtime
     }
 
-    /// The services that clients can call here, in the order in which the cluster got them.
+    /// The services that clients can call on this node, in the order in which they were deployed.
     pub(crate) fn serving(&self) -> Vec<&Arc<Service>> {
         let view = self.runtime().view();
         let known = view.map().services();
@@ -62,12 +62,12 @@ impl Shared {
         serving
     }
 
-    /// Whether the store has rows, of services that run here or not.
+    /// Whether the store has any rows, including those of services that this node does not run.
     pub(crate) fn has_rows(&self) -> bool {
         partition_sizes::has_rows(self.runtime()) || self.handoff().has_unserved_rows()
     }
 
-    /// How clients use TLS, if they do.
+    /// The TLS settings of the client listeners, if TLS is on.
     pub(crate) fn client_tls(&self) -> Option<&ListenerTls> {
         self.health().certificates.get()?.client.as_ref()
     }
@@ -89,10 +89,10 @@ impl Shared {
 /// Where a node listens.
 #[derive(Clone, Copy, Debug)]
 pub struct Addresses {
-    /// Redis clients.
+    /// The listener for Redis clients.
     pub resp: SocketAddr,
-    /// HTTP.
+    /// The HTTP listener.
     pub http: SocketAddr,
-    /// Other nodes.
+    /// The listener for other nodes.
     pub peer: SocketAddr,
 }

@@ -1,6 +1,6 @@
-//! The last quarter of an hour of a node, second by second, for charts where nobody runs Prometheus.
+//! Per-second statistics of the last 15 minutes, for charts that need no Prometheus.
 //!
-//! Each second the counters of commands are read, and what they have grown by since the second before is one sample.
+//! The command counters are read every second, and each sample holds their increase.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,35 +14,36 @@ use vnode_runtime::clock::now_ms;
 use crate::coordinator::Coordinator;
 use crate::metrics::CommandTotals;
 
-/// Between two samples.
+/// The interval between two samples.
 pub const EVERY: Duration = Duration::from_secs(1);
-/// Samples that are kept: 15 minutes.
+/// Number of samples kept: 15 minutes.
 const KEPT: usize = 900;
-/// Samples for which the figures of each command are kept: one minute.
+/// Number of samples for which per-command figures are kept: one minute.
 const COMMANDS_KEPT: usize = 60;
 
-/// One second of a node.
+/// A node's activity during one second.
 #[derive(Clone, Debug)]
 pub struct Sample {
-    /// When it ended, milliseconds since 1970: no finer than it is told, so that whoever names it has seen it.
+    /// When the interval ended, in Unix milliseconds. This is the precision that clients see, so
+    /// passing it back as `since` excludes this sample.
     pub at_ms: u64,
-    /// Clients that were connected then.
+    /// Number of clients connected at the end of the interval.
     pub clients: usize,
-    /// What the services did, by their indexes.
+    /// The activity of each service, by service index.
     pub services: Vec<ServiceSample>,
 }
 
-/// What one service did in a second.
+/// The activity of one service during one second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ServiceSample {
-    /// Commands that ended, however.
+    /// Commands that finished, with any outcome.
     pub commands: u64,
-    /// Those of them that were refused or failed.
+    /// Commands that were refused or failed.
     pub failed: u64,
-    /// Half of the commands took no longer than this, microseconds, rounded up to a bound of the histogram; none when there was no
-    /// command, or when they took longer than its last bound.
+    /// The median latency in microseconds, rounded up to a histogram bound. `None` without commands
+    /// or beyond the last bound.
     pub p50_us: Option<u64>,
-    /// The same for 99 of 100.
+    /// The 99th percentile latency, measured like `p50_us`.
     pub p99_us: Option<u64>,
 }
 
@@ -57,7 +58,7 @@ impl ServiceSample {
     }
 }
 
-/// What each command did between two readings. Idle commands are left out.
+/// The increase of each command's counters between two readings. Idle commands are left out.
 fn growth(before: &ByCommand, after: &ByCommand) -> ByCommand {
     let none = CommandTotals::default();
     let grown = after.iter().map(|(command, after)| {
@@ -91,7 +92,7 @@ fn by_service(commands: &ByCommand, count: usize) -> Vec<CommandTotals> {
     services
 }
 
-/// The bound below which so many of a hundred are.
+/// The upper bound of the histogram bucket that contains the given percentile.
 fn percentile(counts: &[u64], percent: u64) -> Option<u64> {
     let all: u64 = counts.iter().sum();
     let rank = all.saturating_mul(percent).div_ceil(100);
@@ -120,7 +121,7 @@ pub(crate) struct Record {
 /// Totals by service index and command number.
 type ByCommand = BTreeMap<(usize, u16), CommandTotals>;
 
-/// What each command did in the last minute, or since the node started.
+/// The totals of each command over the last minute, or since the node started if that is shorter.
 #[derive(Debug, Default)]
 pub(crate) struct RecentCommands {
     pub(crate) seconds: u64,
@@ -134,12 +135,12 @@ struct History {
     commands: VecDeque<ByCommand>,
 }
 
-/// The samples that are kept.
+/// The history of recent samples.
 #[derive(Debug, Default)]
 pub struct Stats(Mutex<History>);
 
 impl Stats {
-    /// The samples that ended after that time, milliseconds since 1970; oldest first.
+    /// The samples that ended after `time_ms` (Unix milliseconds), oldest first.
     pub fn since(&self, time_ms: u64) -> Vec<Sample> {
         let records = self.records_since(time_ms).into_iter();
         records.map(|record| record.sample).collect()
@@ -163,7 +164,7 @@ impl Stats {
         recent
     }
 
-    /// Commands of the last second, over all services.
+    /// Number of commands in the last second, over all services.
     pub fn last_commands(&self) -> u64 {
         let history = self.0.lock();
         let services = history.records.back().map(|last| &last.sample.services);
@@ -194,7 +195,8 @@ pub async fn keep(stats: Arc<Stats>, coordinator: Arc<Coordinator>) {
         ticks.tick().await;
         let after = totals(&coordinator, CommandTotals::answered);
         let ran = totals(&coordinator, CommandTotals::of);
-        // So that it is known since when there are problems, though nobody asks.
+        // Poll the problems so that their first-seen times are recorded even without status
+        // requests.
         drop(coordinator.health.problems());
         let services: Vec<_> = coordinator.runtime.registry.all().collect();
         let ran_since = by_service(&growth(&ran_before, &ran), services.len());
@@ -218,7 +220,7 @@ pub async fn keep(stats: Arc<Stats>, coordinator: Arc<Coordinator>) {
     }
 }
 
-/// What each command has done since the node began.
+/// The totals of each command since the node started.
 fn totals(coordinator: &Coordinator, of: fn(&Service, u16) -> CommandTotals) -> ByCommand {
     let mut all = ByCommand::new();
     for (index, service) in coordinator.runtime.registry.all().enumerate() {
@@ -242,13 +244,13 @@ mod tests {
         assert_eq!(percentile(&counts, 50), Some(100));
         assert_eq!(percentile(&counts, 98), Some(100));
         assert_eq!(percentile(&counts, 99), Some(1_000));
-        // Whoever took longer than all bounds is not said to have kept one.
+        // A percentile in the overflow bucket has no upper bound.
         counts[DURATION_BUCKETS_US.len()] = 100;
         assert_eq!(percentile(&counts, 99), None);
     }
 
     #[test]
-    fn a_sample_is_what_happened_meanwhile() {
+    fn sample_is_the_difference_between_two_counter_readings() {
         let mut before = CommandTotals {
             ok: 5,
             trap: 1,
@@ -275,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quarter_of_an_hour_is_kept() {
+    fn history_keeps_the_last_15_minutes() {
         let stats = Stats::default();
         for second in 1..=1_000 {
             let (clients, services) = (0, Vec::new());

@@ -28,7 +28,7 @@ pub(crate) struct Panics {
 }
 
 impl Panics {
-    /// Whether the task has yet to prove that it recovered.
+    /// Whether the last panic is too recent for the task to count as recovered.
     pub(crate) fn is_recent(&self) -> bool {
         self.last_at.elapsed() < RECOVERED_AFTER
     }

@@ -1,4 +1,4 @@
-//! What operators see of the vnodes of any node.
+//! The status of the vnodes of any node, for operators.
 
 use std::sync::Arc;
 
@@ -8,40 +8,40 @@ use vnode_runtime::Runtime;
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::scheduler::cell::CellView;
 
-/// One vnode, as it is shown.
+/// The status of one vnode.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct VnodeStatus {
-    /// Its service.
+    /// The name of the vnode's service.
     pub service: String,
-    /// Its partition.
+    /// The vnode's partition.
     pub partition: PartitionId,
-    /// Where it is.
+    /// The node that hosts the vnode.
     pub node: NodeName,
-    /// `running`, `working` on a slow thread, or `down`.
+    /// `running`, `working` (in the blocking pool) or `down`.
     pub state: String,
-    /// `primary` or `fallback`.
+    /// `primary` if the node owns the partition, otherwise `fallback`.
     pub kind: String,
-    /// Why it is down.
+    /// Why the vnode is down, if it is.
     pub why: Option<Arc<str>>,
-    /// Commands that wait for it.
+    /// Number of commands queued for the vnode.
     pub mailbox: usize,
-    /// The version of its guest.
+    /// The guest version that the vnode runs.
     pub version: Arc<str>,
-    /// Live rows.
+    /// Number of live rows.
     pub objects: u64,
-    /// Their size.
+    /// Size of the rows in bytes.
     pub bytes: u64,
-    /// Memory of its guest.
+    /// Memory of the guest instance in bytes.
     pub guest_memory_bytes: usize,
-    /// How often its guest trapped.
+    /// How often the guest trapped.
     pub traps: u64,
-    /// How often its guest was started again.
+    /// How often the guest was restarted.
     pub restarts: u64,
-    /// How often its guest took longer than it may.
+    /// How often the guest exceeded its time budget.
     pub overruns: u64,
 }
 
-/// The vnodes of a member. None when it does not answer.
+/// The vnodes of a member, or `None` if it does not answer.
 pub async fn of_node(runtime: &Runtime, node: &NodeName) -> Option<Vec<VnodeStatus>> {
     match node == runtime.view().me() {
         true => Some(local(runtime)),
@@ -49,7 +49,7 @@ pub async fn of_node(runtime: &Runtime, node: &NodeName) -> Option<Vec<VnodeStat
     }
 }
 
-/// The vnodes that this node owns or that hold something for others.
+/// The vnodes that this node owns or that hold rows for other nodes.
 pub(crate) fn local(runtime: &Runtime) -> Vec<VnodeStatus> {
     let view = runtime.view();
     let here = |cell: &CellView| cell.owned || cell.figures.store.live > 0;

@@ -1,7 +1,7 @@
 // Requests to the node that served the page.
 
 const READ_TIMEOUT_MS = 8_000;
-/** A refused read is not repeated at every refresh. */
+/** Delay before a refused read is repeated. */
 const FORBIDDEN_RETRY_MS = 30_000;
 
 /** An error response, or with status 0 the lack of any response. */

@@ -96,7 +96,7 @@ function update(old, wanted) {
     return;
   }
   for (const name of old.getAttributeNames()) {
-    // The reader decides whether a <details> is open.
+    // Keep the open state that the user gave a <details>.
     if (name !== 'open' && !wanted.hasAttribute(name)) old.removeAttribute(name);
   }
   for (const { name, value } of wanted.attributes) {

@@ -1,4 +1,4 @@
-// Numbers with their units.
+// Formats numbers with their units.
 
 export const NONE = '–';
 

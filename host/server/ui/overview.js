@@ -166,7 +166,7 @@ function columns({ samples, stats }, service, period) {
   /** @param {Api.Sample | undefined} sample */
   const timeOf = (sample) => (sample ? Date.parse(sample.time) / 1000 : 0);
   const end = timeOf(samples.at(-1));
-  // A node that has just started fills the width with the little that it has.
+  // Stretch the few samples of a newly started node over the full width.
   const seconds = Math.min(period, Math.max(60, end - timeOf(samples[0])));
   const step = Math.ceil(seconds / POINTS_MAX);
   /** @type {Map<number, Api.Sample[]>} */

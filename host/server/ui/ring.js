@@ -219,7 +219,7 @@ function holders(store, ring, partition) {
   const inSync = store.serviceList
     .flatMap((service) => service.in_sync)
     .filter((set) => set.ranges.includes(partition));
-  // The stand-ins of a large ring are not listed.
+  // The API does not list the fallbacks of a large ring.
   const others = standIns?.length === 0 ? store.members.map(({ name }) => name) : (standIns ?? []);
   const nodes = new Set([owner, next ?? owner, ...others, ...inSync.flatMap((set) => set.members)]);
   return [...nodes].filter((node) => store.isUp(node));

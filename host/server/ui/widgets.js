@@ -46,7 +46,7 @@ export const code = (text) => h('code', {}, text);
 export const empty = (...content) => h('p', { class: 'empty' }, content);
 
 /**
- * A sentence of the API, which marks commands with backticks.
+ * Renders an API message, in which backticks mark commands.
  * @param {string} text
  */
 export const prose = (text) =>
@@ -183,7 +183,7 @@ export function memberState({ up, status }) {
 }
 
 /**
- * Runs an operator's action, and shows its progress and result. A second one has to wait.
+ * Runs an operator's action, and shows its progress and result. One runs at a time.
  * @param {Element} output
  * @param {string} progress
  * @param {() => Promise<Content | void>} action
@@ -219,7 +219,7 @@ export function form(submit, ...content) {
 }
 
 /**
- * Asks before an action that is hard to undo.
+ * Asks for confirmation before an action that is hard to undo.
  * @param {string} title
  * @param {string} verb The label of the button that confirms.
  * @param {Content[]} content

@@ -8,7 +8,7 @@ use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// More than any `args_max` allows. Arguments beyond it are skipped, not stored.
+/// Maximum number of arguments stored; more than any `args_max` allows. The rest are skipped.
 const KEPT_MAX: usize = 1 << 16;
 
 /// The arguments of a command.

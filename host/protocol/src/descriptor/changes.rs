@@ -1,7 +1,6 @@
-//! What changes for clients and for stored values when one version of a guest replaces another.
+//! Compares two guest descriptors for their effect on clients and stored values.
 //!
-//! A pure comparison of two descriptors. What cannot be undone, or what clients of the old version would stumble over, an operator
-//! has to ask for in so many words.
+//! Changes that are irreversible, or that would break clients of the old version, need `--force`.
 
 use serde::Serialize;
 
@@ -14,24 +13,24 @@ pub struct Changes {
     pub added: Vec<String>,
     /// Commands that only the old version has.
     pub removed: Vec<String>,
-    /// Commands of both that differ, and in what.
+    /// Commands that both versions have but declare differently.
     pub changed: Vec<Changed>,
-    /// Why this needs `--force`; empty if it does not.
+    /// Why the upgrade needs `--force`; empty if it does not.
     pub needs_force: Vec<String>,
 }
 
-/// A command that differs.
+/// A command that two versions declare differently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Changed {
-    /// Its name.
+    /// The name of the command.
     pub command: String,
-    /// In what, each as `arity 2 -> 3`.
+    /// The differences, each like `arity 2 -> 3`.
     pub what: Vec<String>,
 }
 
 impl Changes {
-    /// What replacing `old` by `new` changes; the oldest schema in which the new version can have stored what it writes is
-    /// `stores_from`.
+    /// Computes what changes when `new` replaces `old`. `stores_from` is the oldest schema that the
+    /// new version can convert its writes to.
     pub fn new(old: &Descriptor, new: &Descriptor, stores_from: u32) -> Changes {
         let mut changes = Changes::default();
         for spec in &new.commands {
@@ -58,17 +57,17 @@ impl Changes {
         }
         if new.schema_reads_from > old.schema_writes {
             changes.needs_force.push(format!(
-                "it reads schemas from {} on, and {} is stored; values would be lost to it",
+                "the new version reads schemas from {} on, and {} is stored; those values would be unreadable",
                 new.schema_reads_from, old.schema_writes
             ));
         } else if new.schema_writes < old.schema_writes {
             changes.needs_force.push(format!(
-                "it reads schemas up to {}, and {} is stored; it would be refused these values",
+                "the new version reads schemas up to {}, and {} is stored; reads of those values would be refused",
                 new.schema_writes, old.schema_writes
             ));
         } else if stores_from > old.schema_writes {
             changes.needs_force.push(format!(
-                "it stores schema {stores_from}, which the version before reads only up to {}: there is no way back. Let a version that reads both come first, or one that migrates back",
+                "the new version stores schema {stores_from}, but the old one reads only up to {}: there is no way back. First roll out a version that reads both, or use one that migrates back",
                 old.schema_writes
             ));
         }
@@ -84,30 +83,30 @@ impl Changes {
             }
             differs
         };
-        // Where a command goes and what its replies become has to be the same for both versions, or a client would see now one and
-        // now the other.
-        let travels = [
+        // Routing and aggregation must match in both versions, or clients would see alternating
+        // behaviour during the rollout.
+        let routing = [
             ("kind", word(&old.kind), word(&new.kind)),
             ("keys", word(&old.keys), word(&new.keys)),
             ("aggregate", word(&old.aggregate), word(&new.aggregate)),
         ];
-        let mut other_way = false;
-        for (name, old, new) in travels {
-            other_way |= differs(name, old, new);
+        let mut is_rerouted = false;
+        for (name, old, new) in routing {
+            is_rerouted |= differs(name, old, new);
         }
         let narrower = !admits(old.arity, new.arity);
         differs("arity", old.arity.to_string(), new.arity.to_string());
         differs("blind", old.blind.to_string(), new.blind.to_string());
         differs("replicas", word(&old.quorum), word(&new.quorum));
         let name = &new.name;
-        if other_way {
+        if is_rerouted {
             self.needs_force.push(format!(
-                "command {name} travels in another way; while both versions run, clients see now one and now the other"
+                "command {name} is routed differently; while both versions run, clients see a mix of both behaviours"
             ));
         }
         if narrower {
             self.needs_force.push(format!(
-                "command {name} takes fewer numbers of arguments; some of its clients will be refused"
+                "command {name} has a stricter arity; some of its clients will be refused"
             ));
         }
         if !what.is_empty() {
@@ -119,7 +118,7 @@ impl Changes {
     }
 }
 
-/// Whether every number of words that `old` takes, `new` takes too. -N is N or more.
+/// Whether arity `new` accepts every argument count that arity `old` accepts. -N is N or more.
 fn admits(old: i32, new: i32) -> bool {
     match (old, new) {
         (old, new) if old == new => true,
@@ -128,7 +127,7 @@ fn admits(old: i32, new: i32) -> bool {
     }
 }
 
-/// As the API spells it.
+/// Formats a value as it appears in the JSON API.
 fn word<T: Serialize>(value: &T) -> String {
     match serde_json::to_value(value) {
         Ok(serde_json::Value::String(word)) => word,
@@ -174,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_added_or_widened_needs_no_force() {
+    fn added_commands_and_wider_arity_need_no_force() {
         let old = guest(vec![command("GET", 2), command("SET", 3)]);
         let new = guest(vec![
             command("SET", -3),
@@ -189,17 +188,17 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_or_replicas_would_stumble_over_needs_force() {
+    fn changes_that_break_clients_or_stored_values_need_force() {
         let old = guest(vec![command("GET", 2), command("SET", -3)]);
         let reasons = |new: &Descriptor| Changes::new(&old, new, new.schema_writes).needs_force;
         let cases: [(&str, Descriptor); 6] = [
             ("removed", guest(vec![command("GET", 2)])),
             (
-                "fewer numbers",
+                "stricter arity",
                 guest(vec![command("GET", 2), command("SET", 3)]),
             ),
             (
-                "another way",
+                "routed differently",
                 guest(vec![
                     CommandSpec {
                         kind: CommandKind::Read,
@@ -223,7 +222,7 @@ mod tests {
                 },
             ),
             (
-                "lost to it",
+                "unreadable",
                 Descriptor {
                     schema_reads_from: 2,
                     schema_writes: 2,
@@ -237,7 +236,7 @@ mod tests {
         };
         let back = Changes::new(&newer, &old, 1).needs_force;
         assert!(back.len() == 1 && back[0].contains("refused"), "{back:?}");
-        // What migrates back may come.
+        // A version that can convert its writes back to the old schema needs no force.
         assert_eq!(
             Changes::new(&old, &newer, 1).needs_force,
             Vec::<String>::new()

@@ -1,4 +1,4 @@
-//! What a guest says of a command beyond its [`CommandSpec`]. See wit/commands.wit.
+//! Optional properties of a guest command beyond its [`CommandSpec`]. See wit/commands.wit.
 
 use super::CommandSpec;
 use crate::resp::wire::{Resp2Form, integer};
@@ -6,17 +6,17 @@ use crate::resp::wire::{Resp2Form, integer};
 /// Counted keys and RESP2 forms of one command. Most commands have the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Details {
-    /// The position of a number that says how many of the following words are keys.
+    /// The position of an argument that gives the number of keys that follow it.
     pub key_count: Option<u32>,
-    /// An array of arrays is flat in RESP2.
+    /// Whether an array of arrays is flattened in RESP2.
     pub flat_pairs: bool,
-    /// Nil is the null array in RESP2, if the call has at least so many words.
+    /// Nil is sent as the null array in RESP2 if the call has at least this many arguments.
     pub null_array_from: Option<u32>,
 }
 
 impl Details {
-    /// The positions of the declared keys and then of the counted ones, in a call of so many
-    /// `words`. A count that is no number adds none, and is the guest's to refuse.
+    /// The positions of the declared keys and then of the counted keys, in a call with `words`
+    /// arguments. A non-numeric count adds no keys; the guest must refuse it.
     pub fn key_positions<'a, W: FnOnce(usize) -> Option<&'a [u8]>>(
         self,
         spec: &CommandSpec,
@@ -31,7 +31,7 @@ impl Details {
         spec.key_positions(words).chain(counted.unwrap_or_default())
     }
 
-    /// How the reply to a call of so many words looks in RESP2.
+    /// The RESP2 form of the reply to a call with `words` arguments.
     #[inline]
     pub fn resp2_form(self, words: usize) -> Resp2Form {
         Resp2Form {

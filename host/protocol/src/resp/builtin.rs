@@ -1,8 +1,9 @@
-//! Commands that no guest provides, and the door that every request passes.
+//! Built-in commands, and the admission checks that every request passes.
 //!
-//! [`dispatch`] owns the order in which a request is judged (known, arity, authenticated) and Redis' words for each
-//! refusal. Built-ins are pure: they read [`Facts`], change the [`Session`] and append a reply; whatever needs the node,
-//! its guests or its connections is handed back as [`Next`].
+//! [`dispatch`] defines the order of the checks (known command, arity, authentication) and uses
+//! Redis' error text for each. Built-ins are pure: they read [`Facts`], change the [`Session`] and
+//! append a reply. Work that needs the node, its guests or its connections is returned to the
+//! caller as [`Next`].
 
 mod client;
 mod command;
@@ -25,25 +26,25 @@ use super::session::Session;
 use super::value::Value;
 use super::{Protocol, write};
 
-/// Bytes of a client's own words that an error repeats, as in Redis.
+/// Maximum bytes of a client's arguments that an error message echoes, as in Redis.
 const ECHO_MAX: usize = 128;
 
 /// A built-in command or subcommand.
 #[derive(Debug)]
 pub struct Builtin {
-    /// Lower case; a subcommand's is `client|id`.
+    /// The name in lower case; for a subcommand, like `client|id`.
     pub name: &'static str,
-    /// Number of words with the name, a subcommand's own included; -N means N or more.
+    /// Number of arguments including the command and subcommand names; -N means N or more.
     pub arity: i32,
     /// Group in COMMAND DOCS.
     pub group: &'static str,
-    /// One line for people.
+    /// A one-line description.
     pub summary: &'static str,
-    /// Arguments in a line, as in Redis' documentation.
+    /// The argument syntax, in the notation of the Redis documentation.
     pub syntax: &'static str,
-    /// Position of its key, if it has one.
+    /// Position of the command's key, if it has one.
     pub key: Option<u32>,
-    /// Whether it runs before the client has authenticated.
+    /// Whether the command may run before the client has authenticated.
     pub before_auth: Gate,
     /// Subcommands; empty for most.
     pub subcommands: &'static [Builtin],
@@ -53,20 +54,20 @@ pub struct Builtin {
 /// Whether a command needs an authenticated connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gate {
-    /// Anybody may run it.
+    /// Runs without authentication.
     Open,
-    /// Refused with NOAUTH where a password is set and not given.
+    /// Refused with NOAUTH until the client has authenticated.
     Locked,
 }
 
-/// How a built-in is performed.
+/// How a built-in is executed.
 #[derive(Clone, Copy, Debug)]
 enum Run {
-    /// Here.
-    Here(fn(&mut Call<'_>) -> After),
-    /// By the node.
+    /// Executed in this crate by the given function.
+    Local(fn(&mut Call<'_>) -> After),
+    /// Returned to the caller for the node to execute.
     Node(NodeCommand),
-    /// By a subcommand.
+    /// Executed by one of its subcommands.
     Subcommand,
 }
 
@@ -96,7 +97,7 @@ pub enum NodeCommand {
 }
 
 impl NodeCommand {
-    /// Whether its reply has to wait for vnodes.
+    /// Whether the command's reply has to wait for vnodes.
     pub fn asks_vnodes(self) -> bool {
         matches!(
             self,
@@ -121,14 +122,14 @@ pub enum Next {
     Guest(GuestCommand),
 }
 
-/// What becomes of connections after a reply.
+/// What happens to connections after a reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum After {
-    /// Nothing.
+    /// All connections stay open.
     Continue,
-    /// This one is closed once the reply is out.
+    /// This connection is closed once the reply is sent.
     Close,
-    /// Those with these ids are closed; if this one is among them, once the reply is out.
+    /// The connections with these ids are closed; this one only after the reply is sent.
     Kill(Vec<u64>),
 }
 
@@ -172,13 +173,13 @@ impl<'a> Call<'a> {
         After::Continue
     }
 
-    /// Text for people, in lines.
+    /// Replies with human-readable, multi-line text.
     fn text(&mut self, text: &str) -> After {
         write::verbatim(self.out, *b"txt", text, self.protocol());
         After::Continue
     }
 
-    /// Lines for people, as the HELP subcommands give them.
+    /// Replies with an array of lines in the format of Redis' HELP subcommands.
     fn help(&mut self, command: &str, lines: &[&str]) -> After {
         let first = format!("{command} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
         let last = ["HELP", "    Prints this help."];
@@ -189,7 +190,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Judges one request and answers it if a built-in can. `words` is not empty.
+/// Validates one request and answers it if a built-in can. `words` must not be empty.
 pub fn dispatch(
     words: Words<'_>,
     session: &mut Session,
@@ -199,7 +200,7 @@ pub fn dispatch(
     dispatch_if(words, session, facts, out, |_, _| true)
 }
 
-/// The same for a request that also has to pass `is_allowed`, which appends its own refusal.
+/// Like [`dispatch`], but the request must also pass `is_allowed`, which appends its own error.
 #[inline]
 pub fn dispatch_if(
     words: Words<'_>,
@@ -228,13 +229,13 @@ pub fn dispatch_if(
     };
     match builtin.run {
         Run::Node(command) => Next::Node(command),
-        Run::Here(run) => Next::Replied(run(&mut Call {
+        Run::Local(run) => Next::Replied(run(&mut Call {
             words,
             session,
             facts,
             out,
         })),
-        // `admit` has put the subcommand in its place.
+        // `admit` resolves subcommands, so reaching this means that none was given.
         Run::Subcommand => {
             wrong_arity(builtin.name, out);
             Next::Replied(After::Continue)
@@ -242,15 +243,16 @@ pub fn dispatch_if(
     }
 }
 
-/// Whether this is the beginning of an HTTP request that has a body or of its header. A web page may have a browser send
-/// one here, and what stands in its body must not pass for commands; Redis ends such a connection as well.
+/// Whether `name` starts an HTTP POST or a `Host:` header. A web page can make a browser send such
+/// a request to this port, and its body must not run as commands. Redis closes these connections
+/// too.
 pub fn is_http(name: &[u8]) -> bool {
     [&b"POST"[..], b"Host:"]
         .iter()
         .any(|first| name.eq_ignore_ascii_case(first))
 }
 
-/// Who answers a request, or `None` with the refusal appended. It runs nothing.
+/// Resolves a request to its command, or appends an error and returns `None`. It runs nothing.
 pub fn admit(
     words: Words<'_>,
     session: &Session,
@@ -296,7 +298,7 @@ pub fn admit(
 }
 
 impl Builtin {
-    /// The subcommand of that name, whatever its case.
+    /// Finds a subcommand by name, ignoring case.
     fn subcommand(&self, word: &[u8]) -> Option<&'static Builtin> {
         self.subcommands.iter().find(|subcommand| {
             let name = subcommand.name.rsplit('|').next().unwrap_or_default();
@@ -305,7 +307,7 @@ impl Builtin {
     }
 }
 
-/// Whether a call of so many words, the name included, agrees with the arity.
+/// Whether a call with `words` arguments, including the name, matches the arity.
 fn fits(arity: i32, words: usize) -> bool {
     let least = arity.unsigned_abs() as usize;
     if arity < 0 {
@@ -315,7 +317,7 @@ fn fits(arity: i32, words: usize) -> bool {
     }
 }
 
-/// Appends Redis' error for a name that nobody answers to.
+/// Appends Redis' error for an unknown command.
 pub fn unknown_command(words: Words<'_>, out: &mut Vec<u8>) {
     let mut message = b"unknown command '".to_vec();
     message.extend(
@@ -359,12 +361,12 @@ fn unknown_subcommand(builtin: &Builtin, word: &[u8], out: &mut Vec<u8>) {
     write::error(out, "ERR", &message);
 }
 
-/// A client's word for a message: text, and not too much of it.
+/// Converts a client's argument to truncated text for an error message.
 fn lossy(word: &[u8]) -> String {
     String::from_utf8_lossy(word.get(..ECHO_MAX).unwrap_or(word)).into_owned()
 }
 
-/// An integer as Redis reads one.
+/// Parses an integer by Redis' rules.
 fn integer(word: &[u8]) -> Option<i64> {
     super::wire::integer(word)
 }

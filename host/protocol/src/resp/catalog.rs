@@ -1,7 +1,8 @@
 //! Every command that a client can call, by name.
 //!
-//! Owns who answers to a name: a built-in first, then `SERVICE.COMMAND`, then short names in the order in which the
-//! services were given. Built once for each set of guests in force; never changes and never runs anything.
+//! A name resolves to a built-in first, then to `SERVICE.COMMAND`, then to a short name in the
+//! order of the services. A catalog is built once for each set of active guests, is immutable, and
+//! runs nothing.
 #![allow(clippy::disallowed_types, reason = "names are only looked up")]
 
 use std::collections::HashMap;
@@ -13,13 +14,14 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::builtin::{self, Builtin};
 use crate::descriptor::{CommandSpec, Descriptor};
 
-/// Bytes of the longest name looked up: a service's name, a point, a command's name, and room.
+/// Maximum length of a name to look up: a service name, a dot and a command name, with room to
+/// spare.
 const NAME_MAX: usize = 96;
 
-/// Who answers to a name.
+/// The command that a name resolves to.
 #[derive(Clone, Copy, Debug)]
 pub enum Target {
-    /// A command of ours.
+    /// A built-in command.
     Builtin(&'static Builtin),
     /// A guest's command.
     Guest(GuestCommand),
@@ -30,12 +32,12 @@ pub enum Target {
 pub struct GuestCommand {
     /// Position of the service.
     pub service: usize,
-    /// Position of its command.
+    /// Position of the command in the service's descriptor.
     pub command: usize,
 }
 
-/// Hashes names in a few nanoseconds, since each command is looked up. Clients only look: they cannot fill the table with names
-/// that collide.
+/// A fast hasher, because every command is looked up. Hash flooding is no risk: clients cannot
+/// insert names.
 #[derive(Default)]
 struct NameHasher(u64);
 
@@ -44,7 +46,7 @@ impl Hasher for NameHasher {
         self.0 = xxh3_64_with_seed(bytes, self.0);
     }
 
-    /// The length, which comes first.
+    /// Receives the length prefix of the name, and uses it as the seed.
     fn write_usize(&mut self, number: usize) {
         self.0 = number as u64;
     }
@@ -54,11 +56,11 @@ impl Hasher for NameHasher {
     }
 }
 
-/// The commands of one set of guests, and ours.
+/// The built-in commands and the commands of one set of guests.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     services: Vec<Arc<Descriptor>>,
-    /// Lower case.
+    /// Targets by lower-case name.
     names: HashMap<Box<[u8]>, Target, BuildHasherDefault<NameHasher>>,
 }
 
@@ -71,12 +73,14 @@ pub(super) struct Listed<'a> {
 }
 
 impl Catalog {
-    /// The catalog of these services; where two offer one short name, the earlier has it.
+    /// Builds the catalog of these services. If two offer the same short name, the earlier one gets
+    /// it.
     pub fn new(services: Vec<Arc<Descriptor>>) -> Self {
         Self::offering(services, |_| true)
     }
 
-    /// The same, of which only these commands are offered; the others keep their positions.
+    /// Like [`Self::new`], but only commands that pass `offered` get names. The others keep their
+    /// positions.
     pub fn offering(
         services: Vec<Arc<Descriptor>>,
         offered: impl Fn(GuestCommand) -> bool,
@@ -84,7 +88,8 @@ impl Catalog {
         Self::naming(services, offered, |_, _| true)
     }
 
-    /// The same, where a command only competes for its short name if `may_shorten` says so.
+    /// Like [`Self::offering`], but a command can get its short name only if it passes
+    /// `may_shorten`.
     pub fn naming(
         services: Vec<Arc<Descriptor>>,
         offered: impl Fn(GuestCommand) -> bool,
@@ -144,7 +149,7 @@ impl Catalog {
         services.filter_map(move |(service, one)| offers(service, one).then_some(one))
     }
 
-    /// Who answers to that name, whatever its case. Allocates nothing.
+    /// Resolves a command name, ignoring case. Does not allocate.
     pub fn find(&self, name: &[u8]) -> Option<Target> {
         let mut lower = [0_u8; NAME_MAX];
         let lower = lower.get_mut(..name.len())?;
@@ -159,7 +164,7 @@ impl Catalog {
         Some((service, service.commands.get(guest.command)?))
     }
 
-    /// Whether the command also answers to its short name.
+    /// Whether the command can also be called by its short name.
     pub fn has_short_name(&self, guest: GuestCommand) -> bool {
         self.guest(guest).is_some_and(|(_, spec)| {
             matches!(self.find(spec.name.as_bytes()), Some(Target::Guest(winner)) if winner == guest)

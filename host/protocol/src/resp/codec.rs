@@ -1,9 +1,10 @@
-//! Finds requests in a connection's read buffer, without copying them.
+//! Parses requests in a connection's read buffer, without copying them.
 //!
-//! Owns the request grammar (multibulk and inline) and its limits, which are checked before anything is allocated. Never
-//! reads a socket and keeps no state between calls: the same bytes give the same requests however they are chunked.
-//! Redis 7.0 is the reference for what is accepted and for the words of errors; the one difference is that the two
-//! bytes after a length or an argument must be CR and LF, where Redis skips any two.
+//! Implements the request grammar (multibulk and inline) and its limits, which are checked before
+//! anything is allocated. The parser does no I/O and keeps no state between calls: the same bytes
+//! give the same requests however they are chunked. Accepted input and error texts follow Redis
+//! 7.0, except that the two bytes after a length or an argument must be CR and LF, where Redis
+//! skips any two.
 
 mod inline;
 
@@ -11,25 +12,27 @@ use std::ops::Range;
 
 use super::write;
 
-/// Largest length that Redis takes for an argument (`proto-max-bulk-len`); beyond it a length is malformed, not big.
+/// Redis' maximum argument length (`proto-max-bulk-len`). A larger length is a protocol error
+/// rather than `TOOBIG`.
 const BULK_MAX: i64 = 512 * 1024 * 1024;
 
 /// Bytes of the shortest argument on the wire: `$0`, CR LF, CR LF.
 const ARGUMENT_MIN: usize = 6;
 
-/// Bytes of a request with many arguments; one value may weigh as much.
+/// Default maximum size of a whole request, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 16 << 20;
 
-/// What one request may weigh.
+/// Size limits of one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of one argument; beyond: `TOOBIG`.
+    /// Maximum bytes of one argument; exceeding it gives `TOOBIG`.
     pub arg_bytes_max: usize,
-    /// Arguments of one request with the command's name; beyond: `TOOBIG`.
+    /// Maximum number of arguments, including the command name; exceeding it gives `TOOBIG`.
     pub args_max: usize,
-    /// Bytes of an inline request without its line end; beyond: `Protocol error: too big inline request`.
+    /// Maximum bytes of an inline request without its line end; exceeding it gives
+    /// `Protocol error: too big inline request`.
     pub inline_bytes_max: usize,
-    /// Bytes of a whole request on the wire; beyond: `TOOBIG`.
+    /// Maximum bytes of a whole request on the wire; exceeding it gives `TOOBIG`.
     pub request_bytes_max: usize,
 }
 
@@ -47,32 +50,33 @@ impl Default for Limits {
 /// What [`parse`] found at the front of the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// One request. It has no arguments at all when it was an empty line, `*0` or `*-1`: there is nothing to answer.
+    /// A complete request. An empty line, `*0` or `*-1` has no arguments and gets no reply.
     Complete {
-        /// Bytes it took of the buffer.
+        /// The number of bytes that the request occupies in the buffer.
         consumed: usize,
     },
     /// The buffer ends before the request does.
     Incomplete {
-        /// Parsing again is pointless before the buffer holds so many bytes in all: always more than it holds now, and
-        /// in the middle of an argument all of that argument.
+        /// The total buffer length at which parsing is worth retrying. It always exceeds the
+        /// current length, and covers all of a partly received argument.
         needed: usize,
     },
 }
 
-/// Bytes that are no request. The connection cannot be brought back into step: answer with [`Self::reply`] and close.
+/// A malformed or oversized request. Answer with [`Self::reply`], and close the connection unless
+/// the request can be skipped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
-    /// `*` without a decimal number and CR LF, or with an absurd one.
+    /// `*` is not followed by a decimal number and CR LF, or the number is out of range.
     #[error("invalid multibulk length")]
     MultibulkLength,
-    /// `$` without a decimal number and CR LF, or with a negative or absurd one.
+    /// `$` is not followed by a decimal number and CR LF, or the number is negative or too large.
     #[error("invalid bulk length")]
     BulkLength,
-    /// Something else where the next argument should start.
+    /// An argument starts with this byte instead of `$`.
     #[error("expected '$', got '{}'", printable(*.0))]
     ExpectedDollar(u8),
-    /// An argument that is longer than it said.
+    /// An argument is longer than its declared length.
     #[error("expected CRLF after an argument")]
     ExpectedCrlf,
     /// A line that is longer than `inline_bytes_max`.
@@ -89,26 +93,26 @@ pub enum ProtocolError {
 /// A request beyond one of [`Limits`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TooBig {
-    /// Beyond `arg_bytes_max`.
+    /// An argument exceeds `arg_bytes_max`.
     #[error("argument of {bytes} bytes, the limit is {max} (value_bytes_max)")]
     Argument {
-        /// Its length.
+        /// The length of the argument.
         bytes: usize,
         /// The limit.
         max: usize,
     },
-    /// Beyond `args_max`.
+    /// The number of arguments exceeds `args_max`.
     #[error("request of {count} arguments, the limit is {max} (args_max)")]
     Arguments {
-        /// How many it has; for an inline request, how many were read before giving up.
+        /// The number of arguments; for an inline request, the number read before giving up.
         count: usize,
         /// The limit.
         max: usize,
     },
-    /// Beyond `request_bytes_max`.
+    /// The request exceeds `request_bytes_max`.
     #[error("request of at least {bytes} bytes, the limit is {max}")]
     Request {
-        /// What it would take at least.
+        /// A lower bound on the request's size.
         bytes: usize,
         /// The limit.
         max: usize,
@@ -116,8 +120,8 @@ pub enum TooBig {
 }
 
 impl ProtocolError {
-    /// Appends the error: `-TOOBIG …`, after which [`Skip`] finds the next request, or `-ERR Protocol error: …`, after which
-    /// nothing can be found.
+    /// Appends the error reply. After `-TOOBIG …`, [`Skip`] can find the next request; after
+    /// `-ERR Protocol error: …` the stream cannot be resynchronized.
     pub fn reply(&self, out: &mut Vec<u8>) {
         match self {
             Self::TooBig(big) => write::error(out, "TOOBIG", &big.to_string()),
@@ -134,8 +138,8 @@ fn printable(byte: u8) -> char {
     }
 }
 
-/// Where the arguments of the request parsed last are. Reused from one request to the next, so that a connection
-/// allocates once.
+/// The argument positions of the most recently parsed request. Reused across requests, so that a
+/// connection allocates once.
 #[derive(Clone, Debug, Default)]
 pub struct Args {
     spans: Vec<Range<usize>>,
@@ -145,7 +149,8 @@ pub struct Args {
 }
 
 impl Args {
-    /// Where the words are in the parsed bytes; none for an inline request, whose words may differ from what was sent.
+    /// The byte ranges of the arguments in the parsed buffer. `None` for an inline request, whose
+    /// unquoted arguments are stored separately.
     pub fn spans(&self) -> Option<&[Range<usize>]> {
         (!self.inline).then_some(&self.spans)
     }
@@ -165,7 +170,7 @@ impl Args {
     }
 }
 
-/// The words of one request: the command's name and its arguments.
+/// The arguments of one request, starting with the command name.
 #[derive(Clone, Copy, Debug)]
 pub struct Words<'a> {
     spans: &'a [Range<usize>],
@@ -173,27 +178,27 @@ pub struct Words<'a> {
 }
 
 impl<'a> Words<'a> {
-    /// Words that lie at these places of `bytes`.
+    /// Creates the arguments found at `spans` within `bytes`.
     pub fn new(spans: &'a [Range<usize>], bytes: &'a [u8]) -> Self {
         Words { spans, bytes }
     }
 
-    /// Number of words with the name.
+    /// Number of arguments, including the command name.
     pub fn len(&self) -> usize {
         self.spans.len()
     }
 
-    /// Whether there is nothing to answer.
+    /// Whether the request is empty and needs no reply.
     pub fn is_empty(&self) -> bool {
         self.spans.is_empty()
     }
 
-    /// The word at that position; 0 is the command's name.
+    /// The argument at `position`; 0 is the command name.
     pub fn get(&self, position: usize) -> Option<&'a [u8]> {
         self.bytes.get(self.spans.get(position)?.clone())
     }
 
-    /// All words in order.
+    /// All arguments in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &'a [u8]> + use<'a> {
         let bytes = self.bytes;
         self.spans
@@ -201,7 +206,7 @@ impl<'a> Words<'a> {
             .map(move |span| bytes.get(span.clone()).unwrap_or_default())
     }
 
-    /// The words after the first `count`, for commands that carry another.
+    /// The arguments after the first `count`, for commands that wrap another command.
     #[must_use]
     pub fn skip(&self, count: usize) -> Words<'a> {
         Words {
@@ -210,15 +215,15 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// All words as slices.
+    /// All arguments as slices.
     pub fn to_vec(&self) -> Vec<&'a [u8]> {
         self.iter().collect()
     }
 }
 
-/// Looks for one request at the front of `buf` and leaves its arguments in `args`.
+/// Parses one request at the front of `buf` and stores its arguments in `args`.
 ///
-/// After an error or [`Progress::Incomplete`] the arguments mean nothing.
+/// After an error or [`Progress::Incomplete`], the contents of `args` are unspecified.
 pub fn parse(buf: &[u8], limits: &Limits, args: &mut Args) -> Result<Progress, ProtocolError> {
     args.clear();
     match buf.first() {
@@ -248,7 +253,7 @@ fn multibulk(
         let max = limits.args_max;
         return Err(TooBig::Arguments { count, max }.into());
     }
-    within(at + count * ARGUMENT_MIN, limits)?;
+    check_request_size(at + count * ARGUMENT_MIN, limits)?;
     for left in (0..count).rev() {
         let partial = Progress::Incomplete {
             needed: buf.len() + 1,
@@ -269,7 +274,7 @@ fn multibulk(
             return Err(TooBig::Argument { bytes, max }.into());
         }
         let end = start + bytes;
-        within(end + 2 + left * ARGUMENT_MIN, limits)?;
+        check_request_size(end + 2 + left * ARGUMENT_MIN, limits)?;
         match buf.get(end..end + 2) {
             Some(b"\r\n") => {}
             Some(_) => return Err(ProtocolError::ExpectedCrlf),
@@ -281,29 +286,31 @@ fn multibulk(
     Ok(Progress::Complete { consumed: at })
 }
 
-/// Passes over a request that is too big, without keeping any of it, so that the connection can go on.
+/// Skips an oversized request without buffering it, so that the connection can continue.
 #[derive(Debug, Default)]
 pub struct Skip {
-    /// Arguments still to come; none before the request's first line was seen.
+    /// Number of arguments left to skip; `None` until the request's header is read.
     arguments: Option<usize>,
-    /// Bytes of the present argument still to come, its line end included.
+    /// Bytes left to skip of the current argument, including its line end.
     bytes: usize,
 }
 
 impl Skip {
-    /// Starts at the request at the front of `buf`; none where its end cannot be known, as for an inline request.
+    /// Starts skipping the request at the front of `buf`. `None` for an inline request, whose end
+    /// cannot be known.
     pub fn over(buf: &[u8]) -> Option<Skip> {
         buf.starts_with(b"*").then(Skip::default)
     }
 
-    /// Takes what is there of the request. Returns how many bytes that was, and whether it was the rest.
+    /// Consumes the part of the request that is in `buf`. Returns the bytes consumed, and whether
+    /// the request has ended.
     pub fn feed(&mut self, buf: &[u8]) -> Result<(usize, bool), ProtocolError> {
         let mut at = 0;
         loop {
             let here = self.bytes.min(buf.len() - at);
             at += here;
             self.bytes -= here;
-            let (kind, flaw) = match self.arguments {
+            let (kind, error) = match self.arguments {
                 _ if self.bytes > 0 => return Ok((at, false)),
                 Some(0) => return Ok((at, true)),
                 Some(_) => (b'$', ProtocolError::BulkLength),
@@ -311,13 +318,13 @@ impl Skip {
             };
             match buf.get(at) {
                 None => return Ok((at, false)),
-                Some(found) if *found != kind => return Err(flaw),
+                Some(found) if *found != kind => return Err(error),
                 Some(_) => {}
             }
             let (number, next) = match header(buf, at + 1) {
-                Header::Number { value, next } => (usize::try_from(value).map_err(|_| flaw)?, next),
+                Header::Number { value, next } => (usize::try_from(value).map_err(|_| error)?, next),
                 Header::Partial => return Ok((at, false)),
-                Header::Malformed => return Err(flaw),
+                Header::Malformed => return Err(error),
             };
             at = next;
             match &mut self.arguments {
@@ -331,9 +338,10 @@ impl Skip {
     }
 }
 
-/// Refuses a request as soon as its least size is known, so that nobody makes room for it. Called wherever that size
-/// grows, whether or not the bytes are here yet: otherwise the error would depend on how they are chunked.
-fn within(bytes: usize, limits: &Limits) -> Result<(), TooBig> {
+/// Refuses a request as soon as its minimum size exceeds the limit, before any buffer grows for it.
+/// Called whenever that minimum grows, even if the bytes have not arrived, so that the error does
+/// not depend on chunking.
+fn check_request_size(bytes: usize, limits: &Limits) -> Result<(), TooBig> {
     let max = limits.request_bytes_max;
     if bytes > max {
         return Err(TooBig::Request { bytes, max });
@@ -347,7 +355,8 @@ enum Header {
     Malformed,
 }
 
-/// The decimal number at `at`, ended by CR LF. As strict as Redis: no plus sign, no leading zeros, nothing around it.
+/// Parses the decimal number at `at`, ended by CR LF. As strict as Redis: no plus sign, leading
+/// zeros or whitespace.
 fn header(buf: &[u8], at: usize) -> Header {
     let rest = buf.get(at..).unwrap_or_default();
     let negative = rest.first() == Some(&b'-');

@@ -4,7 +4,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use super::*;
 
-/// What one buffer holds: requests, and how it ends.
+/// The requests parsed from one buffer, and the error that stopped parsing, if any.
 #[derive(Debug, PartialEq)]
 struct Read {
     requests: Vec<Vec<Vec<u8>>>,
@@ -59,7 +59,7 @@ fn one(buf: &str) -> Result<Vec<String>, String> {
 }
 
 #[test]
-fn requests_that_redis_takes() {
+fn requests_that_redis_accepts_are_parsed() {
     let table: &[(&str, &[&str])] = &[
         ("*1\r\n$4\r\nPING\r\n", &["PING"]),
         ("*2\r\n$3\r\nGET\r\n$0\r\n\r\n", &["GET", ""]),
@@ -91,7 +91,7 @@ fn requests_that_redis_takes() {
 }
 
 #[test]
-fn requests_that_redis_refuses() {
+fn malformed_requests_get_the_same_errors_as_in_redis() {
     let table = [
         ("*\r\n", "invalid multibulk length"),
         ("*x\r\n", "invalid multibulk length"),
@@ -128,7 +128,7 @@ fn requests_that_redis_refuses() {
 }
 
 #[test]
-fn limits_hold_before_the_bytes_are_there() {
+fn size_limits_are_enforced_before_the_payload_arrives() {
     let limits = Limits {
         arg_bytes_max: 100,
         args_max: 4,
@@ -183,7 +183,7 @@ fn limits_hold_before_the_bytes_are_there() {
 }
 
 #[test]
-fn a_large_value_is_parsed_a_handful_of_times() {
+fn large_value_is_not_reparsed_for_every_received_byte() {
     let request = format!(
         "*2\r\n$3\r\nSET\r\n$1000000\r\n{}\r\n",
         "x".repeat(1_000_000)
@@ -202,7 +202,7 @@ fn a_large_value_is_parsed_a_handful_of_times() {
 }
 
 #[test]
-fn words_are_looked_at_in_several_ways() {
+fn arguments_can_be_counted_indexed_and_skipped() {
     let mut args = Args::default();
     let buf = b"vnode.with n 3 -- get k\r\n";
     assert!(matches!(
@@ -225,8 +225,8 @@ fn multibulk_of(words: &[Vec<u8>]) -> Vec<u8> {
     out
 }
 
-/// Bytes that are often nearly requests.
-fn soup() -> impl Strategy<Value = Vec<u8>> {
+/// Generates byte strings that are often almost valid requests.
+fn near_requests() -> impl Strategy<Value = Vec<u8>> {
     let scrap = prop_oneof![
         4 => Just(b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".to_vec()),
         2 => proptest::sample::select(vec![
@@ -238,7 +238,7 @@ fn soup() -> impl Strategy<Value = Vec<u8>> {
     proptest::collection::vec(scrap, 0..12).prop_map(|scraps| scraps.concat())
 }
 
-fn tight() -> Limits {
+fn tight_limits() -> Limits {
     Limits {
         arg_bytes_max: 50,
         args_max: 5,
@@ -251,15 +251,15 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn chunking_changes_nothing(bytes in soup(), cuts in proptest::collection::vec(any::<proptest::sample::Index>(), 0..8)) {
-        let whole = read([bytes.as_slice()], &tight());
-        prop_assert_eq!(&whole, &read(bytes.chunks(1), &tight()));
+    fn parse_result_does_not_depend_on_chunking(bytes in near_requests(), cuts in proptest::collection::vec(any::<proptest::sample::Index>(), 0..8)) {
+        let whole = read([bytes.as_slice()], &tight_limits());
+        prop_assert_eq!(&whole, &read(bytes.chunks(1), &tight_limits()));
         let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(bytes.len() + 1)).collect();
         cuts.sort_unstable();
         let starts = std::iter::once(0).chain(cuts.iter().copied());
         let ends = cuts.iter().copied().chain(std::iter::once(bytes.len()));
         let chunks: Vec<&[u8]> = starts.zip(ends).map(|(start, end)| &bytes[start..end]).collect();
-        prop_assert_eq!(&whole, &read(chunks, &tight()));
+        prop_assert_eq!(&whole, &read(chunks, &tight_limits()));
     }
 
     #[test]
@@ -269,7 +269,7 @@ proptest! {
     }
 
     #[test]
-    fn valid_requests_read_as_another_decoder_reads_them(
+    fn valid_requests_parse_as_in_the_reference_decoder(
         words in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..40), 1..8),
     ) {
         let bytes = multibulk_of(&words);
@@ -286,7 +286,7 @@ proptest! {
     }
 
     #[test]
-    fn quoted_words_come_back(words in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..20), 1..5)) {
+    fn quoted_inline_arguments_round_trip(words in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..20), 1..5)) {
         let quote = |word: &Vec<u8>| {
             let bytes: String = word.iter().map(|byte| format!("\\x{byte:02x}")).collect();
             format!("\"{bytes}\"")

@@ -1,6 +1,6 @@
-//! What COMMAND says of a command, built-in or a guest's: the shapes of COMMAND INFO and COMMAND DOCS.
+//! Builds the COMMAND INFO and COMMAND DOCS entries of built-in and guest commands.
 //!
-//! Pure description; who answers to a name is [`super::catalog`]'s to say.
+//! Name resolution is in [`super::catalog`].
 
 use super::builtin::{Builtin, Gate, TABLE};
 use super::catalog::{Catalog, Target};
@@ -116,7 +116,7 @@ impl<'a> Entry<'a> {
         self.flags.contains(&"write")
     }
 
-    /// Categories as Redis' access control lists name them.
+    /// The command's Redis ACL categories.
     pub(super) fn categories(&self) -> Vec<String> {
         let access = if self.writes() {
             Some("@write")
@@ -160,7 +160,8 @@ impl<'a> Entry<'a> {
         ])
     }
 
-    /// Where the keys are, as Redis 7 says it: `lastkey` counts from the first key, or from the end when negative.
+    /// The command's Redis 7 key specification. `lastkey` counts from the first key, or from the
+    /// end when negative.
     fn key_spec(&self, keys: Keys) -> Value {
         let flags = if self.writes() {
             ["RW", "update"]

@@ -1,34 +1,35 @@
-//! What built-in commands need to know about the node.
+//! The node information that built-in commands read.
 //!
-//! Plain data. What is cheap stands there; what is not is a closure that is called only by the command that shows it.
-//! Never a handle to anything: a command cannot change the node, it can only ask for that ([`super::builtin::Next`]).
+//! Cheap values are plain fields; expensive ones are closures that only the command that shows them
+//! calls. There are no handles: a command cannot change the node, and can only request a change
+//! through [`super::builtin::Next`].
 
 use super::catalog::Catalog;
 use super::session::ClientInfo;
 
-/// Whether a user has a password.
+/// Checks whether a user name and a password match.
 pub type PasswordCheck<'a> = dyn Fn(&[u8], &[u8]) -> bool + 'a;
 
-/// The node as it is at one moment. Cheap to make for each request.
+/// A snapshot of the node, cheap enough to build for each request.
 #[derive(Clone, Copy)]
 pub struct Facts<'a> {
     /// Name of the node.
     pub node: &'a str,
     /// Version of the host.
     pub version: &'a str,
-    /// Differs with each start of the process.
+    /// A random id that changes on every start of the process.
     pub run_id: &'a str,
-    /// The process.
+    /// The operating system's process id.
     pub process_id: u32,
     /// Port of the RESP listener.
     pub tcp_port: u16,
     /// Wall clock, microseconds since 1970.
     pub now_us: u64,
-    /// Since the process started.
+    /// Seconds since the process started.
     pub uptime_seconds: &'a dyn Fn() -> u64,
     /// All commands.
     pub catalog: &'a Catalog,
-    /// Whether that user has that password; `None` where no password is set and everybody may do everything.
+    /// Verifies a user name and password; `None` if access control is off.
     pub password: Option<&'a PasswordCheck<'a>>,
     /// Settings for CONFIG GET, as names and values.
     pub settings: &'a dyn Fn() -> Vec<(String, String)>,
@@ -45,16 +46,16 @@ impl Facts<'_> {
     }
 }
 
-/// What INFO shows.
+/// The counters that INFO shows.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
     /// Open RESP connections.
     pub clients: usize,
-    /// Most of them that are accepted.
+    /// Maximum number of RESP connections.
     pub clients_max: usize,
     /// Resident memory of the process.
     pub memory_bytes: u64,
-    /// Most that it ever was.
+    /// Peak resident memory of the process.
     pub memory_peak_bytes: u64,
     /// RESP connections since the start.
     pub connections_total: u64,
@@ -64,28 +65,28 @@ pub struct Counters {
     pub commands_total: u64,
     /// Commands in the last second.
     pub commands_per_second: u64,
-    /// Bytes read by RESP.
+    /// Bytes received from RESP clients.
     pub input_bytes_total: u64,
-    /// Bytes written by RESP.
+    /// Bytes sent to RESP clients.
     pub output_bytes_total: u64,
-    /// Errors answered.
+    /// Error replies sent.
     pub errors_total: u64,
-    /// By command.
+    /// The counters of each command.
     pub commands: Vec<CommandCounters>,
     /// The cluster as this node sees it.
     pub cluster: ClusterCounters,
-    /// By service.
+    /// The counters of each service.
     pub guests: Vec<GuestCounters>,
 }
 
 /// One command's counters.
 #[derive(Clone, Debug, Default)]
 pub struct CommandCounters {
-    /// Lower case.
+    /// The command's name in lower case.
     pub name: String,
-    /// Calls.
+    /// Number of calls.
     pub calls: u64,
-    /// Time they took, microseconds.
+    /// Total time of the calls, in microseconds.
     pub usec: u64,
     /// Calls refused before they ran.
     pub rejected: u64,
@@ -96,19 +97,19 @@ pub struct CommandCounters {
 /// The cluster as this node sees it.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterCounters {
-    /// Whether somebody decides on changes of the ring: a majority of the voters is there.
+    /// Whether a claimant is known, which needs a majority of the Raft voters.
     pub ring_ready: bool,
     /// Partitions of the ring.
     pub ring_size: u32,
     /// Epoch of the ring.
     pub epoch: u64,
-    /// Members that are valid.
+    /// Number of members with the status `valid`.
     pub members_valid: usize,
-    /// Members that answer.
+    /// Number of members that are reachable.
     pub members_up: usize,
     /// Partitions that this node owns.
     pub partitions_primary: usize,
-    /// Partitions that it stands in for.
+    /// Partitions for which this node is a fallback.
     pub partitions_fallback: usize,
     /// Transfers to or from this node.
     pub transfers_running: u64,
@@ -123,17 +124,17 @@ pub struct GuestCounters {
     pub version: String,
     /// Digest of the component, hexadecimal.
     pub digest: String,
-    /// Vnodes that run here.
+    /// Number of vnodes that this node owns.
     pub vnodes: usize,
     /// Traps since the start.
     pub traps_total: u64,
-    /// Restarts of the vnodes that are here.
+    /// Guest restarts of the vnodes on this node.
     pub restarts_total: u64,
-    /// Keys that this node keeps, where known.
+    /// Number of keys on this node, if known.
     pub keys: Option<u64>,
 }
 
-/// Figures of INFO that are gathered before it runs, because some of them take a wait.
+/// INFO data that is gathered before the command runs, because some of it needs waiting.
 #[derive(Clone, Debug, Default)]
 pub struct Details {
     /// Commands that wait for their tag to change.
@@ -153,22 +154,22 @@ pub struct Details {
 pub struct ServiceCopies {
     /// Name of the service.
     pub name: String,
-    /// Whether it is strong or causal.
+    /// Whether the service is strong rather than causal.
     pub is_strong: bool,
     /// Replicas that each key should have.
     pub n: u32,
-    /// The fewest nodes that are up and hold a replica of any one range.
+    /// The minimum, over all ranges, of the number of live nodes that hold a replica.
     pub min_nodes: usize,
 }
 
 /// The keys of the whole cluster.
 #[derive(Clone, Debug, Default)]
 pub struct KeyspaceDetails {
-    /// By service.
+    /// The key counts of each service.
     pub services: Vec<ServiceKeys>,
-    /// Keys with a deadline.
+    /// Number of keys with an expiry time.
     pub expires: u64,
-    /// The mean time that those have left.
+    /// The mean time to live of the expiring keys.
     pub avg_ttl_ms: u64,
 }
 
@@ -177,7 +178,7 @@ pub struct KeyspaceDetails {
 pub struct ServiceKeys {
     /// Name of the service.
     pub name: String,
-    /// Its keys, each counted once.
+    /// Number of keys, not counting replicas.
     pub keys: u64,
     /// Ranges that are counted only in part, or not at all.
     pub uncounted_ranges: u64,

@@ -2,15 +2,16 @@
 //!
 //! Never recurses: the time is bounded by pattern times text, whatever the pattern.
 
-/// Whether the whole text matches, whatever its case.
+/// Whether the whole text matches, ignoring case.
 pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     matches_exactly(&pattern.to_ascii_lowercase(), &text.to_ascii_lowercase())
 }
 
-/// Whether the whole text matches, case included.
+/// Whether the whole text matches, case-sensitively.
 pub fn matches_exactly(pattern: &[u8], text: &[u8]) -> bool {
     let (mut pattern, mut text) = (pattern, text);
-    // Where to go on when a later part fails: after the last star, one more byte of text given to it.
+    // The backtracking point: the pattern after the last star, and the text that the star has not
+    // consumed.
     let mut star: Option<(&[u8], &[u8])> = None;
     loop {
         if let [b'*', after @ ..] = pattern {
@@ -32,7 +33,7 @@ pub fn matches_exactly(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// What is left of the pattern when its first element takes that byte.
+/// Matches the pattern's first element against `byte`, and returns the rest of the pattern.
 fn step(pattern: &[u8], byte: Option<u8>) -> Option<&[u8]> {
     let byte = byte?;
     match pattern {
@@ -43,7 +44,8 @@ fn step(pattern: &[u8], byte: Option<u8>) -> Option<&[u8]> {
     }
 }
 
-/// What is left after a class whose opening bracket is gone; a class that never closes ends with the pattern.
+/// Matches a character class, given without its `[`, and returns the rest of the pattern. An
+/// unclosed class extends to the pattern's end.
 fn class(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     let (negated, mut rest) = match pattern {
         [b'^', rest @ ..] => (true, rest),

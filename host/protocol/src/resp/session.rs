@@ -1,6 +1,7 @@
-//! What one connection is: who is behind it and how it wants its replies.
+//! Per-connection state: the client's identity and reply settings.
 //!
-//! Plain data that the listener owns and that [`super::builtin`] reads and changes. Never holds the socket.
+//! Plain data that the listener owns and that [`super::builtin`] reads and changes. It does not
+//! hold the socket.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,22 +10,22 @@ use super::Protocol;
 use super::catalog::Target;
 use super::facts::Details;
 
-/// One connection, as [`super::builtin::dispatch`] needs it.
+/// The connection state that [`super::builtin::dispatch`] needs.
 #[derive(Clone, Debug)]
 pub struct Session {
-    /// What CLIENT LIST shows of it.
+    /// The fields that CLIENT LIST shows.
     pub client: ClientInfo,
-    /// Whether it may run commands; starts true where no password is set.
+    /// Whether the client may run commands; initially true if no password is set.
     pub authenticated: bool,
-    /// What its last `WAIT` counted.
+    /// The replica count of the client's last `WAIT`.
     pub replicas: u8,
-    /// What comes until EXEC or DISCARD belongs to a transaction.
+    /// Whether a transaction is open: commands are queued until EXEC or DISCARD.
     pub follows_multi: bool,
-    /// The user that it has logged in as.
+    /// The user that the client has logged in as.
     pub user: Option<Arc<str>>,
     /// The users of the other clients by id, for the next `CLIENT LIST` or `CLIENT KILL`.
     pub other_users: BTreeMap<u64, Arc<str>>,
-    /// It has asked for the hash slots, or sent `READONLY` or `READWRITE`.
+    /// Whether the client has asked for the hash slots, or sent `READONLY` or `READWRITE`.
     #[doc(hidden)]
     pub is_slot_aware: bool,
     pub(super) replies: Replies,
@@ -34,43 +35,43 @@ pub struct Session {
 /// What CLIENT LIST shows of one connection.
 #[derive(Clone, Debug)]
 pub struct ClientInfo {
-    /// Unique on the node.
+    /// The connection id, unique on the node.
     pub id: u64,
     /// The client's address and port.
     pub addr: String,
-    /// Our address and port.
+    /// The local address and port.
     pub laddr: String,
-    /// Set by CLIENT SETNAME or HELLO; empty when not.
+    /// The name set by CLIENT SETNAME or HELLO; empty if unset.
     pub name: String,
-    /// Set by CLIENT SETINFO; empty when not.
+    /// The library name set by CLIENT SETINFO; empty if unset.
     pub lib_name: String,
-    /// Set by CLIENT SETINFO; empty when not.
+    /// The library version set by CLIENT SETINFO; empty if unset.
     pub lib_ver: String,
-    /// What it speaks.
+    /// The connection's RESP version.
     pub protocol: Protocol,
-    /// When it connected, milliseconds since 1970.
+    /// When the client connected, in Unix milliseconds.
     pub created_ms: u64,
-    /// When its last command arrived, milliseconds since 1970.
+    /// When the client's last command arrived, in Unix milliseconds.
     pub active_ms: u64,
-    /// Its last command.
+    /// The client's last command.
     pub last: Option<Target>,
-    /// Set by CLIENT NO-EVICT. Kept for clients that ask; we evict nobody.
+    /// Set by CLIENT NO-EVICT. Only reported, because connections are never evicted.
     pub no_evict: bool,
-    /// Set by CLIENT NO-TOUCH. Kept for clients that ask; nothing here ages by reads.
+    /// Set by CLIENT NO-TOUCH. Only reported, because keys have no LRU age.
     pub no_touch: bool,
 }
 
-/// Which replies go out: CLIENT REPLY.
+/// Which replies are sent, as set by CLIENT REPLY.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Replies {
     All,
     None,
-    /// All but those of so many commands, the present one counted.
+    /// Skips the replies of this many commands, counting the current one.
     AllBut(u8),
 }
 
 impl Session {
-    /// A connection that has just been accepted.
+    /// The state of a newly accepted connection.
     pub fn new(id: u64, addr: String, laddr: String, now_ms: u64) -> Self {
         Self {
             client: ClientInfo {
@@ -98,7 +99,7 @@ impl Session {
         }
     }
 
-    /// What it speaks now.
+    /// The connection's current RESP version.
     pub fn protocol(&self) -> Protocol {
         self.client.protocol
     }
@@ -117,8 +118,8 @@ impl Session {
         self.info_details = Some(Box::new(details));
     }
 
-    /// Whether the reply to the command just dispatched goes out. Call it once for each command, right after
-    /// `dispatch`; where it says no, drop the command's reply.
+    /// Whether to send the reply to the command just dispatched. Call it once per command, right
+    /// after `dispatch`, and drop the reply if it returns false.
     pub fn sends_reply(&mut self) -> bool {
         match self.replies {
             Replies::All => true,
@@ -133,7 +134,7 @@ impl Session {
         }
     }
 
-    /// Back to what it was when it connected: RESET.
+    /// Restores the initial state of the connection, for RESET.
     pub(super) fn reset(&mut self, authenticated: bool) {
         self.client.name.clear();
         self.client.protocol = Protocol::default();

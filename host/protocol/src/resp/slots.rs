@@ -1,4 +1,4 @@
-//! The replies by which clients of Redis Cluster learn where to send each key.
+//! The `CLUSTER` replies that tell Redis Cluster clients where to send each key.
 
 use std::fmt::Write;
 use std::ops::RangeInclusive;
@@ -21,22 +21,22 @@ pub struct SlotMap {
 /// One member.
 #[derive(Clone, Debug)]
 pub struct SlotNode {
-    /// 40 hexadecimal digits.
+    /// The node id: 40 hexadecimal digits.
     pub id: String,
-    /// Where clients reach it, without brackets.
+    /// The host that clients connect to, without IPv6 brackets.
     pub host: String,
-    /// Its RESP port.
+    /// The member's RESP port.
     pub port: u16,
-    /// Whether it is the node that answers.
+    /// Whether this member is the answering node.
     pub is_me: bool,
-    /// Whether that node sees it as up.
+    /// Whether the answering node sees this member as up.
     pub is_up: bool,
-    /// The slots whose commands it runs, in order.
+    /// The slots whose commands the member runs, in order.
     pub slots: Vec<RangeInclusive<u16>>,
 }
 
 impl SlotMap {
-    /// `CLUSTER SLOTS`
+    /// The reply to `CLUSTER SLOTS`.
     pub fn slots(&self) -> Value {
         let runs = self
             .nodes
@@ -59,7 +59,7 @@ impl SlotMap {
         }))
     }
 
-    /// `CLUSTER SHARDS`
+    /// The reply to `CLUSTER SHARDS`.
     pub fn shards(&self) -> Value {
         Value::array(self.nodes.iter().map(|node| {
             let bounds = node.slots.iter().flat_map(|run| [*run.start(), *run.end()]);
@@ -82,7 +82,7 @@ impl SlotMap {
         }))
     }
 
-    /// `CLUSTER NODES`
+    /// The reply to `CLUSTER NODES`.
     pub fn nodes(&self) -> Value {
         let mut lines = String::new();
         for node in &self.nodes {
@@ -106,7 +106,7 @@ impl SlotMap {
         text(lines)
     }
 
-    /// `CLUSTER INFO`, also for a ring without slots.
+    /// The reply to `CLUSTER INFO`, also for a ring without slots.
     pub fn info(map: Option<&SlotMap>) -> Value {
         let Some(SlotMap { epoch, nodes }) = map else {
             return text("cluster_enabled:0\r\n".into());

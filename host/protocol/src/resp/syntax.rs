@@ -1,12 +1,13 @@
-//! Reads a command's syntax line into the arguments that COMMAND DOCS lists.
+//! Parses a command's syntax line into the arguments that COMMAND DOCS lists.
 //!
-//! The line is written as in Redis' documentation: `key value [NX | XX] [EX seconds]`, `key [key ...]`, `<a | b>`. Words in
-//! capitals are typed as they stand, others stand for a value. A line that makes no sense becomes one argument with the
-//! line for its name: documentation is never worth an error, and guests write it.
+//! The line uses the notation of the Redis documentation: `key value [NX | XX] [EX seconds]`,
+//! `key [key ...]`, `<a | b>`. Upper-case words are literal tokens, and others are placeholders.
+//! Guests write these lines, and bad documentation must not cause an error, so a malformed line
+//! becomes a single argument named after the whole line.
 
 use super::value::Value;
 
-/// Longest line that is read, in bytes.
+/// Maximum length of a syntax line that is parsed, in bytes.
 const LINE_MAX: usize = 1000;
 
 /// How deep brackets may nest.
@@ -22,7 +23,7 @@ struct Argument {
     members: Vec<Argument>,
 }
 
-/// The arguments of that line for COMMAND DOCS.
+/// Parses a syntax line into COMMAND DOCS arguments.
 pub(super) fn arguments(line: &str) -> Vec<Value> {
     read(line).iter().map(Argument::doc).collect()
 }
@@ -64,7 +65,7 @@ impl Argument {
         }
     }
 
-    /// One argument that stands for all of them.
+    /// Wraps `members` in one argument of the given kind. A single member is returned as it is.
     fn group(kind: &'static str, mut members: Vec<Self>) -> Self {
         match members.pop() {
             Some(only) if members.is_empty() => only,
@@ -110,7 +111,7 @@ impl Argument {
     }
 }
 
-/// The line's words, with brackets and bars as words of their own.
+/// Splits the line into tokens; brackets and bars are separate tokens.
 fn words(line: &str) -> Vec<&str> {
     line.split_ascii_whitespace()
         .flat_map(|word| word.split_inclusive(['[', ']', '<', '>', '|']))
@@ -144,7 +145,7 @@ fn sequence(rest: &mut &[&str], depth: usize) -> Option<Vec<Argument>> {
     Some(arguments)
 }
 
-/// What stands in square brackets. `key [key ...]` is one argument that repeats.
+/// Parses the contents of square brackets. `key [key ...]` becomes one repeating argument.
 fn optional(rest: &mut &[&str], depth: usize, before: &mut Vec<Argument>) -> Option<()> {
     let (mut argument, members) = one_of(rest, "]", depth)?;
     let at = before.len().checked_sub(members.len());
@@ -174,7 +175,8 @@ fn optional(rest: &mut &[&str], depth: usize, before: &mut Vec<Argument>) -> Opt
     Some(())
 }
 
-/// Alternatives up to the closing bracket, as one argument, and the members of the only one there is.
+/// Parses alternatives up to the closing bracket. Returns them as one argument, plus the members of
+/// the alternative if there is only one.
 fn one_of(rest: &mut &[&str], close: &str, depth: usize) -> Option<(Argument, Vec<Argument>)> {
     let depth = depth.checked_sub(1)?;
     let mut alternatives = Vec::new();
@@ -200,7 +202,7 @@ fn one_of(rest: &mut &[&str], close: &str, depth: usize) -> Option<(Argument, Ve
     }
 }
 
-/// A word typed as it stands, with the value that follows it if one does.
+/// Parses a literal token and the placeholder that follows it, if any.
 fn token(literal: &str, rest: &mut &[&str]) -> Argument {
     if let Some((word, after)) = rest.split_first()
         && !matches!(*word, "[" | "]" | "<" | ">" | "|" | "..." | "…")
@@ -259,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_come_out_as_redis_cli_shows_them() {
+    fn parsed_syntax_lines_render_as_in_redis_cli() {
         let table = [
             ("", ""),
             ("key", "key"),

@@ -1,7 +1,7 @@
-//! A reply as a tree, for code that builds replies or looks into them.
+//! A reply as a tree, for code that builds or inspects replies.
 //!
-//! Owns [`Value`] and its forms: RESP2, RESP3 and JSON. Never on the path of a single guest's reply to a client:
-//! [`super::wire`] passes that on without building a tree.
+//! [`Value`] converts to RESP2, RESP3 and JSON. A single guest reply does not go through it on its
+//! way to a client: [`super::wire`] forwards those bytes without building a tree.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,7 +13,7 @@ use super::{Protocol, write};
 /// One RESP3 value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// No value.
+    /// The null value.
     Nil,
     /// True or false.
     Bool(bool),
@@ -23,9 +23,9 @@ pub enum Value {
     Double(f64),
     /// A decimal integer of any length.
     BigNumber(String),
-    /// A short text in one line, such as `OK`.
+    /// A simple string: one line of text, such as `OK`.
     Simple(String),
-    /// Bytes.
+    /// A bulk string: arbitrary bytes.
     Bulk(Vec<u8>),
     /// Text with a format.
     Verbatim {
@@ -34,38 +34,38 @@ pub enum Value {
         /// The text.
         text: String,
     },
-    /// A failure, by itself or inside an aggregate.
+    /// An error, at the top level or inside an aggregate.
     Error {
-        /// First word, for programs.
+        /// The error code: the first word, which programs match on.
         code: String,
-        /// The rest, for people.
+        /// The human-readable rest of the error.
         message: String,
     },
-    /// Values in order.
+    /// An ordered list of values.
     Array(Vec<Value>),
-    /// Pairs in order.
+    /// Key-value pairs, in order.
     Map(Vec<(Value, Value)>),
-    /// Values without order.
+    /// An unordered set of values.
     Set(Vec<Value>),
 }
 
 impl Value {
-    /// The usual reply of a command that only does something.
+    /// The simple string `OK`.
     pub fn ok() -> Self {
         Self::Simple("OK".into())
     }
 
-    /// A short text in one line.
+    /// A simple string.
     pub fn simple(text: impl Into<String>) -> Self {
         Self::Simple(text.into())
     }
 
-    /// Bytes or text.
+    /// A bulk string of bytes or text.
     pub fn bulk(bytes: impl Into<Vec<u8>>) -> Self {
         Self::Bulk(bytes.into())
     }
 
-    /// A failure.
+    /// An error with a code and a message.
     pub fn error(code: impl Into<String>, message: impl Into<String>) -> Self {
         Self::Error {
             code: code.into(),
@@ -73,23 +73,23 @@ impl Value {
         }
     }
 
-    /// Values in order.
+    /// An array of `members`.
     pub fn array(members: impl IntoIterator<Item = impl Into<Value>>) -> Self {
         Self::Array(members.into_iter().map(Into::into).collect())
     }
 
-    /// Values without order.
+    /// A set of `members`.
     pub fn set(members: impl IntoIterator<Item = impl Into<Value>>) -> Self {
         Self::Set(members.into_iter().map(Into::into).collect())
     }
 
-    /// Pairs with text for keys.
+    /// A map with string keys.
     pub fn map(pairs: impl IntoIterator<Item = (&'static str, Value)>) -> Self {
         let pair = |(key, value)| (Self::bulk(key), value);
         Self::Map(pairs.into_iter().map(pair).collect())
     }
 
-    /// Reads one RESP3 value. Refuses what [`wire::check`] refuses.
+    /// Parses one RESP3 value, after validating it with [`wire::check`].
     pub fn parse(resp3: &[u8], limits: &ReplyLimits) -> Result<Self, ReplyError> {
         wire::check(resp3, limits)?;
         Ok(read(resp3)?.0)
@@ -125,8 +125,9 @@ impl Value {
         }
     }
 
-    /// The value for HTTP: bytes are a string where they are UTF-8 and `{"base64": …}` where not, a map with texts for
-    /// keys is an object and any other an array of pairs, numbers that JSON lacks are strings.
+    /// Converts the value to JSON for HTTP. Bytes become a string if they are UTF-8, and otherwise
+    /// `{"base64": …}`. A map with text keys becomes an object, and any other map an array of
+    /// pairs. Numbers that JSON cannot represent become strings.
     pub fn to_json(&self) -> serde_json::Value {
         match self {
             Self::Nil => serde_json::Value::Null,
@@ -152,7 +153,7 @@ impl Value {
         }
     }
 
-    /// The text of a value that has one.
+    /// The value as text, if it is a string type with valid UTF-8.
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::Simple(text) | Self::BigNumber(text) | Self::Verbatim { text, .. } => Some(text),
@@ -186,7 +187,7 @@ impl From<Vec<u8>> for Value {
     }
 }
 
-/// The map as a JSON object; `None` unless every key is a text and stands there once.
+/// The map as a JSON object; `None` unless all keys are distinct strings.
 fn object(pairs: &[(Value, Value)]) -> Option<serde_json::Value> {
     let mut object = serde_json::Map::with_capacity(pairs.len());
     for (key, value) in pairs {

@@ -19,7 +19,7 @@ fn scalar() -> impl Strategy<Value = Value> {
             format: *b"txt",
             text
         }),
-        // Those that clients act on, as ASK, are no guest's to say.
+        // The `E` prefix avoids codes such as ASK, which guests may not send.
         ("E[A-Z]{0,9}", "[^\r\n]{0,20}").prop_map(|(code, message)| Value::Error { code, message }),
     ]
 }
@@ -34,7 +34,8 @@ fn tree() -> impl Strategy<Value = Value> {
     })
 }
 
-/// Trees that the other decoder can hold: it hashes members and keys, so those are scalars.
+/// Trees that the reference decoder can represent: it hashes set members and map keys, so those are
+/// scalars.
 fn plain_tree() -> impl Strategy<Value = Value> {
     scalar().prop_recursive(4, 40, 6, |inner| {
         let key = || "[a-z]{1,5}".prop_map(Value::Simple);
@@ -52,8 +53,8 @@ fn encoded(value: &Value, proto: Protocol) -> Vec<u8> {
     out
 }
 
-/// Whether another decoder's value is ours. It keeps maps and sets without order or duplicates, so those are only
-/// counted by their bytes.
+/// Whether the reference decoder's value equals ours. It reorders and deduplicates maps and sets,
+/// so only their type is compared.
 fn same(ours: &Value, theirs: &Frame3) -> bool {
     match (ours, theirs) {
         (Value::Nil, Frame3::Null)
@@ -88,7 +89,7 @@ proptest! {
     }
 
     #[test]
-    fn resp3_reads_elsewhere(value in plain_tree()) {
+    fn resp3_encoding_is_read_by_the_reference_decoder(value in plain_tree()) {
         let bytes = encoded(&value, Protocol::Resp3);
         let (frame, consumed) = redis_protocol::resp3::decode::complete::decode(&bytes).unwrap().unwrap();
         prop_assert_eq!(consumed, bytes.len());
@@ -96,7 +97,7 @@ proptest! {
     }
 
     #[test]
-    fn both_ways_to_resp2_agree_and_read_elsewhere(value in tree()) {
+    fn direct_and_transcoded_resp2_are_equal_and_decodable(value in tree()) {
         let direct = encoded(&value, Protocol::Resp2);
         let mut converted = Vec::new();
         wire::transcode(&encoded(&value, Protocol::Resp3), Protocol::Resp2, &mut converted);
@@ -115,7 +116,7 @@ proptest! {
 }
 
 #[test]
-fn json_is_what_a_person_would_write() {
+fn values_convert_to_plain_json() {
     let value = Value::map([
         ("ok", Value::ok()),
         ("raw", Value::bulk(vec![0xff, 0])),
@@ -140,7 +141,7 @@ fn json_is_what_a_person_would_write() {
 }
 
 #[test]
-fn doubles_are_spelled_as_resp3_wants() {
+fn doubles_are_formatted_as_resp3_specifies() {
     for (value, text) in [
         (0.1, ",0.1\r\n"),
         (3.0, ",3\r\n"),
@@ -162,7 +163,7 @@ fn doubles_are_spelled_as_resp3_wants() {
 }
 
 #[test]
-fn no_text_breaks_the_framing() {
+fn line_breaks_in_text_do_not_break_the_framing() {
     let value = Value::array([Value::simple("a\r\n+b"), Value::error("ERR", "x\r\n-y")]);
     assert_eq!(
         encoded(&value, Protocol::Resp2),

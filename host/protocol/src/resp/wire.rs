@@ -1,10 +1,11 @@
-//! Judges and converts replies that guests made: bytes that claim to be one RESP3 value.
+//! Validates and converts guest replies, each of which must be one RESP3 value.
 //!
-//! Guests are adversaries. [`check`] refuses whatever is not exactly one value of the kinds below, and everything after
-//! it relies on that; nothing here allocates before it has checked. A value is read as a flat row of tokens (aggregates
-//! in pre-order), so neither checking nor converting recurses.
+//! Guests are untrusted. [`check`] refuses anything but exactly one value of the types below, and
+//! all later steps rely on that; nothing is allocated before it has passed. A value is read as a
+//! flat sequence of tokens (aggregates in pre-order), so neither checking nor converting recurses.
 //!
-//! Kinds: `_ # : , ( + $ = - * % ~`. No attributes, pushes, streamed values, blob errors or RESP2 nulls.
+//! Types: `_ # : , ( + $ = - * % ~`. No attributes, pushes, streamed values, blob errors or RESP2
+//! nulls.
 
 use smallvec::SmallVec;
 
@@ -16,12 +17,12 @@ pub const DEPTH_MAX: usize = 32;
 /// Bytes of the shortest value on the wire: a null.
 const VALUE_MIN: usize = 3;
 
-/// What one reply may weigh.
+/// Size limits of one reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyLimits {
-    /// Bytes on the wire.
+    /// Maximum bytes on the wire.
     pub bytes_max: usize,
-    /// Values in it, aggregates and their members all counted.
+    /// Maximum number of values, counting aggregates and their members.
     pub values_max: usize,
 }
 
@@ -34,44 +35,44 @@ impl Default for ReplyLimits {
     }
 }
 
-/// A reply that the host does not pass on. The guest is at fault; retrying is pointless.
+/// An invalid guest reply, which the host does not forward. Retrying does not help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplyError {
-    /// It ends before its value does.
+    /// The reply ends in the middle of a value.
     #[error("reply ends in the middle of a value")]
     Truncated,
-    /// Something follows the value.
+    /// This many extra bytes follow the value.
     #[error("{0} bytes follow the reply's only value")]
     Trailing(usize),
-    /// A kind that does not exist, or that guests may not send.
+    /// The type byte is unknown, or not allowed in guest replies.
     #[error("no value may start with byte {0:#04x}")]
     Kind(u8),
-    /// A value that its kind does not allow.
+    /// The value is malformed for its type.
     #[error("malformed {0}")]
     Malformed(&'static str),
     /// Aggregates nest deeper than [`DEPTH_MAX`].
     #[error("aggregates nest deeper than {DEPTH_MAX}")]
     TooDeep,
-    /// Beyond `values_max`.
+    /// The reply has more than `values_max` values.
     #[error("reply of more than {0} values")]
     TooMany(usize),
-    /// Beyond `bytes_max`.
+    /// The reply is longer than `bytes_max`.
     #[error("reply of {bytes} bytes, the limit is {max}")]
     TooLong {
-        /// Its length.
+        /// The length of the reply.
         bytes: usize,
         /// The limit.
         max: usize,
     },
 }
 
-/// One step through a value.
+/// One scalar value, or the header of an aggregate.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Token<'a> {
     Nil,
     Bool(bool),
     Int(i64),
-    /// The number, and how the guest spelled it.
+    /// The number and its original text.
     Double(f64, &'a str),
     BigNumber(&'a str),
     Simple(&'a str),
@@ -123,7 +124,7 @@ pub(super) fn token(bytes: &[u8]) -> Result<(Token<'_>, &[u8]), ReplyError> {
 }
 
 impl Token<'_> {
-    /// How many values follow as its members.
+    /// The number of member values that follow this token.
     fn members(self) -> usize {
         match self {
             Token::Array(members) | Token::Set(members) => members,
@@ -159,7 +160,7 @@ pub fn check(resp3: &[u8], limits: &ReplyLimits) -> Result<(), ReplyError> {
             max: limits.bytes_max,
         });
     }
-    // Members that each open aggregate still lacks; the outermost is the reply itself.
+    // The number of members still expected by each open aggregate, outermost first.
     let mut open: SmallVec<[usize; DEPTH_MAX]> = SmallVec::new();
     let mut values = 0;
     let mut rest = resp3;
@@ -179,9 +180,9 @@ pub fn check(resp3: &[u8], limits: &ReplyLimits) -> Result<(), ReplyError> {
             continue;
         }
         // A value is complete, and with it every aggregate whose last member it is.
-        while let Some(lacking) = open.last_mut() {
-            *lacking -= 1;
-            if *lacking > 0 {
+        while let Some(remaining) = open.last_mut() {
+            *remaining -= 1;
+            if *remaining > 0 {
                 break;
             }
             open.pop();
@@ -197,11 +198,11 @@ pub fn check(resp3: &[u8], limits: &ReplyLimits) -> Result<(), ReplyError> {
     }
 }
 
-/// Appends a checked value in the client's protocol: as it is where both protocols spell it the same, otherwise with the
-/// newer types downgraded as Redis does.
+/// Appends a checked value in the client's protocol. It is copied if both protocols encode it
+/// alike; otherwise RESP3 types are downgraded as Redis does.
 ///
-/// What follows bytes that are not well formed is dropped, but there are none: [`check`] refuses them, and the typed door of guests
-/// writes none.
+/// Output would stop at malformed bytes, but none occur: [`check`] refuses them, and the typed
+/// guest interface produces none.
 pub fn transcode(resp3: &[u8], proto: Protocol, out: &mut Vec<u8>) {
     if proto == Protocol::Resp3 || matches!(resp3.first(), Some(b'+' | b':' | b'$' | b'-')) {
         out.extend_from_slice(resp3);
@@ -210,7 +211,7 @@ pub fn transcode(resp3: &[u8], proto: Protocol, out: &mut Vec<u8>) {
     downgrade(resp3, out);
 }
 
-/// Where the RESP2 form of a reply is not the plain downgrade of its RESP3 form.
+/// How the RESP2 form of a reply differs from the plain downgrade of its RESP3 form.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Resp2Form {
     /// An array of arrays becomes one array.
@@ -231,7 +232,7 @@ impl Resp2Form {
     }
 }
 
-/// Appends a checked array as RESP2, with the members of inner arrays in their place.
+/// Appends a checked array as RESP2, flattening its inner arrays by one level.
 fn flatten(array: &[u8], out: &mut Vec<u8>) {
     let parts = || {
         each_member(array).map(|member| match token(member) {
@@ -247,10 +248,10 @@ fn flatten(array: &[u8], out: &mut Vec<u8>) {
 pub fn each_member(aggregate: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = token(aggregate).map_or(&[][..], |(_, members)| members);
     std::iter::from_fn(move || {
-        let (start, mut lacking) = (rest, 1);
-        while lacking > 0 {
+        let (start, mut remaining) = (rest, 1);
+        while remaining > 0 {
             let (token, after) = token(rest).ok()?;
-            (lacking, rest) = (lacking - 1 + token.members(), after);
+            (remaining, rest) = (remaining - 1 + token.members(), after);
         }
         start.get(..start.len() - rest.len())
     })
@@ -275,7 +276,7 @@ pub fn downgrade(resp3: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Splits off a line at CR LF; neither may stand in it alone.
+/// Splits off a line at CR LF. A lone CR or LF is an error.
 fn line(bytes: &[u8]) -> Result<(&[u8], &[u8]), ReplyError> {
     let end = bytes
         .iter()
@@ -293,7 +294,7 @@ fn after_crlf(bytes: &[u8]) -> Result<&[u8], ReplyError> {
     }
 }
 
-/// Splits off bytes with their length in front.
+/// Splits off a length-prefixed byte string.
 fn counted<'a>(bytes: &'a [u8], kind: &'static str) -> Result<(&'a [u8], &'a [u8]), ReplyError> {
     let (length, rest) = line(bytes)?;
     let length = natural(length).ok_or(ReplyError::Malformed(kind))?;
@@ -311,7 +312,7 @@ fn members(line: &[u8], values: usize, rest: &[u8]) -> Result<usize, ReplyError>
     }
 }
 
-/// A decimal integer as Redis reads one: no plus sign, no leading zeros, no `-0`.
+/// Parses a decimal integer by Redis' rules: no plus sign, no leading zeros, no `-0`.
 pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     let digits = text.strip_prefix(b"-").unwrap_or(text);
     if !(1..=19).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
@@ -323,7 +324,7 @@ pub(crate) fn integer(text: &[u8]) -> Option<i64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// The same without a sign.
+/// Parses an unsigned decimal integer without leading zeros.
 fn natural(digits: &[u8]) -> Option<usize> {
     if !matches!(digits, [b'0'] | [b'1'..=b'9', ..]) {
         return None;
@@ -340,7 +341,8 @@ fn double(line: &[u8]) -> Option<Token<'_>> {
         "inf" => f64::INFINITY,
         "-inf" => f64::NEG_INFINITY,
         "nan" => f64::NAN,
-        // What Rust reads beyond RESP3 (`infinity`, `.5`, `5.`) has other letters or lacks digits around the point.
+        // Rust also parses forms that RESP3 forbids (`infinity`, `.5`, `5.`), so check the
+        // characters and the digits around the point.
         _ => {
             let legal = |byte: &u8| matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E');
             let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
@@ -379,7 +381,7 @@ fn verbatim(content: &[u8]) -> Result<Token<'_>, ReplyError> {
     }
 }
 
-/// An error's line: a code that programs can match, then anything.
+/// Parses an error line: a machine-readable code, then free text.
 fn error(line: &[u8]) -> Result<Token<'_>, ReplyError> {
     let line = text(line, "error")?;
     let (code, message) = line.split_once(' ').unwrap_or((line, ""));
@@ -389,12 +391,13 @@ fn error(line: &[u8]) -> Result<Token<'_>, ReplyError> {
     Ok(Token::Error(code, message))
 }
 
-/// First words at which client libraries connect elsewhere or log in again. No guest may have them do that.
-const ACTED_ON: [&str; 3] = ["MOVED", "ASK", "NOAUTH"];
+/// Error codes that make client libraries redirect or log in again. Guests may not send them.
+const RESERVED_CODES: [&str; 3] = ["MOVED", "ASK", "NOAUTH"];
 
-/// Whether a guest's error can have the text as its first word: upper case, such as `WRONGTYPE`.
+/// Whether `text` is a valid code for a guest's error: upper case, such as `WRONGTYPE`, and not
+/// reserved.
 pub fn is_code(text: &str) -> bool {
-    !ACTED_ON.contains(&text)
+    !RESERVED_CODES.contains(&text)
         && (1..=32).contains(&text.len())
         && text.starts_with(|first: char| first.is_ascii_uppercase())
         && text

@@ -36,7 +36,7 @@ fn well_formed_values_pass() {
 }
 
 #[test]
-fn anything_else_is_refused() {
+fn malformed_replies_are_refused() {
     use ReplyError::{Kind, Malformed, Trailing, Truncated};
     let table = [
         ("", Truncated),
@@ -112,7 +112,7 @@ fn depth_and_size_are_bounded() {
 }
 
 #[test]
-fn resp2_gets_the_older_types() {
+fn resp3_types_are_downgraded_for_resp2_clients() {
     let table = [
         ("+OK\r\n", "+OK\r\n"),
         ("_\r\n", "$-1\r\n"),
@@ -146,7 +146,7 @@ proptest! {
         let verdict = checked(&bytes);
         let mut out = Vec::new();
         transcode(bytes.as_bytes(), Protocol::Resp2, &mut out);
-        // The other decoder cannot hold every map and set.
+        // The reference decoder cannot represent every map and set.
         if verdict.is_ok() && !bytes.contains(['%', '~']) {
             let (_, consumed) = redis_protocol::resp3::decode::complete::decode(bytes.as_bytes()).unwrap().unwrap();
             prop_assert_eq!(consumed, bytes.len());
@@ -155,7 +155,7 @@ proptest! {
 }
 
 #[test]
-fn a_form_changes_only_resp2() {
+fn resp2_form_does_not_affect_resp3_output() {
     let form = Resp2Form {
         flat_pairs: true,
         null_array: true,

@@ -1,51 +1,51 @@
 //! Appends replies to an output buffer, token by token.
 //!
-//! Owns the spelling of every RESP type in both protocols, and the downgrade of the newer types for RESP2. An aggregate
-//! is its header followed by its members. No text that is put in here can break the framing: CR and LF in a line become
+//! Encodes every RESP type in both protocols, downgrading RESP3 types for RESP2. An aggregate is
+//! its header followed by its members. Text cannot break the framing: CR and LF in a line become
 //! spaces, as in Redis.
 
 use super::Protocol;
 
-/// A short text, such as `OK`.
+/// Appends a simple string, such as `OK`.
 pub fn simple(out: &mut Vec<u8>, text: &str) {
     out.push(b'+');
     line(out, text);
 }
 
-/// The reply of most commands that only do something.
+/// Appends `+OK`.
 pub fn ok(out: &mut Vec<u8>) {
     out.extend_from_slice(b"+OK\r\n");
 }
 
-/// An error. Its first word, `code`, is for programs; the rest is for people.
+/// Appends an error with a machine-readable `code` and a human-readable `message`.
 pub fn error(out: &mut Vec<u8>, code: &str, message: &str) {
     out.push(b'-');
-    out.extend(code.bytes().map(unbroken));
+    out.extend(code.bytes().map(newline_to_space));
     if !message.is_empty() {
         out.push(b' ');
     }
     line(out, message);
 }
 
-/// A signed integer.
+/// Appends a signed integer.
 pub fn int(out: &mut Vec<u8>, value: i64) {
     out.push(b':');
     decimal(out, value);
 }
 
-/// A count as an integer.
+/// Appends a count as an integer.
 pub fn count(out: &mut Vec<u8>, value: usize) {
     int(out, i64::try_from(value).unwrap_or(i64::MAX));
 }
 
-/// Bytes.
+/// Appends a bulk string.
 pub fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
     header(out, b'$', bytes.len());
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
 }
 
-/// No value.
+/// Appends a null.
 pub fn nil(out: &mut Vec<u8>, proto: Protocol) {
     out.extend_from_slice(match proto {
         Protocol::Resp2 => b"$-1\r\n".as_slice(),
@@ -53,7 +53,7 @@ pub fn nil(out: &mut Vec<u8>, proto: Protocol) {
     });
 }
 
-/// No value, where an array was expected.
+/// Appends a null in place of an array.
 pub fn null_array(out: &mut Vec<u8>, proto: Protocol) {
     out.extend_from_slice(match proto {
         Protocol::Resp2 => b"*-1\r\n".as_slice(),
@@ -61,7 +61,7 @@ pub fn null_array(out: &mut Vec<u8>, proto: Protocol) {
     });
 }
 
-/// True or false; 1 or 0 in RESP2.
+/// Appends a boolean; 1 or 0 in RESP2.
 pub fn boolean(out: &mut Vec<u8>, value: bool, proto: Protocol) {
     out.extend_from_slice(match (proto, value) {
         (Protocol::Resp2, true) => b":1\r\n",
@@ -71,17 +71,17 @@ pub fn boolean(out: &mut Vec<u8>, value: bool, proto: Protocol) {
     });
 }
 
-/// A floating point number; a bulk in RESP2.
+/// Appends a floating point number; a bulk string in RESP2.
 pub fn double(out: &mut Vec<u8>, value: f64, proto: Protocol) {
     scalar(out, b',', &double_text(value), proto);
 }
 
-/// A decimal integer of any length; a bulk in RESP2.
+/// Appends a decimal integer of any length; a bulk string in RESP2.
 pub fn big_number(out: &mut Vec<u8>, digits: &str, proto: Protocol) {
     scalar(out, b'(', digits, proto);
 }
 
-/// Text with a three-letter format; a bulk without the format in RESP2.
+/// Appends text with a three-letter format; a bulk string without the format in RESP2.
 pub fn verbatim(out: &mut Vec<u8>, format: [u8; 3], text: &str, proto: Protocol) {
     if proto == Protocol::Resp2 {
         return bulk(out, text.as_bytes());
@@ -93,24 +93,24 @@ pub fn verbatim(out: &mut Vec<u8>, format: [u8; 3], text: &str, proto: Protocol)
     out.extend_from_slice(b"\r\n");
 }
 
-/// The next `members` values form an array.
+/// Appends the header of an array of `members` values.
 pub fn array(out: &mut Vec<u8>, members: usize) {
     header(out, b'*', members);
 }
 
-/// The next `members` values form a message that no command has asked for; an array in RESP2.
+/// Appends the header of an out-of-band push message of `members` values; an array in RESP2.
 pub fn push(out: &mut Vec<u8>, members: usize, proto: Protocol) {
     let kind = if proto == Protocol::Resp3 { b'>' } else { b'*' };
     header(out, kind, members);
 }
 
-/// The next `members` values form a set; an array in RESP2.
+/// Appends the header of a set of `members` values; an array in RESP2.
 pub fn set(out: &mut Vec<u8>, members: usize, proto: Protocol) {
     let kind = if proto == Protocol::Resp3 { b'~' } else { b'*' };
     header(out, kind, members);
 }
 
-/// The next `pairs` pairs of values form a map; a flat array in RESP2.
+/// Appends the header of a map of `pairs` key-value pairs; a flat array in RESP2.
 pub fn map(out: &mut Vec<u8>, pairs: usize, proto: Protocol) {
     match proto {
         Protocol::Resp2 => header(out, b'*', pairs.saturating_mul(2)),
@@ -118,7 +118,7 @@ pub fn map(out: &mut Vec<u8>, pairs: usize, proto: Protocol) {
     }
 }
 
-/// The number as RESP3 spells it, without exponent where that is readable.
+/// Formats a double for RESP3, without an exponent where that is readable.
 pub(super) fn double_text(value: f64) -> String {
     if value.is_nan() {
         "nan".into()
@@ -147,11 +147,11 @@ fn header(out: &mut Vec<u8>, kind: u8, length: usize) {
 }
 
 fn line(out: &mut Vec<u8>, text: &str) {
-    out.extend(text.bytes().map(unbroken));
+    out.extend(text.bytes().map(newline_to_space));
     out.extend_from_slice(b"\r\n");
 }
 
-fn unbroken(byte: u8) -> u8 {
+fn newline_to_space(byte: u8) -> u8 {
     if matches!(byte, b'\r' | b'\n') {
         b' '
     } else {
@@ -159,7 +159,7 @@ fn unbroken(byte: u8) -> u8 {
     }
 }
 
-/// The number and CR LF. By hand, because formatting machinery would cost more than the rest of a short reply.
+/// Appends a number and CR LF. Avoids `fmt`, which would cost more than the rest of a short reply.
 fn decimal(out: &mut Vec<u8>, value: i64) {
     let mut digits = [0_u8; 20];
     let mut left = value.unsigned_abs();

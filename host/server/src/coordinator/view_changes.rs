@@ -1,7 +1,7 @@
 //! Applies the control plane's decisions to the vnodes of this node.
 //!
-//! `publish` is synchronous and ordered: it opens the partitions that arrive, publishes the view,
-//! and then closes those that leave.
+//! `publish` is synchronous and ordered: it opens the partitions that this node gains, publishes
+//! the view, and then closes the partitions that it loses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,8 @@ use vnode_runtime::{registry, strong};
 
 use crate::coordinator::Coordinator;
 
-/// How often commands that wait for a frozen partition are looked at.
-const LATE_POLL: Duration = Duration::from_millis(100);
+/// How often commands queued on a frozen partition are checked for timeouts.
+const FROZEN_TIMEOUT_POLL: Duration = Duration::from_millis(100);
 
 impl Vnodes for Coordinator {
     fn view(&self) -> Arc<View> {
@@ -51,33 +51,34 @@ impl Vnodes for Coordinator {
             .size()
             .partitions()
             .filter(|partition| old.owns(*partition) != view.owns(*partition));
-        let (comes, goes): (Vec<_>, Vec<_>) = changed.partition(|partition| view.owns(*partition));
+        let (gained, lost): (Vec<_>, Vec<_>) = changed.partition(|partition| view.owns(*partition));
         topology.retain_frozen(|partition| old.owns(partition) == view.owns(partition));
-        for partition in comes {
+        for partition in gained {
             transitions::take_over(&self.handoff, partition);
         }
         if old.map().versions() != versions || old.map().services() != view.map().services() {
             registry::refresh_commands(&self.runtime, view.map());
         }
         self.runtime.router.publish(Arc::clone(&view));
-        for partition in goes {
+        for partition in lost {
             transitions::give_up(&self.handoff, partition, view.ring().owner(partition));
         }
     }
 
     fn freeze(&self, partition: PartitionId) {
         self.runtime.scheduler.set_frozen(partition, true);
-        // Nobody may know for long whether the cluster agreed. Whoever waits for a command is told in time all the same.
+        // The outcome of the ownership change may stay unknown for a long time. Keep waking the
+        // vnodes so that queued commands still time out on schedule.
         let runtime = Arc::clone(&self.runtime);
         if let Ok(tasks) = tokio::runtime::Handle::try_current() {
             tasks.spawn(async move {
                 let scheduler = &runtime.scheduler;
-                tokio::time::sleep(LATE_POLL).await;
+                tokio::time::sleep(FROZEN_TIMEOUT_POLL).await;
                 while scheduler.is_frozen(partition) {
                     scheduler
                         .cells_of(partition)
                         .for_each(|cell| scheduler.wake(cell));
-                    tokio::time::sleep(LATE_POLL).await;
+                    tokio::time::sleep(FROZEN_TIMEOUT_POLL).await;
                 }
             });
         }
@@ -91,7 +92,7 @@ impl Vnodes for Coordinator {
             transfers.enter(which, Phase::Dual, self.runtime.clock.steady_ms());
             transfers.explain(
                 which,
-                "the cluster has not agreed on the flip; it is tried again",
+                "the cluster has not agreed on the ownership change; retrying",
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Compares the members' clocks, has the node adjust its time, and reports clocks that are wrong.
+//! Compares the members' clocks, adjusts this node's time, and reports clock skew.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use vnode_runtime::peer::rpc::observe::Observe;
 use vnode_runtime::{Runtime, join_all};
 
 use super::{HealthReport, Problem};
-use crate::observe::ask;
+use crate::observe::query_node;
 
-/// How often the clocks are compared for operators.
+/// How often the clocks are compared for skew reports.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
-/// How often they are compared while the system clock is not in use, or the time is not trusted.
+/// How often the clocks are compared while the system clock is ignored or the time is untrusted.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
-/// A slower answer says too little about a clock.
+/// Timeout for a clock RPC. A slower reply is too imprecise to use.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-/// Clocks that certainly differ by more are a problem.
+/// Skew above this limit, after subtracting the measurement error, is reported as a problem.
 const SKEW_MS_MAX: u64 = 1000;
 /// A monotonic clock that, unlike `Instant`, runs on while the machine sleeps.
 #[cfg(target_os = "linux")]
@@ -30,7 +30,7 @@ const SINCE_BOOT: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]
 const SINCE_BOOT: ClockId = ClockId::Monotonic;
 
-/// One exchange with a member.
+/// One measurement of a member's clock.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Reading {
     pub(crate) round_trip: Duration,
@@ -51,7 +51,7 @@ impl Reading {
         }
     }
 
-    /// A slow answer alone never makes it so.
+    /// Whether the skew exceeds the limit even after allowing for the round-trip time.
     fn is_skewed(&self) -> bool {
         self.skew_ms.unsigned_abs().saturating_sub(self.error_ms) > SKEW_MS_MAX
     }
@@ -83,7 +83,7 @@ impl PeerClocks {
     }
 }
 
-/// Says that this node does not use its system clock.
+/// Reports a problem if this node is ignoring its system clock.
 pub(super) fn own_problem(runtime: &Runtime) -> Option<Problem> {
     let error_ms = Some(runtime.clock.error_ms()).filter(|ms| *ms != 0)?;
     let distance = distance(error_ms);
@@ -99,7 +99,8 @@ fn distance(ms: i64) -> String {
     format!("{:.1} s {side}", ms.unsigned_abs() as f64 / 1000.0)
 }
 
-/// Compares the clocks whenever the time is in doubt, for as long as the node runs.
+/// Compares the clocks whenever the time is untrusted or the system clock is ignored. Runs until
+/// the node stops.
 pub(crate) async fn keep_time(health: Arc<HealthReport>) {
     let (clock, mut views) = (&health.runtime.clock, health.runtime.router.views());
     let (mut cluster, mut was_ignored) = (views.borrow().map().cluster(), false);
@@ -128,7 +129,7 @@ pub(crate) async fn keep_time(health: Arc<HealthReport>) {
     }
 }
 
-/// Compares the clocks regularly, and notices when the machine has slept. Not for the simulator.
+/// Compares the clocks periodically and detects machine suspends. Not used in the simulator.
 pub(crate) async fn compare(health: Arc<HealthReport>) {
     let since_boot = || Duration::try_from(clock_gettime(SINCE_BOOT)).unwrap_or_default();
     loop {
@@ -140,7 +141,7 @@ pub(crate) async fn compare(health: Arc<HealthReport>) {
     }
 }
 
-/// Reads the members' clocks once, and has the node adjust its time.
+/// Reads the members' clocks once and adjusts this node's time.
 pub(crate) async fn check(health: &HealthReport) {
     let (runtime, view) = (&health.runtime, health.runtime.view());
     let members = view.map().members().iter();
@@ -167,7 +168,7 @@ async fn read(
         Some(report) => report,
         // An older release uses its system clock, and has never checked it.
         None => ClockReport {
-            system_ms: ask(runtime, node, Observe::Clock).await?,
+            system_ms: query_node(runtime, node, Observe::Clock).await?,
             time_ms: None,
         },
     };
@@ -182,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_difference_that_no_delay_explains_is_skew() {
+    fn skew_is_reported_only_beyond_the_round_trip_error() {
         for (theirs_ms, received_ms, skew_ms, is_skewed) in [
             (10_001, 10_002, 0, false),
             (13_001, 10_002, 3000, true),

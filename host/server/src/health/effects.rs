@@ -1,4 +1,4 @@
-//! The problems of timers, messages and HTTP requests.
+//! Health problems of timers, messages and HTTP requests.
 
 use vnode_ring::View;
 use vnode_runtime::Runtime;
@@ -6,7 +6,8 @@ use vnode_runtime::tasks::census;
 
 use super::Problem;
 
-/// Dead letters, and tasks that will become some, in the ranges that this node leads.
+/// Reports dead letters, and tasks whose command no longer exists, in the ranges that this node
+/// leads.
 pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
     let mut problems = Vec::new();
     for service in runtime.services() {
@@ -18,15 +19,15 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
         let census = census::local(view, service);
         if let count @ 1.. = census.dead {
             let text =
-                format!("{count} timers, messages or requests of {name} have failed for good");
+                format!("{count} timers, messages or requests of {name} have failed permanently");
             let hint =
                 format!("`host service dead-letters {name}` lists, retries and deletes them");
             problems.push(Problem::new("dead_letters", text, hint).about(name));
         }
         if let Some(stranded) = census::stranded(runtime, service, &census).first() {
             let hint = format!(
-                "bring the command back, or they become dead letters; `host effects pause {name}` \
-                 holds them meanwhile"
+                "restore the command, or its tasks become dead letters; \
+                 `host effects pause {name}` holds them meanwhile"
             );
             problems.push(Problem::new("effects_stranded", stranded.to_string(), hint).about(name));
         }

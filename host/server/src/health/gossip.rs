@@ -10,10 +10,10 @@ use vnode_runtime::peer::rpc::{self, Rpc};
 
 use crate::health::HealthReport;
 
-/// How often a node says what is wrong with it.
+/// How often a node gossips its problems.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Tells the other members for as long as the node runs.
+/// Gossips this node's problems to the other members until the node stops.
 pub async fn tell(health: Arc<HealthReport>) {
     let mut ticks = tokio::time::interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -22,24 +22,25 @@ pub async fn tell(health: Arc<HealthReport>) {
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
-            // The end of a refill shows everywhere as soon as the cluster is settled.
+            // Report the end of a refill at once, so that all nodes show it when the cluster
+            // settles.
             _ = replicas.changed(), if had_problems => {}
         }
         let view = health.runtime.view();
-        let problems = health.ailments(&view).into_iter();
+        let problems = health.local_problems(&view).into_iter();
         let problems: Vec<_> = problems.map(|one| (one.text, one.hint)).collect();
         if !std::mem::replace(&mut had_problems, !problems.is_empty()) && problems.is_empty() {
             continue;
         }
-        let ask = Rpc::Hear(PeerReport {
+        let request = Rpc::Hear(PeerReport {
             node: view.me().clone(),
             read_only: health.runtime.peer_health.is_read_only(),
             problems,
         });
         let others = view.nodes().iter();
         let others = others.filter(|node| *node != view.me() && view.is_seen(node));
-        // Whoever does not hear it now does so in a second.
-        let told = others.map(|node| rpc::query::<()>(&health.runtime, node, &ask));
-        join_all(told.collect()).await;
+        // Failures are ignored: the report is sent again in a second.
+        let sends = others.map(|node| rpc::query::<()>(&health.runtime, node, &request));
+        join_all(sends.collect()).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Whether a node should get clients, and whether an operator may stop the next one.
+//! Readiness: whether a node should receive clients, and whether a rolling restart may continue.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use vnode_runtime::replication::state::ReplicaState;
 
 use crate::health::Problem;
 
-/// A node that restarts often is seen as up only after several seconds, which is no problem.
+/// How long a pending handover goes unreported. Flap damping can delay marking a restarted node as
+/// up by several seconds.
 const HANDOVER_PATIENCE: Duration = Duration::from_secs(15);
 
 /// The checks of `/readyz` by name, each with whether it passes.
@@ -22,9 +23,10 @@ pub(crate) fn checks(runtime: &Runtime) -> Vec<(&'static str, bool)> {
             "cluster",
             !runtime.cluster.is_orphaned() && !runtime.cluster.is_restored_and_alone(),
         ),
-        // A store that is merely full must still get deletes.
+        // A full store stays ready, because it must still accept deletes.
         ("storage", !runtime.engine.has_failed()),
-        // Until then commands for the vnodes of a dead peer fail, which other nodes know better.
+        // Until every peer's state is known, commands for a dead peer's vnodes fail here, while
+        // other nodes already use fallbacks.
         ("peers", view.unheard().is_empty() && !lacks_links),
         (
             "vnodes",
@@ -42,7 +44,7 @@ pub(crate) fn is_ready(runtime: &Runtime) -> bool {
     checks(runtime).iter().all(|(_, passes)| *passes)
 }
 
-/// What status says while replicas lack rows.
+/// The health problem to report while this node's replicas lack rows.
 pub(crate) fn replica_problem(state: &ReplicaState) -> Option<Problem> {
     let (code, text) = match (state.incomplete().len(), state.awaited().first()) {
         _ if state.is_quarantined() => (
@@ -69,7 +71,7 @@ pub(crate) fn replica_problem(state: &ReplicaState) -> Option<Problem> {
     ))
 }
 
-/// What status says while a node that has caught up cannot take its ranges back.
+/// The health problem to report while a node that has caught up cannot take its ranges back.
 pub(crate) fn handover_problem(runtime: &Runtime) -> Option<Problem> {
     let peer = runtime.handover.blocked_by(HANDOVER_PATIENCE)?;
     Some(Problem::new(

@@ -1,4 +1,4 @@
-//! The problems of strong services.
+//! Health problems of strong services.
 
 use vnode_ring::View;
 use vnode_ring::service::Mode;
@@ -35,7 +35,7 @@ pub(super) fn problems(view: &View) -> Vec<Problem> {
         if entry.settings.mode == Mode::Converting {
             let text = format!("{name} is being converted to strong, and its commands wait");
             let hint = format!(
-                "this needs every member up and no transfers; `host service set {name} --consistency causal` gives it up"
+                "this needs every member up and no transfers; `host service set {name} --consistency causal` cancels the conversion"
             );
             problems.push(Problem::new("service_converting", text, hint).about(name));
         }

@@ -1,7 +1,7 @@
-//! The middleware that every route passes: who sends a request, and whether that user may.
+//! Authentication and authorization middleware for every route.
 //!
-//! `routes` says what each route needs. A handler whose resources are in the body or the query
-//! takes an [`Identity`] and checks them too.
+//! `routes` lists the role that each route needs. A handler whose resources are in the body or the
+//! query takes an [`Identity`] and checks them too.
 
 mod audit;
 mod routes;
@@ -26,7 +26,7 @@ use super::problem::Problem;
 use crate::peer_address::PEER_HEADER;
 use crate::shared::Shared;
 
-/// Who has sent a request.
+/// The authenticated sender of a request.
 #[derive(Clone)]
 pub(super) struct Identity {
     node: Arc<Shared>,
@@ -53,7 +53,7 @@ impl Identity {
         self.caller.as_ref().is_none_or(allows)
     }
 
-    /// Returns once the login has ended.
+    /// Completes when the login is revoked.
     pub(super) async fn revoked(self) {
         self.node
             .runtime()
@@ -97,7 +97,7 @@ pub(super) async fn check(
     }
 }
 
-/// Whether `--recover-users` lets this request in.
+/// Whether `--recover-users` exempts this request from authentication.
 fn is_recovery(node: &Shared, route: &str, parts: &Parts) -> bool {
     node.config.recover_users
         && route.starts_with("/v1/users")
@@ -138,8 +138,8 @@ fn address(parts: &Parts) -> IpAddr {
     client.map_or(Ipv4Addr::UNSPECIFIED.into(), |client| client.ip())
 }
 
-/// Cuts a streamed response off when its user is revoked. The error tells the client that it is
-/// not complete.
+/// Aborts a streamed response when its user is revoked. The stream ends with an error so that the
+/// client can see it is incomplete.
 fn until_revoked(response: Response, identity: Identity) -> Response {
     if response.body().size_hint().exact().is_some() {
         return response;
@@ -171,7 +171,8 @@ fn not_logged_in() -> Problem {
 /// its own dialog over the dashboard.
 fn challenge(node: &Shared, problem: Problem) -> Response {
     let scheme = HeaderValue::from_static(r#"Bearer realm="vnode""#);
-    // A joining node that knows only the HTTP address needs this to present its credentials.
+    // A joining node that knows only the HTTP address needs the peer address to present its
+    // credentials.
     let peer = [(PEER_HEADER, node.config.advertised(node.addresses.peer))];
     ([(header::WWW_AUTHENTICATE, scheme)], peer, problem).into_response()
 }

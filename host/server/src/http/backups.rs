@@ -1,4 +1,4 @@
-//! The steps of a backup or an export. A node only streams rows: the CLI has the destination.
+//! HTTP routes for backups and exports. A node only streams rows; the CLI writes the destination.
 
 pub(super) mod leases;
 pub(super) mod restore;
@@ -25,18 +25,18 @@ use vnode_rollout::deploy::DeployError;
 use vnode_runtime::backup::read::{Position, ReadError, Walk};
 use vnode_runtime::backup::{self, HoldStep};
 
-use super::body::Sent;
+use super::body::JsonBody;
 use super::deploys::refused;
 use super::problem::Problem;
 use super::{Node, services};
 use crate::shared::Shared;
 
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
-/// Time for the messages in flight to leave their outboxes. Those that need longer are sent again.
+/// Time for in-flight messages to leave their outboxes. Slower messages are sent again.
 const HOLD_GRACE: Duration = Duration::from_millis(250);
 const DONE: Json<StepDone> = Json(StepDone { done: true });
 
-/// List what a backup has to read
+/// List the services to back up
 #[utoipa::path(
     get,
     path = "/v1/backups/catalog",
@@ -115,11 +115,11 @@ fn describe(
         is_restoring: entry.restore.is_some(),
         obstacle: obstacle.map(str::to_owned),
         shortfall: shortfall(view, &entry.settings)
-            .or_else(|| unheard(node, view, &entry.settings)),
+            .or_else(|| unreplicated_writes(node, view, &entry.settings)),
     }
 }
 
-/// Says if the owners of some causal range that are down could be a whole write quorum.
+/// Returns a warning if the down owners of some causal range could form a whole write quorum.
 fn shortfall(view: &View, settings: &Settings) -> Option<String> {
     let (ring, w) = (view.ring(), settings.w);
     let mut ranges = ring
@@ -141,8 +141,8 @@ fn shortfall(view: &View, settings: &Settings) -> Option<String> {
     })
 }
 
-/// Says if a member that is down may have accepted causal writes while this node was down too.
-fn unheard(node: &Shared, view: &View, settings: &Settings) -> Option<String> {
+/// Returns a warning if a down member may have accepted causal writes while this node was down too.
+fn unreplicated_writes(node: &Shared, view: &View, settings: &Settings) -> Option<String> {
     let members = view.map().members().iter();
     let mut members = members.filter(|_| settings.mode == Mode::Causal);
     let (name, _) = members.find(|(name, member)| {
@@ -164,7 +164,7 @@ fn unheard(node: &Shared, view: &View, settings: &Settings) -> Option<String> {
     tag = "backups",
     params(("service" = String, Path, description = "The name of the service")),
     responses(
-        (status = 200, description = "Its current version", body = Binary,
+        (status = 200, description = "The current version of the component", body = Binary,
             content_type = "application/octet-stream"),
         (status = 404, description = "The service does not exist"),
     ),
@@ -186,7 +186,7 @@ pub(super) async fn backup_component(
 
 /// Read a page of the rows of a service
 ///
-/// The body is the position that the page before has returned, and empty at first.
+/// The body is the position returned with the previous page, or empty for the first page.
 #[utoipa::path(
     post,
     path = "/v1/backups/services/{service}/read",
@@ -198,7 +198,7 @@ pub(super) async fn backup_component(
             content_type = "application/octet-stream"),
         (status = 404, description = "The service does not exist"),
         (status = 409, description = "The service must be read again from its start"),
-        (status = 503, description = "Some range does not answer"),
+        (status = 503, description = "A range is unavailable"),
     ),
 )]
 pub(super) async fn read_rows(
@@ -246,14 +246,14 @@ pub(super) async fn read_rows(
     tag = "backups",
     request_body = HoldRequest,
     responses(
-        (status = 200, description = "Every range has taken the step", body = StepDone),
+        (status = 200, description = "Every range has applied the action", body = StepDone),
         (status = 409, description = "The hold was broken, or too many backups are running"),
-        (status = 503, description = "Some range does not answer"),
+        (status = 503, description = "A range is unavailable"),
     ),
 )]
 pub(super) async fn hold_messages(
     State(node): Node,
-    Sent(request): Sent<HoldRequest>,
+    JsonBody(request): JsonBody<HoldRequest>,
 ) -> Result<Json<StepDone>, Problem> {
     let services = request.services.iter().map(|name| hosted(&node, name));
     let services = services.collect::<Result<Vec<_>, _>>()?;
@@ -290,7 +290,7 @@ async fn hold_all(
     Ok(())
 }
 
-/// Older nodes would close their links at the requests of a backup.
+/// Fails unless every member is upgraded: older nodes close their links on backup RPCs.
 fn require_upgraded(node: &Shared) -> Result<(), Problem> {
     match node.rollouts().has_cluster_services() {
         true => Ok(()),
@@ -298,7 +298,7 @@ fn require_upgraded(node: &Shared) -> Result<(), Problem> {
     }
 }
 
-/// A service that has rows, even if it is removed.
+/// Finds a service that has rows, including a removed one.
 fn hosted(node: &Shared, name: &str) -> Result<Arc<Service>, Problem> {
     require_upgraded(node)?;
     let service = node.runtime().registry.service(name).cloned();

@@ -1,4 +1,5 @@
-//! JSON in requests, whatever they call it: `curl -d` says that all is a form.
+//! Parses request bodies as JSON regardless of `Content-Type`, because `curl -d` labels every body
+//! as a form.
 
 use axum::extract::{FromRequest, Request};
 use axum::http::{StatusCode, header};
@@ -8,18 +9,19 @@ use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 
 use super::problem::Problem;
 
-/// Limit of bodies that carry no client data. Parsing may take many times their size.
+/// Size limit for bodies that carry no client data. Parsing may need many times their size in
+/// memory.
 const ADMIN_BYTES_MAX: usize = 64 * 1024;
-/// Characters kept of a parser's error, which may quote the body.
+/// Maximum length of a parser error, which may quote the body.
 const ERROR_CHARS_MAX: usize = 500;
 /// Windows tools put this byte order mark in front of UTF-8 text.
 const BOM: &[u8] = "\u{feff}".as_bytes();
 
-/// What a request says. No body says as much as `{}`.
-pub(super) struct Sent<T, const BYTES_MAX: usize = ADMIN_BYTES_MAX>(pub(super) T);
+/// Extractor for a JSON request body. An empty body is treated as `{}`.
+pub(super) struct JsonBody<T, const BYTES_MAX: usize = ADMIN_BYTES_MAX>(pub(super) T);
 
 impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
-    for Sent<T, BYTES_MAX>
+    for JsonBody<T, BYTES_MAX>
 {
     type Rejection = Problem;
 
@@ -29,20 +31,20 @@ impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
             [] => b"{}",
             json => json,
         };
-        serde_json::from_slice(json).map(Sent).map_err(|error| {
+        serde_json::from_slice(json).map(JsonBody).map_err(|error| {
             let status = match error.is_data() {
                 true => StatusCode::UNPROCESSABLE_ENTITY,
                 false => StatusCode::BAD_REQUEST,
             };
             let error = error.to_string();
-            let detail = format!("the body cannot be taken: {error:.ERROR_CHARS_MAX$}");
+            let detail = format!("invalid request body: {error:.ERROR_CHARS_MAX$}");
             Problem::new(status, detail)
         })
     }
 }
 
-/// Reads a body into one buffer. One that is too long is read on for a while and discarded, since
-/// most clients look at the answer only when they have sent everything.
+/// Reads a body into one buffer. An oversized body is drained up to a limit and discarded, because
+/// most clients read the response only after they have sent everything.
 async fn read(request: Request, bytes_max: usize) -> Result<Vec<u8>, Problem> {
     let announced = request.headers().get(header::CONTENT_LENGTH);
     let announced = announced.and_then(|length| length.to_str().ok()?.parse().ok());
@@ -61,7 +63,7 @@ async fn read(request: Request, bytes_max: usize) -> Result<Vec<u8>, Problem> {
         body = body.filter(|_| received <= bytes_max);
         if let Some(body) = &mut body {
             if received > ADMIN_BYTES_MAX {
-                // The client really sends much: allocate once instead of doubling.
+                // The body really is large: allocate once instead of doubling.
                 body.reserve_exact(announced.saturating_sub(body.len()));
             }
             body.extend_from_slice(&part);

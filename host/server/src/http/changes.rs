@@ -12,7 +12,7 @@ use vnode_ring::service::ServiceError;
 use vnode_ring::{Change, MapError, MapEvent, MemberStatus, NodeName, Staged};
 use vnode_runtime::strong;
 
-use super::body::Sent;
+use super::body::JsonBody;
 use super::cluster::names;
 use super::problem::Problem;
 use super::{Node, access};
@@ -43,9 +43,9 @@ const ACTIONS: &str = "the actions are join, leave, replace, force-replace, forc
 pub(super) async fn stage_change(
     State(node): Node,
     headers: HeaderMap,
-    body: Result<Sent<ChangeRequest>, Problem>,
+    body: Result<JsonBody<ChangeRequest>, Problem>,
 ) -> Result<Json<ChangeOutcome>, Problem> {
-    let Sent(request) = body.map_err(|problem| {
+    let JsonBody(request) = body.map_err(|problem| {
         problem.hint(format!(
             r#"send {{"action": "leave", "node": "NAME"}}; {ACTIONS}"#
         ))
@@ -81,8 +81,8 @@ async fn apply(node: &Shared, request: ChangeRequest) -> Result<ChangeOutcome, P
         ChangeAction::Location => Change::Location(request.location.flatten()),
         ChangeAction::Weight => Change::Weight(request.weight.ok_or_else(|| missing("weight"))?),
         ChangeAction::Resize => Change::Resize {
-            partitions: affordable(node, request.ring_size.ok_or_else(|| missing("ring_size"))?)?,
-            n: replicas_of_all(node)?,
+            partitions: check_resize_capacity(node, request.ring_size.ok_or_else(|| missing("ring_size"))?)?,
+            n: common_replica_count(node)?,
         },
         ChangeAction::Other(action) => {
             let detail = format!("there is no action {action:?}");
@@ -121,15 +121,16 @@ async fn join(node: &Shared, address: String) -> Result<ChangeOutcome, Problem> 
             .hint("give the peer or HTTP address of a member, such as 127.0.0.1:7380"));
     }
     let peer = peer_address(&address).await;
-    // Rows of strong services stay behind, so none may appear after the check.
+    // A join does not move the rows of strong services, so suspend them: none may be written after
+    // the check.
     let suspension = strong::control::suspend_if_alone(node.runtime()).await;
     let (cluster, has_rows) = (Arc::clone(&node.cluster), node.has_rows());
     let joined = uncancellable(async move {
         let _suspension = suspension;
         cluster.join(&peer, has_rows).await
     });
-    joined.await?.map_err(not_joined)?;
-    // An emptied member is back in its old place, and nothing is staged.
+    joined.await?.map_err(join_problem)?;
+    // A member that lost its data directory resumes its old place, and no change is staged.
     let returned = node.cluster.map().is_some_and(|map| {
         let status = map.members().get(&node.name).map(|member| member.status);
         map.members().len() > 1 && status.is_some_and(|now| now != MemberStatus::Joining)
@@ -147,7 +148,7 @@ async fn abandon_join(node: &Shared) -> Result<ChangeOutcome, Problem> {
     let cluster = Arc::clone(&node.cluster);
     let given_up = uncancellable(async move { cluster.give_up_joining().await }).await?;
     let withdrawn = given_up.ok_or_else(|| {
-            let detail = format!("the cluster has let {name} in, and this node does not know that yet");
+            let detail = format!("the cluster has admitted {name}, but this node has no cluster map yet");
             Problem::new(StatusCode::CONFLICT, detail).hint(format!(
                 "ask another member: host cluster leave {name} --endpoint URL; force-remove {name} if no member can reach it"
             ))
@@ -169,7 +170,7 @@ async fn uncancellable<T: Send + 'static>(
 }
 
 /// Returns a requested ring size if this node has the resources for the resize.
-fn affordable(node: &Shared, partitions: u16) -> Result<u16, Problem> {
+fn check_resize_capacity(node: &Shared, partitions: u16) -> Result<u16, Problem> {
     let view = node.runtime().view();
     let present = view.ring().size().get();
     let refuse = |detail: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail);
@@ -191,8 +192,8 @@ fn affordable(node: &Shared, partitions: u16) -> Result<u16, Problem> {
     Ok(partitions)
 }
 
-/// Replicas of every service. A ring is divided by that number, so there has to be one.
-fn replicas_of_all(node: &Shared) -> Result<u16, Problem> {
+/// The `n` shared by all causal services. A resize depends on `n`, so it fails if they differ.
+fn common_replica_count(node: &Shared) -> Result<u16, Problem> {
     let mut services = node.runtime().causal_services();
     let n = services.next().map_or(1, |service| service.n());
     match services.find(|service| service.n() != n) {
@@ -200,7 +201,7 @@ fn replicas_of_all(node: &Shared) -> Result<u16, Problem> {
         Some(other) => {
             let (name, found) = (other.name(), other.n());
             let detail = format!(
-                "{name} has n={found} and another service n={n}; a ring is resized only if all services have the same, not yet otherwise"
+                "{name} has n={found} and another service n={n}; a ring can be resized only if all services have the same n"
             );
             Err(Problem::new(StatusCode::CONFLICT, detail)
                 .hint("`host service set NAME --n N` changes the replicas of a service"))
@@ -208,12 +209,12 @@ fn replicas_of_all(node: &Shared) -> Result<u16, Problem> {
     }
 }
 
-/// Takes effect without a plan, so that nothing waits for the member any longer.
+/// Marks a member as down immediately, without a plan, so that nothing waits for it any longer.
 async fn mark_down(node: &Shared, about: NodeName) -> Result<ChangeOutcome, Problem> {
     if node.runtime().view().is_seen(&about) {
         let detail = format!("{about} is up");
         return Err(Problem::new(StatusCode::CONFLICT, detail)
-            .hint("only a node that is unreachable can be marked down, and it takes a few seconds to see that; `host cluster leave` lets it go in good order"));
+            .hint("only an unreachable node can be marked down, and detection takes a few seconds; `host cluster leave` removes a running node gracefully"));
     }
     let epoch = propose(node, MapEvent::MarkedDown(about.clone())).await?;
     Ok(ChangeOutcome {
@@ -242,18 +243,18 @@ pub(super) async fn clear_changes(State(node): Node) -> Result<Json<Cleared>, Pr
 
 /// Commits an event to the cluster map and returns the new epoch.
 pub(super) async fn propose(node: &Shared, event: MapEvent) -> Result<u64, Problem> {
-    let epoch = node.cluster.propose(event).await.map_err(not_agreed)?;
+    let epoch = node.cluster.propose(event).await.map_err(propose_problem)?;
     // The client's next request to this node must see the change.
     let mut views = node.runtime().router.views();
     drop(views.wait_for(|view| view.map().epoch() >= epoch).await);
     Ok(epoch)
 }
 
-pub(super) fn not_agreed(error: ProposeError) -> Problem {
+pub(super) fn propose_problem(error: ProposeError) -> Problem {
     match error {
         ProposeError::Refused(error) => refused(error),
         error => Problem::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
-            .hint("`host cluster status` shows who is up; changes need a majority of the voters"),
+            .hint("`host cluster status` shows the members; changes need a majority of the voters"),
     }
 }
 
@@ -270,13 +271,13 @@ pub(super) fn refused(error: MapError) -> Problem {
     let hint = match error {
         MapError::NothingStaged => "`host cluster --help` lists the changes",
         MapError::Service(_) => "nothing was changed; see `host service --help`",
-        MapError::Rollout(_) => "`host guest show` says what runs, and how far a rollout is",
-        _ => "`host cluster status` shows the members, `host cluster plan` what is staged",
+        MapError::Rollout(_) => "`host guest show` shows the running version and rollout progress",
+        _ => "see `host cluster status` for members, `host cluster plan` for staged changes",
     };
     Problem::new(status, error.to_string()).hint(hint)
 }
 
-fn not_joined(error: JoinError) -> Problem {
+fn join_problem(error: JoinError) -> Problem {
     let status = match error {
         JoinError::Denied { .. } => StatusCode::FORBIDDEN,
         JoinError::Cluster(_) => StatusCode::INTERNAL_SERVER_ERROR,

@@ -1,4 +1,4 @@
-//! The members of the cluster, and draining this one.
+//! HTTP routes that list the cluster's members and drain this node.
 
 use std::collections::BTreeMap;
 
@@ -109,7 +109,7 @@ fn resize(resize: &vnode_ring::Resize) -> Resize {
     }
 }
 
-/// The guests that a member serves: those of the cluster, and its own that are not adopted yet.
+/// The guests that a member serves: the cluster's services, plus local guests not yet adopted.
 fn guests(map: &ClusterMap, own: &BTreeMap<String, GuestCard>) -> Vec<MemberGuest> {
     let mut cards = own.clone();
     cards.retain(|name, _| map.services().get(name).is_none());
@@ -156,9 +156,9 @@ pub(super) fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeName>) -> Vec<St
     nodes.into_iter().map(NodeName::to_string).collect()
 }
 
-/// A part of the ring, from 0 to 1.
+/// The fraction of the ring that `partitions` make up, from 0 to 1.
 pub(super) fn share(partitions: usize, view: &View) -> f64 {
-    // At most 4096 of them.
+    // A ring has at most 4096 partitions.
     #[allow(clippy::cast_precision_loss, reason = "counts of partitions are small")]
     let partitions = partitions as f64;
     partitions / f64::from(view.ring().size().get())

@@ -1,4 +1,4 @@
-//! Commands of guests by HTTP.
+//! Runs guest commands over HTTP.
 
 mod arguments;
 
@@ -32,14 +32,14 @@ use vnode_runtime::router::reply::{Items, Reply};
 use vnode_runtime::router::{call, coverage};
 
 use super::access::Identity;
-use super::body::Sent;
+use super::body::JsonBody;
 use super::problem::Problem;
 use super::{Node, services};
 use crate::shared::Shared;
 
-/// What helps against a limit on sizes.
-const SMALLER: &str = "send less at once; `host config show` has the limits";
-/// Parts of a stream that wait for the client.
+/// The hint for a request that exceeds a size limit.
+const SIZE_LIMIT_HINT: &str = "send less at once; `host config show` has the limits";
+/// Number of stream parts buffered for a slow client.
 const STREAM_PARTS: usize = 4;
 
 /// Run a command
@@ -79,13 +79,13 @@ pub(super) async fn run_command(
     Path((service, command)): Path<(String, String)>,
     Extension(identity): Extension<Identity>,
     headers: HeaderMap,
-    body: Result<Sent<CommandRequest, REQUEST_BYTES_MAX>, Problem>,
+    body: Result<JsonBody<CommandRequest, REQUEST_BYTES_MAX>, Problem>,
 ) -> Result<Response, Problem> {
-    let Sent(mut call) =
+    let JsonBody(mut call) =
         body.map_err(|problem| problem.hint(r#"send {"args": ["key", "value"]}"#))?;
     let target = target(&node, &service, &command)?;
     let limits = &node.runtime().limits.requests;
-    let words = arguments::into_words(&command, std::mem::take(&mut call.args), limits)?;
+    let words = arguments::into_command_args(&command, std::mem::take(&mut call.args), limits)?;
     if let Some(caller) = identity.caller() {
         permissions::check_command(node.runtime(), caller, target, &words)?;
     }
@@ -99,7 +99,7 @@ pub(super) async fn run_command(
     })?;
     if call.stream {
         if call.trace || token.is_some() || options(&call) != RequestOptions::default() {
-            let detail = "a stream has no quorum, time limit, trace or Idempotency-Key of its own";
+            let detail = "a stream accepts no quorum, time limit, trace or Idempotency-Key";
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail)
                 .hint("with \"stream\" send \"args\" alone"));
         }
@@ -108,7 +108,7 @@ pub(super) async fn run_command(
     let timer = SlowTimer::start(node.runtime(), target, &words);
     let answered = tokio::select! {
         biased;
-        // A command may wait without a time limit.
+        // A blocking command may wait forever, so abort it when the login is revoked.
         () = identity.revoked() => Err(revoked()),
         answer = answer(&node, target, words, (&call, token)) => answer,
     };
@@ -157,11 +157,12 @@ fn options(request: &CommandRequest) -> RequestOptions {
     }
 }
 
-/// A [`CommandReply`] with a long array. A piece becomes JSON only when the client is ready for it.
+/// Streams a [`CommandReply`] with a long array. Each piece is converted to JSON only when the
+/// client is ready for it.
 fn long_array(pieces: Vec<Items>, replicas: Option<Vec<TraceStep>>) -> Response {
     let members = pieces.into_iter().enumerate().map(|(nth, piece)| {
         let mut text = items(&piece.bytes, piece.count).to_string();
-        // The brackets of each piece give way to what joins it to the others.
+        // Replace each piece's brackets with the prefix or comma that joins it to the others.
         text.pop();
         text.replace_range(..1, if nth == 0 { r#"{"value":["# } else { "," });
         text
@@ -178,7 +179,7 @@ fn long_array(pieces: Vec<Items>, replicas: Option<Vec<TraceStep>>) -> Response 
     (kind, Body::from_stream(parts)).into_response()
 }
 
-/// Runs the command: its reply, and with `trace` which replicas answered.
+/// Runs the command. Returns its reply and, with `trace`, the replicas that answered.
 async fn answer(
     node: &Shared,
     target: GuestCommand,
@@ -245,7 +246,7 @@ fn unquoted(key: &[u8]) -> &[u8] {
     }
 }
 
-/// An error reply as a problem; the status tells whose turn it is.
+/// Converts an error reply to a problem, with an HTTP status and a hint chosen by its code.
 fn refused(code: String, message: String) -> Problem {
     let (status, hint) = match code.as_str() {
         "BUSY" | "TRYAGAIN" | "LOADING" => (StatusCode::SERVICE_UNAVAILABLE, "retry with backoff"),
@@ -265,7 +266,7 @@ fn refused(code: String, message: String) -> Problem {
             StatusCode::UNPROCESSABLE_ENTITY,
             "send a new Idempotency-Key for each operation",
         ),
-        "TOOBIG" => (StatusCode::PAYLOAD_TOO_LARGE, SMALLER),
+        "TOOBIG" => (StatusCode::PAYLOAD_TOO_LARGE, SIZE_LIMIT_HINT),
         "OOM" => (
             StatusCode::INSUFFICIENT_STORAGE,
             "delete keys, add nodes, or raise --memory-max",
@@ -282,7 +283,7 @@ fn refused(code: String, message: String) -> Problem {
     Problem::new(status, message).code(code).hint(hint)
 }
 
-/// A coverage command as JSON lines, each when it is there: bounded memory whatever the size of the answer.
+/// Streams a coverage command's results as JSON lines as they arrive, so memory use stays bounded.
 fn stream(
     node: Arc<Shared>,
     target: GuestCommand,
@@ -328,7 +329,7 @@ fn stream(
     Ok((kind, Body::from_stream(lines)).into_response())
 }
 
-/// So many RESP3 values as a JSON array.
+/// Converts `count` encoded RESP3 values to a JSON array.
 fn items(values: &[u8], count: usize) -> serde_json::Value {
     let mut array = Vec::new();
     vnode_protocol::resp::write::array(&mut array, count);

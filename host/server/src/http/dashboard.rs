@@ -15,7 +15,8 @@ macro_rules! embed {
     ($($path:literal),* $(,)?) => { &[$(($path, include_str!(concat!("../../ui/", $path)))),*] };
 }
 
-/// Each file's path below `server/ui/`, and its text. It is served under its name alone.
+/// Each file's path below `server/ui/`, and its text. Files are served by name, without the
+/// directory.
 const FILES: &[(&str, &str)] = embed![
     "api.js",
     "base.css",

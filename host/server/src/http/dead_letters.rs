@@ -25,7 +25,7 @@ const ACTION_CHARS_MAX: usize = 1024;
     responses(
         (status = 200, description = "A page of dead letters", body = DeadLetters),
         (status = 404, description = "The service does not exist"),
-        (status = 503, description = "Some range does not answer"),
+        (status = 503, description = "A range is unavailable"),
     ),
 )]
 pub(super) async fn list_dead_letters(
@@ -43,7 +43,7 @@ pub(super) async fn list_dead_letters(
 
 /// Retry a dead letter
 ///
-/// It gets all its attempts again. A message goes behind those that its sender has pending.
+/// Its attempt count is reset. A message is queued after its sender's pending messages.
 #[utoipa::path(
     post,
     path = "/v1/services/{service}/dead-letters/{id}/retry",
@@ -53,9 +53,9 @@ pub(super) async fn list_dead_letters(
         ("id" = String, Path, description = "Id of the dead letter"),
     ),
     responses(
-        (status = 200, description = "It is pending again", body = Settled),
+        (status = 200, description = "The task is pending again", body = Settled),
         (status = 404, description = "The service or the dead letter does not exist"),
-        (status = 503, description = "Its range does not answer"),
+        (status = 503, description = "The dead letter's range is unavailable"),
     ),
 )]
 pub(super) async fn retry_dead_letter(
@@ -75,9 +75,9 @@ pub(super) async fn retry_dead_letter(
         ("id" = String, Path, description = "Id of the dead letter"),
     ),
     responses(
-        (status = 200, description = "It is gone for good", body = Settled),
+        (status = 200, description = "The dead letter was deleted", body = Settled),
         (status = 404, description = "The service or the dead letter does not exist"),
-        (status = 503, description = "Its range does not answer"),
+        (status = 503, description = "The dead letter's range is unavailable"),
     ),
 )]
 pub(super) async fn delete_dead_letter(

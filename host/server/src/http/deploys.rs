@@ -19,19 +19,19 @@ use vnode_rollout::deploy::DeployError;
 use vnode_wasm::Guest;
 
 use super::access::Identity;
-use super::backups::leases::await_turn;
-use super::body::Sent;
-use super::changes::not_agreed;
+use super::backups::leases::require_unleased;
+use super::body::JsonBody;
+use super::changes::propose_problem;
 use super::problem::Problem;
 use super::{Node, services};
 use crate::capacity::Capacity;
 use crate::shared::Shared;
 
-/// Room for a whole configuration, even if JSON escapes every byte of it.
+/// Body limit that fits a whole configuration, even if JSON escapes every byte of it.
 const CHANGE_BYTES_MAX: usize = 8 * vnode_ring::service::CONFIG_BYTES_MAX;
 /// How long a request for fewer replicas waits for the nodes to catch up.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
-/// How often it asks them.
+/// How often the nodes are polled while they catch up.
 const CATCH_UP_POLL: Duration = Duration::from_millis(100);
 
 /// Deploy a service under the name that its component declares
@@ -42,7 +42,7 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(100);
     params(ServiceChange),
     request_body(content = inline(Component), content_type = "application/wasm"),
     responses(
-        (status = 200, description = "Every node that is up serves it", body = api::Service),
+        (status = 200, description = "Every live node serves the service", body = api::Service),
         (status = 409, description = "The name is taken, or not every member is upgraded"),
         (status = 422, description = "The component or a setting is invalid"),
     ),
@@ -69,7 +69,7 @@ pub(super) async fn deploy_service(
     ),
     request_body(content = inline(Component), content_type = "application/wasm"),
     responses(
-        (status = 200, description = "Every node that is up serves it", body = api::Service),
+        (status = 200, description = "Every live node serves the service", body = api::Service),
         (status = 409, description = "The name is taken, or not every member is upgraded"),
         (status = 422, description = "The component or a setting is invalid"),
     ),
@@ -98,7 +98,7 @@ async fn deploy(
     let mut name = name.unwrap_or_else(|| guest.descriptor().name.clone());
     check_service_name(&name).map_err(|error| invalid(error.to_string()))?;
     authorize(identity, &name, &change)?;
-    await_turn(node, &name, None).await?;
+    require_unleased(node, &name, None).await?;
     let (view, known) = (
         node.runtime().view(),
         node.runtime().registry.service(&name),
@@ -118,7 +118,8 @@ async fn deploy(
     Ok(Json(services::describe(node, &service)))
 }
 
-/// Only an admin lets a guest call HTTP endpoints, which may be inside the node's network.
+/// Checks the caller's role. Allowing HTTP endpoints needs an admin, because they may be inside the
+/// node's network.
 fn authorize(identity: &Identity, name: &str, change: &Change) -> Result<(), Problem> {
     let allows_http = change.endpoints.iter().any(|(_, is_allowed)| *is_allowed);
     let role = if allows_http {
@@ -142,7 +143,8 @@ fn check_same_guest(removed: &Service, guest: &Guest) -> Result<(), Problem> {
     Err(Problem::new(StatusCode::CONFLICT, detail).hint(hint))
 }
 
-/// Refuses a service for whose instances this process has no room beside those of the others.
+/// Refuses a service if this process lacks the capacity for its instances in addition to the
+/// existing ones.
 fn check_capacity(node: &Shared, name: &str) -> Result<(), Problem> {
     let view = node.runtime().view();
     let others = node.serving().into_iter().filter(|one| one.name() != name);
@@ -151,8 +153,8 @@ fn check_capacity(node: &Shared, name: &str) -> Result<(), Problem> {
     checked.map_err(|shortage| invalid(shortage.to_string()).hint(shortage.hint()))
 }
 
-/// Refuses a lower `n`, or a conversion, while a replica may lack a write. It waits a little for
-/// that.
+/// Refuses a lower `n`, or a conversion to strong, if a replica may still lack a write after
+/// `CATCH_UP_WITHIN`.
 async fn check_replicas(node: &Shared, name: &str, change: &Change) -> Result<(), Problem> {
     let service = node
         .runtime()
@@ -185,7 +187,7 @@ async fn check_replicas(node: &Shared, name: &str, change: &Change) -> Result<()
     params(("service" = String, Path, description = "The name of the service")),
     request_body = ServiceChange,
     responses(
-        (status = 200, description = "Every node that is up uses them", body = api::Service),
+        (status = 200, description = "Every live node uses the new settings", body = api::Service),
         (status = 404, description = "The service does not exist"),
         (status = 422, description = "A setting is invalid, or the guest does not start with it"),
     ),
@@ -195,9 +197,9 @@ pub(super) async fn change_service(
     Path(name): Path<String>,
     Extension(identity): Extension<Identity>,
     RawQuery(query): RawQuery,
-    Sent(change): Sent<ServiceChange, CHANGE_BYTES_MAX>,
+    JsonBody(change): JsonBody<ServiceChange, CHANGE_BYTES_MAX>,
 ) -> Result<Json<api::Service>, Problem> {
-    await_turn(&node, &name, None).await?;
+    require_unleased(&node, &name, None).await?;
     let service = services::find(&node, &name)?;
     if query.is_some_and(|query| !query.is_empty()) {
         let problem = invalid("PATCH takes its settings in the body, not in the query".into());
@@ -223,7 +225,7 @@ pub(super) async fn change_service(
         RemoveQuery,
     ),
     responses(
-        (status = 200, description = "No node that is up serves it", body = Removed),
+        (status = 200, description = "No live node serves the service any more", body = Removed),
         (status = 404, description = "The service does not exist"),
         (status = 409, description = "A rollout, a restore or an import is under way"),
     ),
@@ -237,8 +239,9 @@ pub(super) async fn remove_service(
         Problem::new(rejection.status(), rejection.body_text())
             .hint("the only parameter is purge=true")
     })?;
-    await_turn(&node, &name, None).await?;
-    // The map's own spelling. A service that this node cannot run is not in its registry.
+    require_unleased(&node, &name, None).await?;
+    // Use the name as the cluster map spells it. A service that this node cannot run is not in the
+    // registry, so keep the given name then.
     let known = node.runtime().registry.service(&name);
     let name = known.map_or(name, |service| service.name().to_owned());
     node.rollouts()
@@ -251,16 +254,16 @@ pub(super) async fn remove_service(
     }))
 }
 
-fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
-    let set = asked.set.iter().map(|pair| match pair.split_once('=') {
-        Some((key, _)) if asked.unset.iter().any(|other| other == key) => {
+fn to_change(requested: ServiceChange) -> Result<Change, Problem> {
+    let set = requested.set.iter().map(|pair| match pair.split_once('=') {
+        Some((key, _)) if requested.unset.iter().any(|other| other == key) => {
             Err(invalid(format!("{key:.64} is both set and unset")))
         }
         Some((key, value)) => Ok((key.to_owned(), Some(value.to_owned()))),
         None => Err(invalid(format!("set: {pair:.64} is not KEY=VALUE"))),
     });
-    let unset = asked.unset.iter().map(|key| Ok((key.clone(), None)));
-    let mode = asked.consistency.as_ref().map(|asked| match asked {
+    let unset = requested.unset.iter().map(|key| Ok((key.clone(), None)));
+    let mode = requested.consistency.as_ref().map(|requested| match requested {
         api::Consistency::Causal => Ok(Mode::Causal),
         api::Consistency::Strong => Ok(Mode::Strong),
         other => Err(invalid(format!(
@@ -268,7 +271,7 @@ fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
             other.as_str()
         ))),
     });
-    let placement = asked.placement.as_ref().map(|asked| match asked {
+    let placement = requested.placement.as_ref().map(|requested| match requested {
         api::Placement::Sharded => Ok(Placement::Sharded),
         api::Placement::Single => Ok(Placement::Single),
         other => Err(invalid(format!(
@@ -276,28 +279,28 @@ fn to_change(asked: ServiceChange) -> Result<Change, Problem> {
             other.as_str()
         ))),
     });
-    asked
+    requested
         .allow_http
         .iter()
         .try_for_each(|url| check_endpoint(url))?;
-    let allowed = asked.allow_http.iter().map(|url| (url.clone(), true));
-    let denied = asked.deny_http.iter().map(|url| (url.clone(), false));
+    let allowed = requested.allow_http.iter().map(|url| (url.clone(), true));
+    let denied = requested.deny_http.iter().map(|url| (url.clone(), false));
     Ok(Change {
         mode: mode.transpose()?,
         placement: placement.transpose()?,
-        n: asked.n,
-        r: asked.r,
-        w: asked.w,
-        pr: asked.pr,
-        pw: asked.pw,
-        dw: asked.dw,
-        node_confirms: asked.node_confirms,
+        n: requested.n,
+        r: requested.r,
+        w: requested.w,
+        pr: requested.pr,
+        pw: requested.pw,
+        dw: requested.dw,
+        node_confirms: requested.node_confirms,
         limits: Limits {
-            request_timeout_ms: asked.request_timeout_ms,
-            command_budget_ms: asked.command_budget_ms,
-            memory_bytes: asked.memory_bytes,
-            tombstone_grace_ms: asked.tombstone_grace_ms,
-            delivery_attempts: asked.delivery_attempts,
+            request_timeout_ms: requested.request_timeout_ms,
+            command_budget_ms: requested.command_budget_ms,
+            memory_bytes: requested.memory_bytes,
+            tombstone_grace_ms: requested.tombstone_grace_ms,
+            delivery_attempts: requested.delivery_attempts,
         },
         endpoints: allowed.chain(denied).collect(),
         config: unset.chain(set).collect::<Result<_, _>>()?,
@@ -322,14 +325,14 @@ fn check_endpoint(url: &str) -> Result<(), Problem> {
 pub(super) fn component(body: Result<Bytes, BytesRejection>) -> Result<Bytes, Problem> {
     body.map_err(|rejection| {
         Problem::new(rejection.status(), rejection.body_text())
-            .hint("the body is the component; component_bytes_max is the most that a node takes")
+            .hint("the body is the component; component_bytes_max limits its size")
     })
 }
 
 /// The response for a component that cannot be served.
 pub(super) fn unfit(why: String) -> Problem {
     Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why)
-        .hint("`host inspect FILE` and `host check FILE` tell more of a component")
+        .hint("`host inspect FILE` and `host check FILE` show details of a component")
 }
 
 fn invalid(why: String) -> Problem {
@@ -344,7 +347,7 @@ pub(super) fn refused(error: DeployError) -> Problem {
             "nothing was changed; check the configuration, and the component with \
              `host check FILE`",
         ),
-        DeployError::Propose(error) => not_agreed(error),
+        DeployError::Propose(error) => propose_problem(error),
         DeployError::OldMembers => Problem::new(StatusCode::CONFLICT, detail).hint(
             "finish the upgrade of the hosts; until then each node serves its --vnode guests",
         ),

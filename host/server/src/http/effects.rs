@@ -35,15 +35,15 @@ pub(super) async fn list_effects(State(node): Node) -> Json<AllEffects> {
 
 /// Pause the effects of a service
 ///
-/// Its timers, messages and HTTP requests wait, and its commands can still add more. Attempts that
-/// have begun are finished.
+/// Its timers, messages and HTTP requests wait, and its commands can still add more. Attempts in
+/// progress run to completion.
 #[utoipa::path(
     post,
     path = "/v1/services/{service}/effects/pause",
     tag = "services",
     params(("service" = String, Path, description = "Name of the service")),
     responses(
-        (status = 200, description = "No node that is up begins another attempt", body = Effects),
+        (status = 200, description = "No live node starts another attempt", body = Effects),
         (status = 404, description = "The service does not exist"),
         (status = 409, description = "Some member has not been upgraded"),
     ),
@@ -62,7 +62,7 @@ pub(super) async fn pause_effects(
     tag = "services",
     params(("service" = String, Path, description = "Name of the service")),
     responses(
-        (status = 200, description = "Those that are due run now", body = Effects),
+        (status = 200, description = "Effects that are due run now", body = Effects),
         (status = 404, description = "The service does not exist"),
         (status = 409, description = "Some member has not been upgraded"),
     ),
@@ -75,7 +75,7 @@ pub(super) async fn resume_effects(
 }
 
 async fn set_paused(node: &Shared, name: &str, paused: bool) -> Result<Json<Effects>, Problem> {
-    // A removed service counts, so that it can be paused before it is deployed again.
+    // Removed services are included, so that one can be paused before it is deployed again.
     let service = node.runtime().registry.service(name);
     let service = service.ok_or_else(|| services::not_found(node, name))?;
     let changed = node.rollouts().pause_effects(service.name(), paused).await;

@@ -17,9 +17,9 @@ use super::Node;
 
 /// Events that are buffered for a slow client.
 const EVENTS_WAITING: usize = 64;
-/// A comment after so much silence keeps proxies from closing a stream.
+/// Idle time after which an SSE comment is sent, so that proxies keep the stream open.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(15);
-/// That comment.
+/// The empty SSE comment used as a keep-alive.
 pub(super) const COMMENT: &str = ":\n\n";
 
 /// A response that streams server-sent events, which proxies must neither cache nor buffer.
@@ -58,7 +58,7 @@ pub(super) async fn events(State(node): Node, headers: HeaderMap) -> Response {
     let since = headers
         .get("last-event-id")
         .and_then(|id| id.to_str().ok()?.parse().ok())
-        // The numbers begin anew with each start of the node.
+        // Event ids restart when the node does, so ignore an id from the future.
         .filter(|id| *id <= *last.borrow())
         .unwrap_or(0);
     tokio::spawn(async move {

@@ -1,4 +1,4 @@
-//! Keeps a web page in somebody's browser from driving a node.
+//! Protects the HTTP API from cross-site requests and DNS rebinding.
 //!
 //! A cross-site request carries an `Origin` other than its `Host`. A page whose own name was rebound
 //! to the node's address sends that name as `Host`, so a node answers only to IP addresses,
@@ -20,7 +20,7 @@ use super::transport::OverTls;
 
 const UNDER_ANY_HOST: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
-/// Refuses what a foreign web page may have sent.
+/// Refuses requests that a page from another site may have sent.
 pub(super) async fn same_site(State(node): Node, request: Request, next: Next) -> Response {
     let is_own = |name: &str| {
         let own = [
@@ -58,7 +58,7 @@ fn check(
 ) -> Result<(), &'static str> {
     let headers = request.headers();
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-    // HTTP/1.0 has no Host; no browser speaks it.
+    // HTTP/1.0 has no Host header, and no browser uses HTTP/1.0.
     let Some(host) = text(header::HOST) else {
         return Ok(());
     };
@@ -71,13 +71,14 @@ fn check(
             || name.eq_ignore_ascii_case("localhost")
             || (!name.is_empty() && (allowed.has_host(name) || is_own(name)));
         if !is_known {
-            return Err("the Host header names another host than this node");
+            return Err("the Host header does not name this node");
         }
     }
     let Some(origin) = text(header::ORIGIN) else {
         return Ok(());
     };
-    // An https page reaches a plaintext listener through a proxy. The reverse is another site.
+    // An https origin may reach a plaintext listener through a proxy. An http origin on a TLS
+    // listener is another site.
     let is_plaintext = request.extensions().get::<OverTls>().is_none();
     let is_same = origin.strip_prefix("https://") == Some(host)
         || (is_plaintext && origin.strip_prefix("http://") == Some(host));
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn only_programs_and_the_own_page_get_through() {
+    fn only_non_browser_same_origin_and_allowed_requests_pass() {
         let cases = [
             (Some("127.0.0.1:7380"), None, true),
             (Some("localhost:7380"), Some("http://localhost:7380"), true),
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plaintext_page_is_another_site_than_the_node_with_tls() {
+    fn http_origin_is_refused_on_a_tls_connection() {
         let mut request = request("/", Some("localhost"), Some("http://localhost"));
         request.extensions_mut().insert(OverTls);
         assert!(!passes(&request));

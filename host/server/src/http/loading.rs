@@ -1,7 +1,7 @@
-//! HTTP while a node is starting: alive, not ready, and why.
+//! Serves HTTP while a node is starting: reports it as alive but not ready, with the reason.
 //!
-//! One server runs for the life of the node and switches to the full API, so that no connection
-//! is dropped at the switch.
+//! One server runs for the life of the node and switches to the full API, so that no connection is
+//! dropped at the switch.
 
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;

@@ -76,7 +76,7 @@ pub(super) async fn metrics(State(node): Node, headers: HeaderMap) -> Result<Res
     let text = node.metrics.text().map_err(|_| {
         Problem::new(
             StatusCode::INTERNAL_SERVER_ERROR,
-            "metrics cannot be written",
+            "cannot encode the metrics",
         )
     })?;
     let accepted = headers

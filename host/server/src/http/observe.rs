@@ -10,7 +10,7 @@ use vnode_api::observe::{
 };
 
 use super::Node;
-use super::body::Sent;
+use super::body::JsonBody;
 use super::monitoring::rfc3339;
 use super::problem::Problem;
 use super::services::find;
@@ -47,13 +47,13 @@ pub(super) async fn read_logs(
 
 fn parse_cursor(text: &str) -> Result<Cursor, Problem> {
     Cursor::parse(text).ok_or_else(|| {
-        Problem::new(StatusCode::BAD_REQUEST, "after: this is not a log position")
+        Problem::new(StatusCode::BAD_REQUEST, "after: not a valid log position")
             .hint("send the `next` of an earlier response, or omit it to get the newest entries")
     })
 }
 
-fn limit(asked: Option<u32>) -> u32 {
-    asked.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX)
+fn limit(requested: Option<u32>) -> u32 {
+    requested.unwrap_or(LIMIT_DEFAULT).min(LIMIT_MAX)
 }
 
 /// List the most used keys of the cluster
@@ -116,13 +116,13 @@ pub(super) async fn log_level(State(node): Node) -> Json<LogLevel> {
 )]
 pub(super) async fn set_log_level(
     State(node): Node,
-    body: Result<Sent<SetLogLevel, FILTER_BYTES_MAX>, Problem>,
+    body: Result<JsonBody<SetLogLevel, FILTER_BYTES_MAX>, Problem>,
 ) -> Result<Json<LogLevel>, Problem> {
-    let Sent(wanted) = body.map_err(|problem| problem.hint(r#"send {"level": "debug"}"#))?;
+    let JsonBody(wanted) = body.map_err(|problem| problem.hint(r#"send {"level": "debug"}"#))?;
     let control = node.coordinator.observer.log_level.get().ok_or_else(|| {
         let detail = "this node does not control the logging of its process";
         Problem::new(StatusCode::CONFLICT, detail)
-            .hint("retry if it has just started; if it is embedded, configure the host program")
+            .hint("retry if the node has just started; if it is embedded, configure the host program")
     })?;
     control.set(&wanted.level).map_err(|why| {
         Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("level: {why}"))

@@ -1,4 +1,4 @@
-//! Showing what the staged changes would do and cost, and committing them.
+//! HTTP routes that show the effect and cost of the staged changes, and commit them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,8 @@ use super::problem::Problem;
 use crate::health::lacking;
 use crate::shared::Shared;
 
-/// What a node sends to others while it serves on: seen with objects of 100 bytes on two cores. Larger ones go faster.
+/// Assumed transfer rate of a node under load, measured with 100-byte objects on two cores. Larger
+/// objects transfer faster.
 const RATE_BYTES_PER_SECOND: u64 = 25_000_000;
 
 /// Plan the staged changes
@@ -42,8 +43,8 @@ pub(super) async fn plan(State(node): Node) -> Result<Json<api::Plan>, Problem> 
     *node.shown_plan.lock().unwrap_or_else(|e| e.into_inner()) = Some(plan.id);
     let senders = plan.moves.iter().filter(|step| !step.lossy);
     let mut senders: BTreeSet<NodeName> = senders.map(|step| step.from.clone()).collect();
-    if begun(&plan).is_some() {
-        // Every node copies what it has.
+    if started_resize(&plan).is_some() {
+        // In a resize every node copies its own rows.
         senders.extend(view.map().members().keys().cloned());
     }
     let holdings = partition_sizes::collect(node.runtime(), &senders).await;
@@ -52,17 +53,17 @@ pub(super) async fn plan(State(node): Node) -> Result<Json<api::Plan>, Problem> 
     Ok(Json(body))
 }
 
-/// The resize that the plan begins, if it begins one.
-fn begun(plan: &Plan) -> Option<&Resize> {
+/// The resize that the plan starts, if any.
+fn started_resize(plan: &Plan) -> Option<&Resize> {
     plan.after.resize().filter(|resize| resize.is_filling())
 }
 
-/// What each node copies of its own rows when the ring is resized, as far as they have said.
-fn copies(resize: &Resize, holdings: &BTreeMap<NodeName, PartitionSizes>) -> PlannedResize {
+/// Estimates the data that a resize copies, from the partition sizes that the nodes reported.
+fn resize_estimate(resize: &Resize, holdings: &BTreeMap<NodeName, PartitionSizes>) -> PlannedResize {
     let (mut all, mut longest) = (Amount::default(), 0);
-    for said in holdings.values() {
-        let bytes = said.values().map(|amount| amount.bytes).sum::<u64>();
-        all.objects += said.values().map(|amount| amount.objects).sum::<u64>();
+    for sizes in holdings.values() {
+        let bytes = sizes.values().map(|amount| amount.bytes).sum::<u64>();
+        all.objects += sizes.values().map(|amount| amount.objects).sum::<u64>();
         all.bytes += bytes;
         longest = longest.max(bytes);
     }
@@ -75,33 +76,33 @@ fn copies(resize: &Resize, holdings: &BTreeMap<NodeName, PartitionSizes>) -> Pla
     }
 }
 
-/// What an operator should know before a commit.
+/// Warnings that an operator should read before committing the plan.
 fn warnings(view: &View, plan: &Plan) -> Vec<String> {
     let lacking = lacking(&plan.after).into_iter().map(|(service, nodes)| {
         let nodes = nodes.join(", ");
         format!(
-            "{nodes} does not serve {service}, which other members do, and its partitions may wait for that; start it again with that guest, too"
+            "{nodes} does not serve {service}, which other members do, and its partitions may wait for that; restart that node with the guest added"
         )
     });
-    let given_up = plan.changes.iter().filter(|staged| {
+    let force_removed = plan.changes.iter().filter(|staged| {
         let forced = matches!(
             staged.change,
             Change::ForceRemove | Change::ForceReplace { .. }
         );
         forced && view.is_seen(&staged.node)
     });
-    let given_up = given_up.map(|staged| {
+    let force_removed = force_removed.map(|staged| {
         format!(
-            "{} is up, and its data is given up; `leave` or `replace` would hand it over",
+            "{} is up, but its data will be discarded; `leave` or `replace` would hand it over",
             staged.node
         )
     });
-    let away = plan
+    let unreachable = plan
         .after
         .members()
         .keys()
         .filter(|node| !view.is_seen(node));
-    let away = away.filter_map(|node| {
+    let unreachable = unreachable.filter_map(|node| {
         let gets = plan.moves.iter().filter(|step| step.to == *node).count();
         let gives = plan.moves.iter().filter(|step| step.from == *node).count();
         let does = match (gets, gives) {
@@ -110,7 +111,7 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
             (0, _) => format!("gives {gives}"),
             _ => format!("gets {gets} and gives {gives}"),
         };
-        Some(format!("{node} is not up and {does} partitions: their transfers wait until it is, or is removed by force"))
+        Some(format!("{node} is not up and {does} partitions: their transfers wait until it is back or is force-removed"))
     });
     let moving = view.map().versions().iter();
     let moving = moving.filter_map(|(service, versions)| Some((service, versions.under_way()?)));
@@ -118,14 +119,14 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
         .filter(|(_, rollout)| rollout.stage != Stage::Done)
         .map(|(service, rollout)| {
             format!(
-                "a rollout of {service} to {} is under way ({}): what moves now is missing among what it is judged by",
+                "a rollout of {service} to {} is under way ({}): partitions that move now are left out of its health checks",
                 rollout.to.version, rollout.stage
             )
         });
-    lacking.chain(given_up).chain(away).chain(moving).collect()
+    lacking.chain(force_removed).chain(unreachable).chain(moving).collect()
 }
 
-/// What some of the moves carry, as far as their owners have said.
+/// The total size of a group of moves, as far as their owners have reported it.
 #[derive(Clone, Copy, Default)]
 struct Load {
     partitions: usize,
@@ -147,29 +148,30 @@ impl Load {
     }
 }
 
-/// To the millisecond.
+/// Estimated transfer time for `bytes`, in seconds with millisecond precision.
 fn seconds(bytes: u64) -> f64 {
     let ms = bytes.saturating_mul(1000) / RATE_BYTES_PER_SECOND;
     ms as f64 / 1e3
 }
 
-/// What a move carries: nothing that is known of one whose owner is given up or does not answer.
-fn held(step: &Move, holdings: &BTreeMap<NodeName, PartitionSizes>) -> Option<Amount> {
-    let said = holdings.get(&step.from).filter(|_| !step.lossy)?;
-    Some(said.get(&step.partition).copied().unwrap_or_default())
+/// The amount of data that a move transfers. `None` if the owner is force-removed or did not
+/// answer.
+fn move_size(step: &Move, holdings: &BTreeMap<NodeName, PartitionSizes>) -> Option<Amount> {
+    let sizes = holdings.get(&step.from).filter(|_| !step.lossy)?;
+    Some(sizes.get(&step.partition).copied().unwrap_or_default())
 }
 
 fn plan_body(view: &View, plan: &Plan, holdings: &BTreeMap<NodeName, PartitionSizes>) -> api::Plan {
     let (transfers, total) = transfers(plan, holdings);
     let moves = plan.moves.iter().map(|step| {
-        let held = held(step, holdings);
+        let move_size = move_size(step, holdings);
         PlannedMove {
             partition: step.partition.number(),
             from: step.from.to_string(),
             to: step.to.to_string(),
             lossy: step.lossy,
-            objects: held.map(|held| held.objects),
-            bytes: held.map(|held| held.bytes),
+            objects: move_size.map(|move_size| move_size.objects),
+            bytes: move_size.map(|move_size| move_size.bytes),
         }
     });
     let mut after = plan.after.members().values();
@@ -183,7 +185,7 @@ fn plan_body(view: &View, plan: &Plan, holdings: &BTreeMap<NodeName, PartitionSi
         members: members(view, plan),
         transfers,
         moves: moves.collect(),
-        resize: begun(plan).map(|resize| copies(resize, holdings)),
+        resize: started_resize(plan).map(|resize| resize_estimate(resize, holdings)),
         total,
         safety: Safety {
             n: view.map().n(),
@@ -221,16 +223,16 @@ fn transfers(
     holdings: &BTreeMap<NodeName, PartitionSizes>,
 ) -> (Vec<PlannedTransfer>, PlanTotal) {
     let mut pairs: BTreeMap<(&NodeName, &NodeName, bool), Load> = BTreeMap::new();
-    // Each node sends one partition after another, and all of them do so at once.
+    // Each node sends its partitions one at a time, and all nodes send in parallel.
     let mut senders: BTreeMap<&NodeName, u64> = BTreeMap::new();
     let mut total = Load::default();
     for step in &plan.moves {
-        let held = held(step, holdings);
+        let move_size = move_size(step, holdings);
         let pair = (&step.from, &step.to, step.lossy);
-        pairs.entry(pair).or_default().add(held);
+        pairs.entry(pair).or_default().add(move_size);
         if !step.lossy {
-            total.add(held);
-            *senders.entry(&step.from).or_default() += held.unwrap_or_default().bytes;
+            total.add(move_size);
+            *senders.entry(&step.from).or_default() += move_size.unwrap_or_default().bytes;
         }
     }
     let longest = senders.values().copied().max().unwrap_or_default();
@@ -257,7 +259,8 @@ fn transfers(
     (pairs.collect(), total)
 }
 
-/// A cure in words. Where nodes have locations it matters in which the new ones are.
+/// Describes a way to restore replica safety. If members have locations, it says where new nodes
+/// must be.
 fn cure(cure: &Cure, located: bool) -> String {
     match cure {
         Cure::AddNodes { count, location } => {
@@ -295,7 +298,7 @@ pub(super) async fn commit_plan(
     let id: PlanId = match (id.as_str(), shown) {
         ("shown", Some(shown)) => shown,
         ("shown", None) => {
-            let detail = "no plan was shown by this node, or nothing was staged then";
+            let detail = "no plan was shown by this node, or nothing was staged at the time";
             return Err(Problem::new(StatusCode::CONFLICT, detail)
                 .hint("review the plan first: `host cluster plan`"));
         }
@@ -304,9 +307,9 @@ pub(super) async fn commit_plan(
                 .hint("`host cluster plan` shows the id")
         })?,
     };
-    let plan = current(&node, id).await?;
+    let plan = plan_with_id(&node, id).await?;
     if let Some(why) = objection(node.handoff(), &plan).await {
-        let hint = "then plan and commit again; `host cluster force-remove` gives a node's rows up";
+        let hint = "then plan and commit again; `host cluster force-remove` discards a node's rows";
         return Err(Problem::new(StatusCode::CONFLICT, why).hint(hint));
     }
     let epoch = propose(&node, plan.commit()).await?;
@@ -316,14 +319,14 @@ pub(super) async fn commit_plan(
     }))
 }
 
-/// The cluster's plan, which has to have that name.
-async fn current(node: &Shared, id: PlanId) -> Result<Plan, Problem> {
+/// Returns the cluster's current plan, or fails if its id is not `id`.
+async fn plan_with_id(node: &Shared, id: PlanId) -> Result<Plan, Problem> {
     let plan = || node.runtime().view().map().plan();
     if let Some(plan) = plan().ok().filter(|plan| plan.id == id) {
         return Ok(plan);
     }
-    // Another node may have shown it, and this one not know yet what it follows from. It does when it has proposed something, if only
-    // what changes nothing.
+    // Another node may have shown the plan from a newer map. Propose a no-op event to bring this
+    // node's map up to date.
     propose(node, MapEvent::TransfersRenewed(BTreeMap::new())).await?;
     let plan = plan().map_err(refused)?;
     if plan.id != id {
@@ -338,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cure_says_where_new_nodes_have_to_be() {
+    fn safety_advice_names_the_location_of_new_nodes() {
         let nodes = |count, location: Option<&str>, located| {
             let location = location.map(str::to_owned);
             cure(&Cure::AddNodes { count, location }, located)

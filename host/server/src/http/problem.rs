@@ -6,10 +6,10 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use vnode_api::problem as api;
 
-/// Longest sentence of the framework.
-const SAID_BYTES_MAX: usize = 4096;
+/// Maximum length of an axum rejection message that is converted to a problem.
+const REJECTION_BYTES_MAX: usize = 4096;
 
-/// Why a request has no answer.
+/// An HTTP error response.
 #[derive(Debug)]
 pub(super) struct Problem {
     status: StatusCode,
@@ -19,40 +19,40 @@ pub(super) struct Problem {
 }
 
 impl Problem {
-    /// A problem with a sentence for people.
+    /// Creates a problem with a human-readable `detail` and a generic hint.
     pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Problem {
         Problem {
             status,
             detail: detail.into(),
-            hint: "GET /v1/openapi.json says what each route takes, GET /v1/status how the node is"
+            hint: "see GET /v1/openapi.json for the routes, GET /v1/status for the node's health"
                 .into(),
             code: None,
         }
     }
 
-    /// Adds what to do next.
+    /// Sets the hint that tells the user what to do next.
     pub(super) fn hint(mut self, hint: impl Into<String>) -> Problem {
         self.hint = hint.into();
         self
     }
 
-    /// Adds the first word of the error that a Redis client would see.
+    /// Sets the error code: the first word of the error that a Redis client would see.
     pub(super) fn code(mut self, code: impl Into<String>) -> Problem {
         self.code = Some(code.into());
         self
     }
 }
 
-/// Puts what the framework refuses by itself into the shape of every other error.
+/// Converts axum's own plain-text 400 responses to the problem format of all other errors.
 pub(super) async fn reword(response: Response) -> Response {
     let kind = response.headers().get(header::CONTENT_TYPE);
     let plain = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/plain"));
     if response.status() != StatusCode::BAD_REQUEST || !plain {
         return response;
     }
-    let said = to_bytes(response.into_body(), SAID_BYTES_MAX).await;
-    let said = said.unwrap_or_default();
-    Problem::new(StatusCode::BAD_REQUEST, String::from_utf8_lossy(&said)).into_response()
+    let message = to_bytes(response.into_body(), REJECTION_BYTES_MAX).await;
+    let message = message.unwrap_or_default();
+    Problem::new(StatusCode::BAD_REQUEST, String::from_utf8_lossy(&message)).into_response()
 }
 
 impl IntoResponse for Problem {

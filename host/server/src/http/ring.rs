@@ -13,7 +13,7 @@ use super::cluster::names;
 use super::problem::Problem;
 use super::{Node, services, transfers};
 
-/// Finding all fallbacks takes time in the square of the ring size.
+/// Largest ring for which fallbacks are listed; finding them is quadratic in the ring size.
 const FALLBACK_RING_SIZE_MAX: u16 = 256;
 
 /// Get the ring

@@ -26,14 +26,14 @@ use vnode_rollout::driver::nodes;
 use vnode_runtime::tasks::census;
 use vnode_wasm::Guest;
 
-use super::backups::leases::await_turn;
+use super::backups::leases::require_unleased;
 use super::changes::propose;
 use super::deploys::{self, unfit};
 use super::problem::Problem;
 use super::{Node, services};
 use crate::shared::Shared;
 
-/// Part of the ring that moves first, percent, if nothing is said.
+/// Default percentage of the ring that switches to the new version first.
 const CANARY_PERCENT: u8 = 5;
 
 /// Roll out another version of a guest
@@ -68,7 +68,7 @@ pub(super) async fn start_rollout(
     })?;
     let body = deploys::component(body)?;
     if !query.plan {
-        await_turn(&node, &service, None).await?;
+        require_unleased(&node, &service, None).await?;
     }
     let service = services::find(&node, &service)?;
     let guest = load(&node, &service, body.clone()).await?;
@@ -79,7 +79,7 @@ pub(super) async fn start_rollout(
         guest.descriptor(),
         guest.stores_from(),
     );
-    // Only a change that needs force anyway can take a command away from a task.
+    // Only a change that already needs `force` can remove a command that pending tasks use.
     if !changes.needs_force.is_empty() && (query.plan || !query.force) {
         let stranded = census::stranded_by(node.runtime(), &service, guest.descriptor()).await;
         let why = |tasks| format!("{tasks}; they would become dead letters");
@@ -87,7 +87,7 @@ pub(super) async fn start_rollout(
     }
     let terms = terms(&node, &service, &query, &guest)?;
     let (from, to) = (from.guest.release(), guest.release());
-    changes.needs_force.extend(unseen(&view, &to));
+    changes.needs_force.extend(unverified_members(&view, &to));
     if query.plan {
         let mut plan = report::plan(
             &view,
@@ -110,33 +110,33 @@ pub(super) async fn start_rollout(
             StatusCode::CONFLICT,
             format!("the rollout needs force: {why}"),
         )
-        .hint("`host guest plan FILE` shows all changes; --force says that they are known"));
+        .hint("`host guest plan FILE` shows all changes; --force accepts them"));
     }
     let how = (terms, !query.unguarded);
     let begun = node
         .rollouts()
         .begin_rollout(&service, from, (guest, body), how);
     begun.await.map_err(deploys::refused)?;
-    let rollout = shown(&node, &service).await?;
+    let rollout = rollout_report(&node, &service).await?;
     Ok((StatusCode::ACCEPTED, Json(rollout)).into_response())
 }
 
-/// The members of which nobody can say now whether they still hold what the new version does not read.
-fn unseen(view: &View, to: &Release) -> Option<String> {
+/// Returns a warning if unreachable members may still hold values that the new version cannot read.
+fn unverified_members(view: &View, to: &Release) -> Option<String> {
     let members = view.map().members().keys();
-    let away = members.filter(|node| !view.is_up(node));
-    let away: Vec<&str> = away.map(NodeName::as_str).collect();
-    (to.schema_reads_from > FIRST_SCHEMA && !away.is_empty()).then(|| {
+    let unreachable = members.filter(|node| !view.is_up(node));
+    let unreachable: Vec<&str> = unreachable.map(NodeName::as_str).collect();
+    (to.schema_reads_from > FIRST_SCHEMA && !unreachable.is_empty()).then(|| {
         format!(
-            "{} cannot be asked whether values from before schema {} are left there, which {} does not read",
-            away.join(", "),
+            "{} cannot be checked for values older than schema {}, which {} does not read",
+            unreachable.join(", "),
             to.schema_reads_from,
             to.version
         )
     })
 }
 
-/// Checks and compiles a component, and starts it once.
+/// Checks and compiles a component, and instantiates it once as a test.
 pub(super) async fn load(
     node: &Shared,
     service: &Arc<Service>,
@@ -161,7 +161,7 @@ pub(super) async fn load(
     }
 }
 
-/// What runs now, which a rollout would replace.
+/// The guest version that is serving now, which a rollout would replace.
 pub(super) fn served(view: &View, service: &Service) -> Result<Arc<GuestVersion>, Problem> {
     let Some(versions) = view.map().versions().get(service.name()) else {
         return Ok(service.base_version());
@@ -184,14 +184,14 @@ fn terms(
 ) -> Result<Terms, Problem> {
     let canary_percent = query.canary.unwrap_or(CANARY_PERCENT);
     if !(1..=100).contains(&canary_percent) || (query.canary.is_some() && query.all_at_once) {
-        let detail = "canary is 1 to 100 percent, and not for a rollout that is all at once";
+        let detail = "canary must be 1 to 100 percent, and cannot be combined with all_at_once";
         return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail));
     }
     let soak = node.config.limits.rollout_soak;
-    let few = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
+    let clamp_to_u16 = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
     Ok(Terms {
         n: service.n(),
-        w: few(service.settings().w).min(service.n()),
+        w: clamp_to_u16(service.settings().w).min(service.n()),
         canary_percent,
         all_at_once: query.all_at_once,
         soak_ms: query
@@ -205,7 +205,7 @@ fn terms(
     })
 }
 
-/// The commands that are meant to answer something else.
+/// Parses `expect_divergence`: the commands whose results may differ in the new version.
 fn expected(commands: &str, guest: &Guest) -> Result<Expected, Problem> {
     match commands {
         "" => return Ok(Expected::Nothing),
@@ -219,7 +219,7 @@ fn expected(commands: &str, guest: &Guest) -> Result<Expected, Problem> {
         Some(name) => {
             let detail = format!("expect_divergence: the new version has no command {name:?}");
             Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
-                .hint("name commands with commas between them, or * for all"))
+                .hint("give a comma-separated list of commands, or * for all"))
         }
         None => Ok(Expected::Of(names)),
     }
@@ -241,7 +241,7 @@ pub(super) async fn current_rollout(
     Path(service): Path<String>,
 ) -> Result<Json<api::Rollout>, Problem> {
     let service = services::find(&node, &service)?;
-    Ok(Json(shown(&node, &service).await?))
+    Ok(Json(rollout_report(&node, &service).await?))
 }
 
 /// Pause, advance, finalize or roll back a rollout
@@ -300,7 +300,7 @@ pub(super) async fn control_rollout(
         }
     };
     if !(restore && rollout.stage == Stage::RolledBack) {
-        happen(&node, &service, event).await?;
+        propose_rollout_event(&node, &service, event).await?;
     }
     let writes = match lists_writes {
         true => Some(node.rollouts().writes(service.name(), id, restore).await),
@@ -308,13 +308,13 @@ pub(super) async fn control_rollout(
     };
     Ok(Json(api::Rollout {
         writes: writes.map(report::writes),
-        ..shown(&node, &service).await?
+        ..rollout_report(&node, &service).await?
     }))
 }
 
-/// List the keys that the new version wrote unconfirmed
+/// List the keys whose writes the old version did not confirm
 ///
-/// These are the writes of new commands and of declared differences.
+/// These are the writes of new commands and of commands with a declared divergence.
 #[utoipa::path(
     get,
     path = "/v1/services/{service}/rollouts/current/writes",
@@ -345,7 +345,7 @@ pub(super) async fn list_writes(
     Ok(Json(report::writes(writes)))
 }
 
-async fn happen(node: &Shared, service: &Service, event: RolloutEvent) -> Result<(), Problem> {
+async fn propose_rollout_event(node: &Shared, service: &Service, event: RolloutEvent) -> Result<(), Problem> {
     let service = service.name().to_owned();
     propose(node, MapEvent::Rollout { service, event }).await?;
     Ok(())
@@ -359,7 +359,7 @@ pub(super) fn rollout_of<'a>(view: &'a View, service: &Service) -> Result<&'a Ro
     })
 }
 
-async fn shown(node: &Shared, service: &Service) -> Result<api::Rollout, Problem> {
+async fn rollout_report(node: &Shared, service: &Service) -> Result<api::Rollout, Problem> {
     let gate = node.rollouts().gate(service.name()).await;
     let view = node.runtime().view();
     let rollout = rollout_of(&view, service)?;

@@ -1,4 +1,4 @@
-//! Connections of the HTTP door: how many there may be, and how long one may take to say what it wants.
+//! Accepts HTTP connections, and enforces the connection limit and request read timeouts.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -24,22 +24,22 @@ use super::problem::Problem;
 use super::transport::{Connection, Transport};
 use crate::open_files::http_connections_max;
 
-/// How long the door waits before it accepts again when the system refuses: mostly no file descriptor is left.
+/// Delay before retrying after `accept` fails, usually because file descriptors ran out.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// The whole body of a request has so many times as long as each part of it: a component may take a while on a slow line, and nobody
-/// may hold a connection for ever by a byte now and then.
-const WHOLE_BODY: u32 = 20;
+/// The deadline for a whole request body, as a multiple of the timeout for each chunk. It allows a
+/// slow component upload, but keeps a trickling client from holding a connection forever.
+const BODY_TIMEOUT_FACTOR: u32 = 20;
 
-/// Connections beyond the limit that are open at once.
+/// Maximum number of open connections beyond the connection limit.
 const OVERFLOW_MAX: usize = 32;
-/// Time that one of them has at least, before a newer one takes its place.
+/// Minimum lifetime of an over-limit connection before a newer one evicts it.
 const OVERFLOW_GRACE: Duration = Duration::from_millis(50);
 
-/// Serves the routes on the listener until `end` says so, and what has begun to its end.
+/// Serves the routes until `end` fires, then finishes the requests in progress.
 ///
 /// A connection beyond the limit gets one read-only request, so idle clients cannot lock out health
-/// checks. One that does not send the head of a request within `request_read_timeout` is closed.
+/// checks. A connection that sends no request head within `request_read_timeout` is closed.
 pub(super) async fn serve(
     listener: TcpListener,
     router: Router,
@@ -49,7 +49,7 @@ pub(super) async fn serve(
 ) {
     let open = GracefulShutdown::new();
     tokio::select! {
-        // It also ends when nobody can say so any more.
+        // Dropping the sender also stops the server.
         _ = end => {}
         never = accept(&listener, router, limits, &transport, &open) => match never {},
     }
@@ -66,19 +66,19 @@ async fn accept(
 ) -> std::convert::Infallible {
     let read_only = transport.routes(router.clone().layer(from_fn(refuse_changes)));
     let all = transport.routes(router);
-    let places = Arc::new(Semaphore::new(http_connections_max(limits)));
+    let permits = Arc::new(Semaphore::new(http_connections_max(limits)));
     let mut overflow = Overflow::default();
     loop {
         let (stream, client) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "an HTTP connection cannot be accepted");
+                tracing::warn!(%error, "cannot accept an HTTP connection");
                 tokio::time::sleep(ACCEPT_RETRY).await;
                 continue;
             }
         };
-        let place = Arc::clone(&places).try_acquire_owned().ok();
-        let within_limit = place.is_some();
+        let permit = Arc::clone(&permits).try_acquire_owned().ok();
+        let within_limit = permit.is_some();
         let routes = if within_limit { &all } else { &read_only };
         let connection = Connection {
             client,
@@ -89,9 +89,9 @@ async fn accept(
         let connection = connection.serve(stream, routes.clone(), transport.tls.clone());
         let task = tokio::spawn(async move {
             if let Err(error) = connection.await {
-                tracing::debug!(%error, "an HTTP connection broke");
+                tracing::debug!(%error, "HTTP connection failed");
             }
-            drop(place);
+            drop(permit);
         });
         if !within_limit {
             overflow.add(task).await;
@@ -104,7 +104,7 @@ async fn accept(
 struct Overflow(VecDeque<(Instant, JoinHandle<()>)>);
 
 impl Overflow {
-    /// Adds a connection. If that makes too many, returns once the oldest is closed.
+    /// Adds a connection. If that exceeds `OVERFLOW_MAX`, closes the oldest before returning.
     async fn add(&mut self, task: JoinHandle<()>) {
         self.0.retain(|(_, task)| !task.is_finished());
         self.0.push_back((Instant::now(), task));
@@ -120,7 +120,7 @@ impl Overflow {
     }
 }
 
-/// Refuses what must not be cut off halfway, as a connection beyond the limit may be.
+/// Refuses mutating requests on an over-limit connection, which may be closed mid-request.
 async fn refuse_changes(request: Request, next: Next) -> Response {
     if request.method().is_safe() {
         return next.run(request).await;
@@ -132,14 +132,14 @@ async fn refuse_changes(request: Request, next: Next) -> Response {
         .into_response()
 }
 
-/// Answers in the stead of a route for which the rest of a request does not come.
-pub(super) async fn in_time(State(node): Node, request: Request, next: Next) -> Response {
-    let patience = node.config.limits.request_read_timeout;
+/// Middleware that responds with 408 if the request body does not arrive in time.
+pub(super) async fn body_timeout(State(node): Node, request: Request, next: Next) -> Response {
+    let read_timeout = node.config.limits.request_read_timeout;
     let late = Arc::new(AtomicBool::new(false));
     let seen = Arc::clone(&late);
-    let until = Instant::now() + patience * WHOLE_BODY;
+    let until = Instant::now() + read_timeout * BODY_TIMEOUT_FACTOR;
     let request = request.map(|body| {
-        let parts = body.into_data_stream().timeout(patience);
+        let parts = body.into_data_stream().timeout(read_timeout);
         Body::from_stream(parts.map(move |part| match part {
             Ok(part) if Instant::now() < until => part,
             _ => {
@@ -152,6 +152,6 @@ pub(super) async fn in_time(State(node): Node, request: Request, next: Next) -> 
     if !late.load(Ordering::Relaxed) {
         return answer;
     }
-    let detail = format!("the body did not come in time (request_read_timeout is {patience:?})");
+    let detail = format!("the body did not come in time (request_read_timeout is {read_timeout:?})");
     Problem::new(StatusCode::REQUEST_TIMEOUT, detail).into_response()
 }

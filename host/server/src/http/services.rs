@@ -71,7 +71,8 @@ pub(super) async fn show_service(
     Ok(Json(describe_for(&identity, &node, &service)))
 }
 
-/// The configuration and the endpoints may hold secrets, so only who could set them sees them.
+/// Describes a service. The configuration and endpoints may hold secrets, so they are hidden from
+/// users who cannot set them.
 fn describe_for(identity: &Identity, node: &Shared, service: &Service) -> api::Service {
     let mut described = describe(node, service);
     if !identity.may(Role::Deploy, Resource::Service(service.name())) {
@@ -215,7 +216,7 @@ pub(super) async fn list_vnodes(
     let vnodes = vnodes::of_node(node.runtime(), name).await.ok_or_else(|| {
         let detail = format!("{name} does not answer");
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
-            .hint("GET /v1/status says who is unreachable")
+            .hint("GET /v1/status lists the unreachable nodes")
     })?;
     let vnodes = vnodes.into_iter().map(describe_vnode).collect();
     Ok(Json(Vnodes { vnodes }))

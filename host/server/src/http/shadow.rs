@@ -27,12 +27,12 @@ use super::rollouts::{load, served};
 use super::{Node, services};
 use crate::shared::Shared;
 
-/// Partitions that are chosen when nobody says which.
-const PARTITIONS: usize = 4;
-/// How long it runs when nobody says.
-const FOR: Duration = Duration::from_secs(30);
-/// The longest that it may run: every call of it costs somebody time.
-const FOR_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// Default number of partitions to shadow.
+const DEFAULT_PARTITIONS: usize = 4;
+/// Default duration of a shadow run.
+const DEFAULT_DURATION: Duration = Duration::from_secs(30);
+/// Maximum duration of a shadow run; every shadowed call delays client commands.
+const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Try a version on this node's live commands
 ///
@@ -81,9 +81,9 @@ pub(super) async fn start_shadow(
         return Err(Problem::new(StatusCode::CONFLICT, detail)
             .hint("try a version that reads what is stored; an upgrade would be refused as well"));
     }
-    let within = query.for_ms.map_or(FOR, Duration::from_millis);
-    if within.is_zero() || within > FOR_MAX {
-        let detail = "for_ms: a shadow runs for some time, a day at most";
+    let within = query.for_ms.map_or(DEFAULT_DURATION, Duration::from_millis);
+    if within.is_zero() || within > DURATION_MAX {
+        let detail = "for_ms: must be more than 0, and a day at most";
         return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail));
     }
     let partitions = chosen(&view, &query)?;
@@ -92,11 +92,11 @@ pub(super) async fn start_shadow(
         .rollouts()
         .begin_shadow(&service, running, tried, partitions, within);
     begun.map_err(|other| {
-        let detail = format!("version {} is tried already", other.version());
+        let detail = format!("version {} is already running as a shadow", other.version());
         Problem::new(StatusCode::CONFLICT, detail)
             .hint("`host guest shadow --stop` or DELETE on this route stops the shadow")
     })?;
-    Ok((StatusCode::ACCEPTED, Json(shown(&node, &service)?)))
+    Ok((StatusCode::ACCEPTED, Json(current_report(&node, &service)?)))
 }
 
 /// Get the report of the current or last shadow
@@ -115,7 +115,7 @@ pub(super) async fn shadow_report(
     Path(service): Path<String>,
 ) -> Result<Json<ShadowReport>, Problem> {
     let service = services::find(&node, &service)?;
-    Ok(Json(shown(&node, &service)?))
+    Ok(Json(current_report(&node, &service)?))
 }
 
 /// Stop the shadow
@@ -135,10 +135,10 @@ pub(super) async fn stop_shadow(
 ) -> Result<Json<ShadowReport>, Problem> {
     let service = services::find(&node, &service)?;
     node.rollouts().end_shadow(&service);
-    Ok(Json(shown(&node, &service)?))
+    Ok(Json(current_report(&node, &service)?))
 }
 
-/// The canaries of a rollout have a shadow of their own.
+/// Refuses a shadow during a rollout, whose canaries already run the old version as a shadow.
 fn refuse_during_rollout(view: &View, service: &Service) -> Result<(), Problem> {
     let versions = view.map().versions().get(service.name());
     match versions.and_then(Versions::under_way) {
@@ -148,14 +148,14 @@ fn refuse_during_rollout(view: &View, service: &Service) -> Result<(), Problem> 
                 rollout.to.version, rollout.stage
             );
             Err(Problem::new(StatusCode::CONFLICT, detail).hint(
-                "its canaries are compared with the old version; `host guest show` tells what was found",
+                "its canaries are compared with the old version; `host guest show` shows the results",
             ))
         }
         _ => Ok(()),
     }
 }
 
-/// The partitions of this node that are meant.
+/// Selects the partitions of this node that the query asks to shadow.
 fn chosen(view: &View, query: &ShadowQuery) -> Result<BTreeSet<PartitionId>, Problem> {
     let unfit = |detail: String| {
         Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
@@ -184,7 +184,7 @@ fn chosen(view: &View, query: &ShadowQuery) -> Result<BTreeSet<PartitionId>, Pro
         }
         (None, Some(percent @ 1..=100)) => (owned.len() * usize::from(percent) / 100).max(1),
         (None, Some(_)) => return Err(unfit("share: 1 to 100 percent".into())),
-        (None, None) => PARTITIONS,
+        (None, None) => DEFAULT_PARTITIONS,
     };
     if owned.is_empty() {
         return Err(unfit("this node owns no partition".into()));
@@ -194,7 +194,7 @@ fn chosen(view: &View, query: &ShadowQuery) -> Result<BTreeSet<PartitionId>, Pro
     Ok(spread.copied().collect())
 }
 
-fn shown(node: &Shared, service: &Service) -> Result<ShadowReport, Problem> {
+fn current_report(node: &Shared, service: &Service) -> Result<ShadowReport, Problem> {
     let asked = node.rollouts().shadow(service).ok_or_else(|| {
         let detail = format!("no version of {} was tried on this node", service.name());
         Problem::new(StatusCode::NOT_FOUND, detail).hint("`host guest shadow FILE` starts a shadow")
@@ -261,15 +261,16 @@ fn timing(times: &Times) -> Timing {
     }
 }
 
-/// The commands that only one of the versions has, that travel in another way, or that concern the whole ring.
+/// Lists the commands that are not compared: those that only one version has, that the versions
+/// declare differently, or that cover the whole ring.
 fn not_compared(asked: &Asked, service: &Service) -> Vec<SkippedCommand> {
     let (running, tried) = (&asked.running, &asked.comparison.edition);
     let mut left_out = Vec::new();
     for (number, known) in (0..).zip(service.commands()) {
         let why = match (running.command(number), tried.command(number)) {
-            (Some(own), Some(_)) if own.covers() => "it is about the whole ring",
+            (Some(own), Some(_)) if own.covers() => "it covers the whole ring",
             (Some(own), Some(others)) if own.is_as(others) => continue,
-            (Some(_), Some(_)) => "the versions describe it otherwise",
+            (Some(_), Some(_)) => "the versions declare it differently",
             (Some(_), None) => "the new version does not have it",
             (None, _) => continue,
         };

@@ -1,4 +1,4 @@
-//! What guests publish, as server-sent events.
+//! Streams the messages that guests publish as server-sent events.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use super::problem::Problem;
 
 /// Subscribe to channels
 ///
-/// The stream begins with a comment, once the subscription holds. The `data` of each event is a
+/// The stream begins with a comment, once the subscription is active. The `data` of each event is a
 /// JSON object with `channel` and `message`. A client that falls 8 MiB behind is disconnected.
 #[utoipa::path(
     get,

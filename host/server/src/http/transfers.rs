@@ -16,7 +16,7 @@ use vnode_runtime::replication::hints::{self, Hint};
 use vnode_runtime::replication::transfer::Which;
 
 use super::Node;
-use super::body::Sent;
+use super::body::JsonBody;
 use super::changes::propose;
 use super::cluster::names;
 use super::problem::Problem;
@@ -102,7 +102,7 @@ fn limits(transfers: &Transfers, cluster: TransferLimits) -> Limits {
     }
 }
 
-/// How far a partition is on its way, as far as this node knows.
+/// The phase of a partition's ownership handoff, as far as this node knows.
 pub(super) fn phase(node: &Shared, partition: PartitionId, from: &NodeName) -> Phase {
     let which = Which::ownership(partition);
     let transfers = node.handoff().transfers();
@@ -114,10 +114,10 @@ pub(super) fn phase(node: &Shared, partition: PartitionId, from: &NodeName) -> P
     }
 }
 
-type Body<T> = Result<Sent<T>, Problem>;
+type Body<T> = Result<JsonBody<T>, Problem>;
 
 fn body<T>(body: Body<T>) -> Result<T, Problem> {
-    body.map(|Sent(body)| body).map_err(|problem| {
+    body.map(|JsonBody(body)| body).map_err(|problem| {
         problem.hint(r#"send {"out": 4, "in": 4, "bytes_per_second": 0, "here": false} to limit, {"partition": 17} to repair"#)
     })
 }
@@ -139,7 +139,7 @@ pub(super) async fn limit_transfers(
 ) -> Result<Json<LimitsChanged>, Problem> {
     let request = body(request)?;
     if request.out == Some(0) || request.r#in == Some(0) {
-        let detail = "a limit of 0 would never end a transfer; transfers can be paused instead";
+        let detail = "with a limit of 0 no transfer would finish; transfers can be paused instead";
         return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
             .hint("`host transfers pause` holds them until `host transfers resume`"));
     }
@@ -229,6 +229,6 @@ pub(super) async fn repair_partition(
             node: owner.into(),
         })),
         Err(why) => Err(Problem::new(StatusCode::CONFLICT, why)
-            .hint("`host transfers` shows what is under way, `host ring partition` who owns it")),
+            .hint("see `host transfers` for transfers, `host ring partition` for the owner")),
     }
 }

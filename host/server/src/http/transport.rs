@@ -25,17 +25,17 @@ use super::problem::Problem;
 use crate::certificates::ListenerTls;
 use crate::peer_address::PEER_HEADER;
 
-/// What a listener that requires TLS still serves without it, so that probes need no CA.
+/// Routes served in plaintext even when TLS is required, so that probes need no CA.
 const WITHOUT_TLS: [&str; 2] = ["/healthz", "/readyz"];
 
-/// The extension of a request that arrived over TLS.
+/// Request extension that marks a request as received over TLS.
 #[derive(Clone, Copy)]
 pub(super) struct OverTls;
 
-/// How a listener treats its connections.
+/// The TLS settings of the HTTP listener, and the peer address that it reports.
 pub(super) struct Transport {
     pub(super) tls: Option<ListenerTls>,
-    /// Given to a node that names this HTTP address in `--join`, and has no CA to verify it with.
+    /// Returned to a node that names this HTTP address in `--join` and has no CA to verify it with.
     pub(super) peer_address: String,
 }
 

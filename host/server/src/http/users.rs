@@ -19,12 +19,12 @@ use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc::{Rpc, call_optional};
 
 use super::Node;
-use super::body::Sent;
-use super::changes::not_agreed;
+use super::body::JsonBody;
+use super::changes::propose_problem;
 use super::problem::Problem;
 use crate::shared::Shared;
 
-/// How long a change waits for each member that is up, and how often it asks.
+/// How long a change waits for each live member to apply it, and how often members are polled.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 const CONFIRM_POLL: Duration = Duration::from_millis(10);
 
@@ -54,7 +54,7 @@ pub(super) async fn list_users(State(node): Node) -> Json<api::Users> {
 
 /// Add a user
 ///
-/// The first one must be an admin, and turns access control on.
+/// The first user must be an admin, and turns access control on.
 #[utoipa::path(
     post,
     path = "/v1/users",
@@ -68,7 +68,7 @@ pub(super) async fn list_users(State(node): Node) -> Json<api::Users> {
 )]
 pub(super) async fn add_user(
     State(node): Node,
-    Sent(request): Sent<UserRequest>,
+    JsonBody(request): JsonBody<UserRequest>,
 ) -> Result<Json<UserChanged>, Problem> {
     let (Some(name), Some(grant), Some(password)) =
         (&request.name, grant(&request)?, &request.password)
@@ -97,12 +97,12 @@ pub(super) async fn add_user(
 pub(super) async fn change_user(
     State(node): Node,
     Path(name): Path<String>,
-    Sent(request): Sent<UserRequest>,
+    JsonBody(request): JsonBody<UserRequest>,
 ) -> Result<Json<UserChanged>, Problem> {
     let grant = grant(&request)?;
     if request.name.is_some() || grant.is_none() && request.password.is_none() {
         return Err(invalid(
-            "a change has a role, a password or both, and no name",
+            "a change needs a role, a password or both, and must not have a name",
         ));
     }
     let password = match &request.password {
@@ -180,14 +180,14 @@ pub(super) async fn revoke_tokens(
     apply(&node, &name, UserEvent::TokensRevoked { keep }).await
 }
 
-/// The grant of a request that has a role.
+/// Parses the grant in a request; `None` if the request has no role.
 fn grant(request: &UserRequest) -> Result<Option<Grant>, Problem> {
     let limits = [&request.services, &request.prefixes, &request.channels];
     let Some(role) = &request.role else {
         return match limits.iter().all(|limit| limit.is_empty()) {
             true => Ok(None),
             false => Err(invalid(
-                "limits are replaced together with the role; give that too",
+                "limits are replaced together with the role; specify the role too",
             )),
         };
     };
@@ -211,7 +211,7 @@ async fn hash(password: &Secret) -> Result<SecretHash, Problem> {
     Ok(hashed.map_err(|error| SecretError::System(error.to_string()))??)
 }
 
-/// Has the cluster agree on a change, and waits until the members that are up enforce it.
+/// Commits a user change to the cluster map, and waits until the live members enforce it.
 async fn apply(node: &Shared, name: &str, event: UserEvent) -> Result<Json<UserChanged>, Problem> {
     vnode_ring::access::check_name(name)?;
     if node.cluster.feature_level() < FeatureLevel::V2 {
@@ -224,7 +224,7 @@ async fn apply(node: &Shared, name: &str, event: UserEvent) -> Result<Json<UserC
         .propose(MapEvent::User(name.to_owned(), Box::new(event)));
     let epoch = proposed.await.map_err(|error| match error {
         ProposeError::Refused(MapError::User(error)) => error.into(),
-        error => not_agreed(error),
+        error => propose_problem(error),
     })?;
     let view = node.runtime().view();
     let confirmations = view
@@ -292,12 +292,12 @@ impl From<UserError> for Problem {
             UserError::NoAdmin => (StatusCode::CONFLICT, "add a user with --role admin first"),
             UserError::Last(_) => (
                 StatusCode::CONFLICT,
-                "add --disable-access-control if you want that",
+                "add --disable-access-control to remove the last user",
             ),
-            UserError::TooManyUsers => (StatusCode::CONFLICT, "remove one first"),
+            UserError::TooManyUsers => (StatusCode::CONFLICT, "remove a user first"),
             UserError::TooManyTokens(_) => (
                 StatusCode::CONFLICT,
-                "revoke old ones with `host user revoke NAME --keep N`",
+                "revoke old tokens with `host user revoke NAME --keep N`",
             ),
         };
         Problem::new(status, error.to_string()).hint(hint)

@@ -72,12 +72,12 @@ pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> 
         ),
         (
             "publications_lost",
-            "Notices that another node may have missed",
+            "Notifications that another node may have missed",
             figures.lost_notices,
         ),
         (
             "subscribers_dropped",
-            "Subscribers that were too slow",
+            "Subscribers disconnected for being too slow",
             figures.dropped_subscribers,
         ),
     ] {

@@ -1,4 +1,4 @@
-//! Shorthands for encoding one metric. Its name includes its unit, and no `_total`.
+//! Helpers that encode one metric. Metric names include the unit but not the `_total` suffix.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use super::buckets;
 
 pub(super) type Labels<'a, const N: usize> = [(&'static str, &'a str); N];
 
-/// A count as the value of a gauge.
+/// Converts a count to a gauge value, saturating at `i64::MAX`.
 pub(super) fn int(count: impl TryInto<i64>) -> i64 {
     count.try_into().unwrap_or(i64::MAX)
 }

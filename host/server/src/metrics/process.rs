@@ -20,7 +20,7 @@ const STATUS: [(&str, i64, &str, &str); 3] = [
 
 #[derive(Debug)]
 pub(super) struct Process {
-    /// Milliseconds since 1970.
+    /// Start time of the node, in milliseconds since the Unix epoch.
     pub(super) started_ms: u64,
 }
 
@@ -33,7 +33,7 @@ impl Collector for Process {
         encoder
             .encode_descriptor("cpu_seconds", help, None, MetricType::Counter)?
             .encode_counter::<NoLabelSet, _, u64>(&seconds, None)?;
-        let (help, seconds) = ("Start of the node since 1970", self.started_ms / 1000);
+        let (help, seconds) = ("Unix time of the node's start", self.started_ms / 1000);
         gauge(encoder, "start_time_seconds", help, int(seconds))?;
         if let Ok((soft, _)) = rlimit::Resource::NOFILE.get() {
             gauge(encoder, "max_fds", "Limit of open files", int(soft))?;

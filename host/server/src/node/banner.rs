@@ -1,4 +1,4 @@
-//! What a node prints when it is ready: who it is, what it serves, where, and what to try.
+//! The startup banner: the node's name, services and addresses, and a first command to try.
 
 use std::fmt::Write;
 
@@ -35,7 +35,7 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         };
         let descriptor = guest_version.guest.descriptor();
         let digest = guest_version.guest.digest().get(..12).unwrap_or_default();
-        let names = callable(command_table.catalog(), service);
+        let names = command_names(command_table.catalog(), service);
         writeln!(
             out,
             "guest     {} {}  sha256 {digest}  {}  {} {}: {}",
@@ -69,7 +69,7 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         if shared.runtime().registry.service(name).is_none() {
             writeln!(
                 out,
-                "          note: [service.{name}] sets something for a guest that is not served here"
+                "          note: [service.{name}] configures a guest that is not served here"
             )?;
         }
     }
@@ -95,7 +95,7 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         out,
         "resp      {resp}     try: redis-cli {tls_flags}-p {} {}",
         resp.port(),
-        try_it(shared)
+        example_command(shared)
     )?;
     writeln!(
         out,
@@ -136,8 +136,9 @@ fn redis_cli_flags(tls: &ClientTls) -> String {
     }
 }
 
-/// Its commands by the shortest names that reach them: another one may have the short name.
-fn callable(catalog: &Catalog, service: &Service) -> Vec<String> {
+/// The shortest usable name of each of the service's commands. Another service may own the short
+/// name.
+fn command_names(catalog: &Catalog, service: &Service) -> Vec<String> {
     let commands = service.commands().into_iter().enumerate();
     let name = |(command, spec): (usize, CommandSpec)| {
         let guest = GuestCommand {
@@ -155,22 +156,22 @@ fn callable(catalog: &Catalog, service: &Service) -> Vec<String> {
 
 fn storage(shared: &super::Shared) -> String {
     match (shared.config.storage, shared.config.sync) {
-        (StorageKind::Memory, _) => "memory: everything is gone when the node ends".into(),
+        (StorageKind::Memory, _) => "memory: all data is lost when the node stops".into(),
         (StorageKind::Disk, SyncMode::Always) => {
-            "disk, sync always: acknowledged is on disk".into()
+            "disk, sync always: acknowledged writes are on disk".into()
         }
         (StorageKind::Disk, SyncMode::Interval) => format!(
             "disk, sync interval: a crash loses at most the last {} of causal services",
             humantime::format_duration(shared.config.sync_interval)
         ),
         (StorageKind::Disk, SyncMode::Never) => {
-            "disk, sync never: the operating system decides when".into()
+            "disk, sync never: the operating system decides when to flush".into()
         }
     }
 }
 
-/// A first command that the guests of this node understand.
-fn try_it(shared: &super::Shared) -> &'static str {
+/// An example command that one of this node's guests understands.
+fn example_command(shared: &super::Shared) -> &'static str {
     let names = |name: &str| shared.runtime().registry.service(name).is_some();
     if names("kv") || names("redis") {
         "set hello world"

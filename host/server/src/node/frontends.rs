@@ -21,7 +21,7 @@ use crate::about::About;
 use crate::certificates::ListenerTls;
 use crate::http::loading::Server;
 
-/// How far the start of a node has come.
+/// The startup stage of a node, which decides how its listeners answer.
 #[derive(Clone)]
 enum Stage {
     Closed,
@@ -39,7 +39,7 @@ pub(super) struct Frontends {
 }
 
 impl Frontends {
-    /// Accepts nothing yet. Needs a tokio runtime.
+    /// Creates the listener tasks, which accept no connections yet. Needs a tokio runtime.
     pub(super) fn new(
         config: &Config,
         name: NodeName,

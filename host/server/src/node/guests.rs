@@ -1,4 +1,4 @@
-//! The guests of a node: where their bytes come from, and what is kept of them.
+//! Reads, compiles and stores the guest components that a node starts with.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ pub const BUILT_IN: &[(&str, &[u8])] = &[
     ),
 ];
 
-/// Why a guest is not served.
+/// Why a guest could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum GuestError {
     /// No guest was named.
@@ -49,33 +49,33 @@ pub enum GuestError {
         name: String,
     },
     /// The file cannot be read.
-    #[error("cannot read the component\n  in: {}\n  next: check the path; `host build` makes a component of a guest project", path.display())]
+    #[error("cannot read the component\n  in: {}\n  next: check the path; `host build` builds a component from a guest project", path.display())]
     Read {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The component is refused.
+    /// The component failed validation or compilation.
     #[error(
-        "{source}\n  in: {from}\n  next: `host new NAME` makes a project whose component loads; guest-sdk/README.md and wit/ say what is asked of one"
+        "{source}\n  in: {from}\n  next: `host new NAME` makes a project whose component loads; guest-sdk/README.md and wit/ describe the requirements"
     )]
     Load {
-        /// The file or name.
+        /// The component's file path or built-in name.
         from: String,
-        /// Why.
+        /// The reason for the failure.
         source: LoadError,
     },
-    /// Two guests have one name.
+    /// Two guests declare the same name.
     #[error(
         "two guests are named {name:?}: {first} and {second}\n  next: one service has one guest; give only one of them"
     )]
     Twice {
-        /// The name.
+        /// The duplicate name.
         name: String,
-        /// The first.
+        /// The source of the first guest.
         first: String,
-        /// The second.
+        /// The source of the second guest.
         second: String,
     },
     /// The machine cannot run compiled guests.
@@ -84,9 +84,9 @@ pub enum GuestError {
     /// The cache of compiled guests cannot be opened.
     #[error("cannot open the cache of compiled guests\n  in: {}", path.display())]
     Cache {
-        /// The folder.
+        /// The cache directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
 }
@@ -102,10 +102,11 @@ pub fn lacks_guests(config: &Config, path: &Path) -> bool {
     config.vnodes.is_empty() && config.join.is_none() && !path.join("node.toml").exists()
 }
 
-/// Loads every guest of the settings and opens the data directory.
+/// Loads every configured guest and opens the data directory.
 ///
-/// A new directory is made only when all guests are known to be good; an existing one is opened first, because its
-/// cache spares the compiling. So does a cache that somebody has brought to where the new one is to be.
+/// A new directory is created only after all guests have loaded. An existing directory is opened
+/// first, because its cache avoids recompiling. A cache that was copied to the new directory's path
+/// in advance is used too.
 pub(super) fn load(
     config: &Config,
     path: &Path,
@@ -123,10 +124,11 @@ pub(super) fn load(
         keep(&components, &sources, &guests);
         return Ok((data_dir, components, guests));
     }
-    // A new node owns the whole ring, and its directory would fix the ring's size.
+    // A new node owns the whole ring. Check before creating the directory, which fixes the ring
+    // size.
     Capacity::of_process().check(config, sources.len() * config.ring_size as usize)?;
-    let brought = DataDir::brought_cache(path);
-    let first = components(engine.clone(), PathBuf::new(), brought)?;
+    let preloaded_cache = DataDir::brought_cache(path);
+    let first = components(engine.clone(), PathBuf::new(), preloaded_cache)?;
     let guests = load_all(config, &first, &sources)?;
     let data_dir = DataDir::open(path, name)?;
     let components = components_in(engine, &data_dir)?;
@@ -134,7 +136,7 @@ pub(super) fn load(
     Ok((data_dir, components, guests))
 }
 
-/// Loads one guest for a look at it, even one that needs `guest_gc`. Nothing is written.
+/// Loads one guest for inspection, even if it needs `guest_gc`. Nothing is written to disk.
 pub fn inspect(config: &Config, source: &GuestSource) -> Result<Arc<Guest>, GuestError> {
     let sources = read(std::slice::from_ref(source))?;
     let components = components(engine(config, true)?, PathBuf::new(), None)?;
@@ -150,10 +152,10 @@ fn read(sources: &[GuestSource]) -> Result<Vec<(String, Vec<u8>)>, GuestError> {
         .collect()
 }
 
-/// The bytes of a component, unchecked.
+/// Reads the bytes of a component without validating them.
 ///
 /// # Errors
-/// When there is none.
+/// If the file cannot be read or no built-in guest has that name.
 pub fn component(source: &GuestSource) -> Result<Vec<u8>, GuestError> {
     match source {
         GuestSource::File(path) => std::fs::read(path).map_err(|source| GuestError::Read {
@@ -199,8 +201,8 @@ fn load_all(
     on_large_stack(config, || load_each(components, sources))?
 }
 
-/// Runs work that loads guests. That calls their `describe`, for which the caller's stack may be
-/// too small.
+/// Runs `work` on a thread with a large stack. Loading a guest calls its `describe` export, which
+/// may overflow the caller's stack.
 pub(super) fn on_large_stack<T: Send>(
     config: &Config,
     work: impl FnOnce() -> T + Send,
@@ -228,10 +230,10 @@ fn load_each(
             source,
         })?;
         let name = &guest.descriptor().name;
-        let twin = guests
+        let duplicate = guests
             .iter()
             .position(|other| other.descriptor().name.eq_ignore_ascii_case(name));
-        if let Some((first, _)) = twin.and_then(|twin| sources.get(twin)) {
+        if let Some((first, _)) = duplicate.and_then(|duplicate| sources.get(duplicate)) {
             return Err(GuestError::Twice {
                 name: name.clone(),
                 first: first.clone(),
@@ -248,7 +250,7 @@ fn components_in(engine: Engine, data_dir: &DataDir) -> Result<ComponentStore, G
     components(engine, folder, Some(cache))
 }
 
-/// The components of a node, kept in `folder` and compiled in `cache`.
+/// Opens a component store that keeps components in `folder` and compiled code in `cache`.
 fn components(
     engine: Engine,
     folder: PathBuf,
@@ -261,11 +263,11 @@ fn components(
     Ok(ComponentStore::new(engine, folder, cache, BTreeSet::new()))
 }
 
-/// Keeps the components by digest: what a partition ran can be looked at, and given to other nodes.
+/// Stores the components by digest, so that they can be inspected later and sent to other nodes.
 fn keep(components: &ComponentStore, sources: &[(String, Vec<u8>)], guests: &[Arc<Guest>]) {
     for (guest, (_, bytes)) in guests.iter().zip(sources) {
         if let Err(error) = components.keep(guest, bytes) {
-            tracing::warn!(%error, "the component is not kept");
+            tracing::warn!(%error, "cannot store the component");
         }
     }
 }

@@ -25,14 +25,14 @@ use super::{Addresses, NodeError, Shared, membership, system};
 
 /// The pause between two rounds of probes.
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
-/// The longest such pause for a member, while another one stays unreachable. An emptied member
-/// must hear a probe within the quiet period before it founds a cluster.
+/// The longest pause between probe rounds while a member stays unreachable. A member with an
+/// emptied data directory must receive a probe within its quiet period, or it founds a new cluster.
 const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a node waits for its cluster before it warns, and between warnings.
 const WARN_AFTER: Duration = Duration::from_secs(30);
 /// How long an admitted node waits for its join to complete before it serves anyway.
 const COMPLETE_WITHIN: Duration = Duration::from_secs(30);
-/// How often it checks.
+/// How often the join is checked for completion.
 const COMPLETE_POLL: Duration = Duration::from_millis(10);
 
 /// A starting node's search for its cluster.
@@ -43,7 +43,7 @@ pub(super) struct Search {
     listener: JoinSet<()>,
     /// A decision that has not been carried out yet.
     outcome: Option<Outcome>,
-    /// Tells clients why the node does not serve yet.
+    /// The reason, reported to clients, why the node does not serve yet.
     reason: watch::Sender<String>,
     warn_at: Instant,
 }
@@ -107,7 +107,7 @@ impl Search {
             }
             sleep(ROUND_PAUSE).await;
         }
-        // Before other nodes get in: the vnodes still have the view of a cluster of one.
+        // Publish before accepting peers: the vnodes still have the view of a single-node cluster.
         if let Some(view) = node.cluster.first_view() {
             Vnodes::publish(&*node.coordinator, view);
         }
@@ -157,7 +157,7 @@ impl Search {
     }
 }
 
-/// Commits the node's join if `--auto-commit` says so, and waits until the join is complete.
+/// Commits the node's join if `--auto-commit` is set, and waits until the join is complete.
 pub(super) async fn complete(node: &Arc<Shared>) {
     let held_back = Arc::new(AtomicBool::new(false));
     if node.config.auto_commit {

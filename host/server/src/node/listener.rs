@@ -21,7 +21,7 @@ const TLS_REQUIRED: &[u8] = b"-ERR this port requires TLS, as with redis-cli --t
 /// The most input that is discarded from a client without TLS, so that it can read the refusal.
 const DISCARDED_BYTES_MAX: u64 = 1 << 20;
 
-/// Takes clients in and gives each to an executor.
+/// Accepts RESP clients and assigns each to an executor.
 pub(super) async fn accept(
     listener: net::TcpListener,
     about: Arc<About>,
@@ -32,7 +32,7 @@ pub(super) async fn accept(
         let socket = match listener.accept().await {
             Ok((socket, _)) => socket,
             Err(error) => {
-                // Out of file descriptors, most likely: it passes when clients leave.
+                // Most likely out of file descriptors, which resolves when clients disconnect.
                 tracing::warn!(%error, "a client could not be accepted");
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
@@ -43,7 +43,8 @@ pub(super) async fn accept(
             admit(PeerStream::plain(socket), &about);
             continue;
         };
-        // Handshakes count as clients. One more may run, so that a full node can say so over TLS.
+        // Handshakes count as clients. One extra is allowed, so that a full node can send its
+        // refusal over TLS.
         let has_room = connected(&about) <= handshakes.available_permits();
         let permit = Arc::clone(&handshakes).try_acquire_owned().ok();
         let Some(permit) = permit.filter(|_| has_room) else {
@@ -61,10 +62,11 @@ pub(super) async fn accept(
     }
 }
 
-/// Completes the handshake of a client that begins one, and refuses any other unless TLS is optional.
+/// Completes the TLS handshake if the client starts one. A plaintext client is refused unless TLS
+/// is optional.
 pub(super) async fn negotiate(socket: TcpStream, tls: &ListenerTls) -> io::Result<PeerStream> {
     let (socket, is_tls) = if tls.optional {
-        // A pool's connection without TLS may stay silent for any time.
+        // No timeout: a pooled plaintext connection may stay idle indefinitely.
         sniff(socket).await?
     } else {
         timeout(tls.handshake_timeout, sniff(socket)).await??
@@ -101,7 +103,7 @@ async fn require_tls(mut socket: TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives a client to an executor, unless there are too many.
+/// Assigns a client to an executor, or refuses it at the connection limit.
 pub(super) fn admit(stream: PeerStream, about: &About) {
     if connected(about) >= about.clients_max {
         return refuse(&stream, about);
@@ -117,7 +119,7 @@ fn connected(about: &About) -> usize {
     inboxes.iter().map(|inbox| inbox.connected()).sum()
 }
 
-/// The client gets the reason if it can be written at once.
+/// Counts a refused client, and sends it the error if that does not block.
 fn refuse(stream: &PeerStream, about: &About) {
     about.refused.fetch_add(1, Ordering::Relaxed);
     drop(stream.try_write(TOO_MANY, TcpStream::try_write));

@@ -1,4 +1,5 @@
-//! The node's place in its cluster, as it starts: which ring, which map, and the door for other nodes.
+//! Cluster membership at startup: chooses the ring, opens the cluster map and starts the peer
+//! listener.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use vnode_cluster::wire::Purpose;
 use vnode_cluster::{Cluster, ClusterError, Founding, Greeter, driver};
 use vnode_config::{Config, Origin};
 use vnode_handoff::resize::KeepRing;
-use vnode_ring::{Addresses as Reached, GuestCard, HashId, NodeName, RingSize, View};
+use vnode_ring::{Addresses as MemberAddresses, GuestCard, HashId, NodeName, RingSize, View};
 use vnode_runtime::peer::inbound::Arriving;
 use vnode_runtime::peer::net::{self, TcpListener};
 use vnode_runtime::scheduler::inbox::Message;
@@ -28,10 +29,10 @@ use vnode_wasm::Guest;
 
 use super::{Addresses, NodeError, Shared, services, system, tasks};
 
-/// Time for the other members to say whether this node is one still, before it serves.
-const ASKED_WITHIN: Duration = Duration::from_secs(2);
+/// How long a starting node waits for the other members to confirm its membership.
+const MEMBERSHIP_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A node's place in its cluster, before it takes part.
+/// An opened cluster in which the node does not participate yet.
 pub(super) struct Membership {
     cluster: Arc<Cluster>,
     gone: mpsc::Receiver<NodeName>,
@@ -39,9 +40,9 @@ pub(super) struct Membership {
     rng: SmallRng,
 }
 
-/// What a node brings along when it opens its cluster.
+/// The local node's details that are needed to open its cluster.
 pub(super) struct LocalNode {
-    /// Where it keeps what it knows of the cluster.
+    /// The directory that holds the node's cluster state.
     pub(super) path: PathBuf,
     pub(super) node: NodeName,
     pub(super) addresses: Addresses,
@@ -49,7 +50,7 @@ pub(super) struct LocalNode {
     pub(super) tls: Option<Arc<Tls>>,
 }
 
-/// Opens the cluster of the data directory, or begins one.
+/// Opens the cluster recorded in the data directory, or founds a new one.
 pub(super) async fn open(
     config: &Config,
     local: LocalNode,
@@ -76,7 +77,7 @@ pub(super) async fn open(
     } = local;
     let founding = Founding {
         name: node,
-        addresses: Reached {
+        addresses: MemberAddresses {
             resp: addresses.resp.to_string(),
             http: addresses.http.to_string(),
             peer: config.advertised(addresses.peer),
@@ -94,7 +95,7 @@ pub(super) async fn open(
         cluster.assume_restored();
     }
     let Some(first_view) = cluster.first_view() else {
-        // An open cluster knows its map.
+        // Not expected: an opened cluster always has a map.
         let contacts = Vec::new();
         return Err(ClusterError::NobodyAnswers { contacts }.into());
     };
@@ -111,7 +112,7 @@ impl Membership {
         &self.cluster
     }
 
-    /// The view of a node that has heard of nobody yet.
+    /// The initial view, before any peer has been contacted.
     pub(super) fn first_view(&self) -> View {
         self.first_view.clone()
     }
@@ -120,7 +121,7 @@ impl Membership {
         Greeter::new(&self.cluster)
     }
 
-    /// Lets other nodes in and begins to follow the cluster. Needs a tokio runtime.
+    /// Starts accepting peer connections and following the cluster map. Needs a tokio runtime.
     pub(super) fn take_part(
         self,
         listener: TcpListener,
@@ -135,15 +136,16 @@ impl Membership {
             self.rng,
         ));
         let sight = liveness.sight();
-        let doors = doors(&cluster, &liveness, shared);
+        let handlers = peer_handlers(&cluster, &liveness, shared);
         let coordinator = Arc::clone(&shared.coordinator);
-        // First of all: it holds back what was offered before this node ended.
+        // Must come first: it freezes the partitions whose handoff was proposed before this node
+        // last stopped.
         let tended = driver::tend(
             Arc::clone(&cluster),
             Arc::clone(&coordinator),
             sight.clone(),
         );
-        let peers = Arc::clone(cluster.peers()).serve(listener, doors);
+        let peers = Arc::clone(cluster.peers()).serve(listener, handlers);
         tokio::spawn(essential("peer listener", peers));
         let views = driver::publish(cluster, coordinator, sight.clone());
         tokio::spawn(essential("cluster view", views));
@@ -157,16 +159,16 @@ impl Membership {
     }
 }
 
-fn doors(cluster: &Arc<Cluster>, liveness: &Arc<Liveness>, shared: &Arc<Shared>) -> Doors {
-    let (answers, hears) = (Arc::clone(cluster), Arc::clone(liveness));
+fn peer_handlers(cluster: &Arc<Cluster>, liveness: &Arc<Liveness>, shared: &Arc<Shared>) -> Doors {
+    let (rpc_cluster, liveness) = (Arc::clone(cluster), Arc::clone(liveness));
     let coordinator = Arc::clone(&shared.coordinator);
-    let asked = Arc::clone(&coordinator);
+    let vnodes = Arc::clone(&coordinator);
     Doors {
         request: Arc::new(move |hello, request| {
-            let (cluster, coordinator) = (Arc::clone(&answers), Arc::clone(&asked));
+            let (cluster, coordinator) = (Arc::clone(&rpc_cluster), Arc::clone(&vnodes));
             Box::pin(async move { cluster.answer(&hello.node, &request, &*coordinator).await })
         }),
-        message: Arc::new(move |_, packet| hears.hear(packet)),
+        message: Arc::new(move |_, packet| liveness.hear(packet)),
         connection: Arc::new(move |hello, stream| {
             if hello.purpose != Purpose::Requests {
                 return;
@@ -177,23 +179,25 @@ fn doors(cluster: &Arc<Cluster>, liveness: &Arc<Liveness>, shared: &Arc<Shared>)
                     let arriving = Arriving::new(hello.node.to_string(), stream);
                     inbox.send(Message::Peer(Box::new(arriving)));
                 }
-                (Err(error), _) => tracing::warn!(%error, "a link of a node could not be taken"),
+                (Err(error), _) => tracing::warn!(%error, "cannot accept a data link from a peer"),
                 (_, None) => {}
             }
         }),
     }
 }
 
-/// Asks the other members before this node serves. One that was removed while it was away refuses commands: nobody would ever learn what
-/// clients write here until it has found out and ends. One with another n than theirs does not start. Where no member answers soon it
-/// serves on, as a minority does.
+/// Checks with the other members before this node serves.
+///
+/// A node that was removed while it was down refuses commands, because its writes would never reach
+/// the cluster. A node whose `n` differs from the cluster's fails to start. If no member answers in
+/// time, the node serves anyway, like any minority.
 pub(super) async fn check_with_others(shared: &Shared) -> Result<(), ClusterError> {
     let Some(map) = shared.cluster.map() else {
         return Ok(());
     };
     let (is_forgotten, replicas) = tokio::join!(
-        timeout(ASKED_WITHIN, shared.cluster.is_forgotten(&map)),
-        timeout(ASKED_WITHIN, shared.cluster.check_replicas()),
+        timeout(MEMBERSHIP_CHECK_TIMEOUT, shared.cluster.is_forgotten(&map)),
+        timeout(MEMBERSHIP_CHECK_TIMEOUT, shared.cluster.check_replicas()),
     );
     if is_forgotten.unwrap_or(false) {
         shared.runtime().router.drain();
@@ -206,7 +210,8 @@ pub(super) async fn guard_against_emptying(shared: &Shared, path: &Path, is_new:
     let (config, cluster) = (&shared.config, &shared.cluster);
     let file = MemberFile::open(path, Arc::clone(cluster));
     tokio::spawn(essential("member file", file.keep()));
-    // The file is lost with the machine. Peers can call only a node whose address they know.
+    // The member file is lost with the machine, so also wait for former peers to connect. They can
+    // only do so if this node has a stable address.
     let is_named = config.name.is_some() || config.advertise.is_some();
     let is_addressed = config.peer.port() != 0 && (is_named || !config.peer.ip().is_loopback());
     if is_new && is_addressed && config.join.is_none() {
@@ -214,8 +219,8 @@ pub(super) async fn guard_against_emptying(shared: &Shared, path: &Path, is_new:
     }
 }
 
-/// Size and hash of the ring: what the data directory says, else the cluster that is to be joined, else the settings. The data
-/// directory then keeps them.
+/// Chooses the ring's size and hash: from the data directory, else from the cluster to join, else
+/// from the settings. Records the result in the data directory.
 pub(super) fn ring_of(
     config: &Config,
     data_dir: &mut DataDir,
@@ -243,14 +248,14 @@ pub(super) fn ring_of(
         wanted,
         place: place.clone(),
     };
-    let asked = |key| config.origin(key) != Origin::Default;
-    // Once it was resized, the setting is that of the beginning.
+    let is_set = |key| config.origin(key) != Origin::Default;
+    // After a resize, the setting only describes the original size.
     let resized = size.generation() > 0;
-    if asked("ring_size") && !resized && u32::from(size.get()) != config.ring_size {
+    if is_set("ring_size") && !resized && u32::from(size.get()) != config.ring_size {
         let wanted = config.ring_size.to_string();
         return Err(other("ring_size", size.to_string(), wanted));
     }
-    if asked("hash") && hash != wanted_hash {
+    if is_set("hash") && hash != wanted_hash {
         return Err(other("hash", hash.to_string(), wanted_hash.to_string()));
     }
     data_dir.update(|identity| {
@@ -261,8 +266,8 @@ pub(super) fn ring_of(
     Ok((size, hash))
 }
 
-/// Has the data directory know the ring of the map, by whose numbers rows lie: should the node begin a cluster of its own, its ring is
-/// that.
+/// Records the map's ring size, by which stored rows are numbered, in the data directory. The node
+/// uses that size if it ever founds a cluster of its own.
 pub(super) fn keep_ring(data_dir: &mut DataDir, size: RingSize) -> Result<(), DataDirError> {
     data_dir.update(|identity| {
         identity.ring_size = Some(size.get());
@@ -270,7 +275,7 @@ pub(super) fn keep_ring(data_dir: &mut DataDir, size: RingSize) -> Result<(), Da
     })
 }
 
-/// The same, while the node runs.
+/// Returns a callback that calls `keep_ring` while the node runs.
 pub(super) fn ring_keeper(data_dir: &Arc<Mutex<DataDir>>) -> KeepRing {
     let data_dir = Arc::downgrade(data_dir);
     Box::new(move |size| match data_dir.upgrade() {
@@ -278,12 +283,12 @@ pub(super) fn ring_keeper(data_dir: &Arc<Mutex<DataDir>>) -> KeepRing {
             let mut data_dir = data_dir.lock();
             keep_ring(&mut data_dir, size)
         }
-        // The node has ended, and another process may have the directory.
+        // The node has stopped, and another process may own the directory.
         None => Ok(()),
     })
 }
 
-/// Random numbers that nobody else has.
+/// A random number generator seeded by the operating system.
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
 pub(super) fn rng() -> Result<SmallRng, NodeError> {
     let mut seed = [0; 32];

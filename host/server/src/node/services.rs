@@ -14,9 +14,10 @@ use vnode_wasm::component_store::ComponentStore;
 
 use super::Shared;
 
-/// How long a node waits for the services of its cluster before it serves the others.
+/// How long a starting node waits to install the cluster's services before it serves without the
+/// missing ones.
 const INSTALL_WITHIN: Duration = Duration::from_secs(60);
-/// How often it checks.
+/// How often the installation is checked for completion.
 const INSTALL_POLL: Duration = Duration::from_millis(10);
 
 /// The settings that the node's flags give a guest of `--vnode`.
@@ -63,7 +64,7 @@ pub(super) fn at_start(
                 settings.mode = entry.settings.mode;
                 settings.placement = entry.settings.placement;
             }
-            // Only an operator converts existing rows.
+            // Existing rows stay causal until an operator converts the service.
             None if settings.mode != Mode::Causal && may_have_keys(engine, name) => {
                 (settings.mode, settings.placement) = (Mode::Causal, Placement::Sharded);
             }
@@ -104,7 +105,7 @@ pub(super) fn at_start(
     services
 }
 
-/// Waits until the node runs every service of its cluster, or has tried to in vain.
+/// Waits until each service of the cluster is installed on this node or has failed to install.
 pub(super) async fn await_installed(node: &Shared) {
     let (runtime, deadline) = (node.runtime(), Instant::now() + INSTALL_WITHIN);
     // A map that the node has just fetched from a peer reaches the view with a delay.

@@ -1,6 +1,7 @@
-//! A node in the simulator: the parts of every node on one thread, with its network, clocks, chance and stores handed in.
+//! A simulated node: runs on one thread, with an injected network, clock, random seed and store.
 //!
-//! What is left out is what a simulated machine does not have: threads, signals, HTTP, and a directory for rows.
+//! It leaves out what a simulated machine does not have: threads, signals, HTTP, and a directory
+//! for rows.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -24,25 +25,26 @@ use super::listener::accept;
 use super::membership::{self, LocalNode};
 use super::{Addresses, GuestError, NodeError, Parts, Shared, services, system, tasks, threads};
 
-/// What a node is given in place of what it takes from its machine.
+/// The injected dependencies of a simulated node.
 pub struct Setup {
-    /// Its settings. One executor is run, however many they ask for.
+    /// The node's settings. One executor is run, whatever they specify.
     pub config: Config,
-    /// Its guests. Several nodes may share them.
+    /// The node's guests. Several nodes may share them.
     pub guests: Vec<Arc<Guest>>,
-    /// Where it keeps what it knows of its cluster.
+    /// The directory that holds the node's cluster state.
     pub path: PathBuf,
-    /// Where it listens; nobody does at the HTTP address.
+    /// The listen addresses. The HTTP address is unused.
     pub addresses: Addresses,
-    /// All chance.
+    /// The source of all randomness.
     pub rng: SmallRng,
-    /// Its wall clock, milliseconds since 1970.
+    /// The wall clock, in milliseconds since the Unix epoch.
     pub clock: Box<dyn Fn() -> u64 + Send + Sync>,
-    /// Its disk.
+    /// The simulated disk.
     pub storage: Simulated,
 }
 
-/// Runs a node until it is no member of its cluster any more. `ready` is shown it before it takes part.
+/// Runs a node until it leaves its cluster. `ready` is called with the node before it starts
+/// participating.
 ///
 /// # Errors
 /// As for [`Node::start`](super::Node::start).
@@ -50,7 +52,8 @@ pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), N
     run_with(setup, Vec::new(), ready).await
 }
 
-/// The same for a node that need not compile the `deployable` guests when it gets their components.
+/// Like [`run`], but the `deployable` guests are precompiled, so that deploying them compiles
+/// nothing.
 ///
 /// # Errors
 /// As for [`run`].
@@ -111,7 +114,7 @@ pub async fn run_with(
     };
     let (shared, about) = parts.assemble(&membership, Stamps { first_id, clock });
     let coordinator = &shared.coordinator;
-    for (service, partition) in threads::places(coordinator) {
+    for (service, partition) in threads::service_partitions(coordinator) {
         let cell = coordinator
             .runtime
             .scheduler
@@ -143,7 +146,7 @@ pub async fn run_with(
         prepare,
     ));
     tokio::spawn(accept(resp, Arc::clone(&about), None));
-    let pool = BlockingPool::start(0).map_err(system("start the slow threads"))?;
+    let pool = BlockingPool::start(0).map_err(system("start the blocking pool"))?;
     tokio::task::spawn_local(Executor::run(
         0,
         Arc::clone(coordinator),
@@ -157,7 +160,7 @@ pub async fn run_with(
     Ok(())
 }
 
-/// The simulator lets nobody name the machine that he is.
+/// Binds the wildcard address, because the simulator does not allow binding a host's own IP.
 async fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
     TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await
 }

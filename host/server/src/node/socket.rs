@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 
-/// Connections that may wait to be accepted. A pool opens many at once.
+/// Length of the listen backlog. A client pool opens many connections at once.
 const BACKLOG: i32 = 1024;
 
-/// Frees the connection of a machine that has vanished after two minutes.
+/// Closes the connection to an unreachable machine after two minutes.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
     .with_interval(Duration::from_secs(15))

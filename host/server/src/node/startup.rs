@@ -33,7 +33,7 @@ pub(super) struct Startup<'a> {
 }
 
 impl Startup<'_> {
-    /// For a node without a ring: the ring of the cluster that it will join, if any.
+    /// Finds the ring of the cluster that a new node will join; `None` if it founds its own.
     pub(super) fn ring_to_join(
         &mut self,
         config: &Config,
@@ -66,7 +66,7 @@ impl Startup<'_> {
         }
         let peer = self.peer.try_clone();
         self.run(async {
-            // A founder raises the level here, before anybody can join it.
+            // A founding node raises the feature level here, before any other node can join.
             let feature_level = track_feature_level(data_dir, &node.cluster);
             tokio::spawn(essential("feature level", feature_level));
             let peer = peer.and_then(net::listen);
@@ -74,7 +74,7 @@ impl Startup<'_> {
             let supervisor = &node.health().supervisor;
             supervisor.spawn("member discovery", node, joining::find_moved_members);
             supervisor.spawn("time", node.health(), clocks::keep_time);
-            // The first client must not get the time of a system clock that is wrong.
+            // Check the clocks first, so that no client sees the time of a wrong system clock.
             let clocks = clocks::check(node.health());
             tokio::join!(membership::check_with_others(node), clocks).0?;
             tasks::start_adoption(node).await;

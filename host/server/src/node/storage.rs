@@ -18,15 +18,15 @@ pub(super) fn open_store(config: &Config, data_dir: &DataDir) -> Result<Engine, 
     }
 }
 
-/// The limit of a memory store as Redis' tools ask for it with `CONFIG GET`.
+/// The memory store's limit as the `maxmemory` entry that Redis tools read with `CONFIG GET`.
 pub(super) fn redis_maxmemory(engine: &Engine) -> Option<(String, String)> {
     let max = engine.memory_budget()?.max()?;
     Some(("maxmemory".into(), max.to_string()))
 }
 
-/// Bytes of memory for rows. By default half of the cgroup's limit is left to guests, connections,
-/// hash trees and the allocator. Replicas may then go much further, so that a node that held more
-/// without a limit can refill after a restart.
+/// The memory limits for rows. By default half of the cgroup's limit is left to guests,
+/// connections, hash trees and the allocator. Replicated writes have a much higher limit, so that a
+/// node that held more data without a limit can refill after a restart.
 fn memory_limits(config: &Config, cgroup_limit: Option<u64>) -> Option<MemoryLimits> {
     match config.memory_max.map(|bytes| bytes as u64) {
         None => cgroup_limit.map(|limit| MemoryLimits {
@@ -56,7 +56,7 @@ fn disk_settings(config: &Config, budget: Option<u64>) -> DiskSettings {
             _ => cache_bytes,
         },
         block_cache_bytes: defaults.block_cache_bytes.min(budget / 12),
-        // Up to six times as much is in use when the disk falls behind.
+        // Up to six write buffers are in use when the disk falls behind.
         write_buffer_bytes: (budget / 12)
             .clamp(WRITE_BUFFER_BYTES_MIN, defaults.write_buffer_bytes),
         ..defaults
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_setting_wins_over_the_cgroup() {
+    fn memory_max_setting_overrides_the_cgroup_limit() {
         let mut config = Config::default();
         assert_eq!(memory_limits(&config, None), None);
         let limits = |commands, replicas| Some(MemoryLimits { commands, replicas });
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_store_shrinks_its_caches_to_fit() {
+    fn disk_store_shrinks_its_caches_to_fit_the_memory_budget() {
         let mebibytes = |budget| {
             let disk = disk_settings(&Config::default(), budget);
             [

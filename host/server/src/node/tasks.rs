@@ -18,7 +18,7 @@ use super::Shared;
 use crate::health::{clocks, gossip};
 use crate::{access, observe, stats};
 
-/// How long a start waits for its services to be in the map.
+/// How long startup waits for the node's services to be added to the cluster map.
 const ADOPT_WITHIN: Duration = Duration::from_secs(2);
 
 /// Starts the loops that maintain the cluster and its replicas. Needs a tokio runtime.
@@ -70,17 +70,18 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     });
 }
 
-/// Has the cluster adopt the services of `--vnode`. A node on its own has done so on return.
+/// Starts adding the `--vnode` services to the cluster map. A standalone node normally finishes
+/// before this returns.
 pub(super) async fn start_adoption(node: &Shared) {
     if node.cluster.is_standalone() {
-        // The task below retries.
+        // On failure, the task spawned below retries.
         drop(tokio::time::timeout(ADOPT_WITHIN, node.rollouts().adopt()).await);
     }
     let supervisor = &node.health().supervisor;
     supervisor.spawn("service adoption", node.rollouts(), adopt::run);
 }
 
-/// Starts what only operators look at, which simulated nodes leave out. Needs a tokio runtime.
+/// Starts the monitoring tasks, which simulated nodes leave out. Needs a tokio runtime.
 pub(super) fn start_monitoring(node: &Arc<Shared>) {
     let (config, supervisor) = (&node.config, &node.health().supervisor);
     let slow_log = &node.runtime().observations.slow_log;

@@ -1,4 +1,4 @@
-//! The data threads of a node: one executor each, with the vnodes that are its share.
+//! The data threads of a node. Each runs one executor with its share of the vnodes.
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -16,13 +16,13 @@ use vnode_runtime::scheduler::vnodes;
 use vnode_store::vital::Vital;
 use vnode_store::{Engine, StoreError};
 
-use super::turns::take_short_turns;
+use super::turns::request_short_time_slice;
 use super::{NodeError, system};
 use crate::about::About;
 use crate::capacity::Capacity;
 use crate::coordinator::Coordinator;
 
-/// Starts the executors' threads. Each makes its own vnodes, so that they start in parallel.
+/// Starts the executors' threads. Each creates its own vnodes, so that they start in parallel.
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
 pub(super) fn start(
     config: &Config,
@@ -33,21 +33,20 @@ pub(super) fn start(
 ) -> Result<Vec<JoinHandle<()>>, NodeError> {
     let view = coordinator.runtime.view();
     let owned = view.ring().partitions_of(view.me()).count();
-    // Instances start on demand. Only the services that the operator named here are sure to need
-    // them.
+    // Instances start on demand. Only the services named with `--vnode` are certain to need them.
     Capacity::of_process().check(config, config.vnodes.len() * owned)?;
     let stack_bytes = config.limits.thread_stack_bytes();
     let threads = coordinator.runtime.scheduler.inboxes().len();
     let pool = BlockingPool::with_stack(threads + 1, stack_bytes)
-        .map_err(system("start the slow threads"))?;
-    let places = places(coordinator);
-    let wanted: Vec<(&str, u16)> = places
+        .map_err(system("start the blocking pool"))?;
+    let vnode_ids = service_partitions(coordinator);
+    let wanted: Vec<(&str, u16)> = vnode_ids
         .iter()
         .map(|(service, partition)| (service.storage_name(), partition.id()))
         .collect();
     let stores = engine.open_all(&wanted)?;
     let mut shares: Vec<Vec<_>> = std::iter::repeat_with(Vec::new).take(threads).collect();
-    for ((service, partition), store) in places.into_iter().zip(stores) {
+    for ((service, partition), store) in vnode_ids.into_iter().zip(stores) {
         let cell = coordinator
             .runtime
             .scheduler
@@ -69,7 +68,7 @@ pub(super) fn start(
             .stack_size(stack_bytes)
             .spawn(move || {
                 let _vital = Vital("data");
-                take_short_turns();
+                request_short_time_slice();
                 let runtime = Builder::new_current_thread()
                     .thread_name("load")
                     .max_blocking_threads(LOADS_MAX)
@@ -113,20 +112,20 @@ pub(super) fn start(
         handles.push(thread);
     }
     drop(started);
-    // Each executor keeps its end of the channel, so they are counted.
+    // The executors keep their senders, so the channel never closes: take one result per thread.
     for outcome in all_started.iter().take(handles.len()) {
         outcome?;
     }
     Ok(handles)
 }
 
-/// Each partition of each service.
-pub(super) fn places(coordinator: &Coordinator) -> Vec<(Arc<Service>, PartitionId)> {
-    let mut places = Vec::new();
+/// Every pair of a service and a partition.
+pub(super) fn service_partitions(coordinator: &Coordinator) -> Vec<(Arc<Service>, PartitionId)> {
+    let mut pairs = Vec::new();
     for service in coordinator.runtime.services() {
         for partition in coordinator.runtime.ring_size().partitions() {
-            places.push((Arc::clone(service), partition));
+            pairs.push((Arc::clone(service), partition));
         }
     }
-    places
+    pairs
 }

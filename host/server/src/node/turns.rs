@@ -1,35 +1,36 @@
-//! How long a data thread runs before others may.
+//! Requests short scheduler time slices for data threads, to lower their wake-up latency.
 //!
-//! A thread that wakes up waits until the one on its core has had its turn: milliseconds where that one merges tables or belongs to
-//! another program. Linux lets a thread ask for shorter turns of its own, for which it gets the core sooner (EEVDF, since 6.12).
-//! It gets no more of the core than before.
+//! A thread that wakes up waits until the thread on its core has used up its slice. That takes
+//! milliseconds if the other thread is compacting tables or belongs to another program. Linux
+//! (EEVDF, since 6.12) lets a thread request a shorter slice, and then schedules it sooner. The
+//! thread's share of the CPU does not change.
 
-/// Nanoseconds of a turn; usual are one to three milliseconds. With the least that Linux grants, 100 us, data threads take the core
-/// from each other.
+/// The requested time slice in nanoseconds; the default is 1 to 3 ms. At Linux's minimum of 100 us,
+/// data threads keep preempting each other.
 #[cfg(target_os = "linux")]
-const TURN_NS: u64 = 400_000;
+const TIME_SLICE_NS: u64 = 400_000;
 
-/// Has the calling thread run in short turns from now on, where the system knows of them.
+/// Requests a short time slice for the calling thread, if the kernel supports that.
 #[cfg(target_os = "linux")]
-pub(super) fn take_short_turns() {
+pub(super) fn request_short_time_slice() {
     let Some(mut attributes) = attributes() else {
         return;
     };
-    // Only of ordinary threads is this the length of a turn.
+    // `sched_runtime` is the time slice only under `SCHED_OTHER`.
     if attributes.sched_policy == libc::SCHED_OTHER.cast_unsigned() {
-        attributes.sched_runtime = TURN_NS;
+        attributes.sched_runtime = TIME_SLICE_NS;
         if !set(&attributes) {
             let error = std::io::Error::last_os_error();
-            tracing::debug!(%error, "a data thread takes turns of the usual length");
+            tracing::debug!(%error, "cannot shorten a data thread's time slice");
         }
     }
 }
 
-/// Other systems have no word for it.
+/// Does nothing: other systems cannot set a thread's time slice.
 #[cfg(not(target_os = "linux"))]
-pub(super) fn take_short_turns() {}
+pub(super) fn request_short_time_slice() {}
 
-/// How the calling thread is scheduled.
+/// The scheduling attributes of the calling thread.
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "neither std nor rustix has this call")]
 fn attributes() -> Option<libc::sched_attr> {
@@ -44,7 +45,7 @@ fn attributes() -> Option<libc::sched_attr> {
         sched_period: 0,
     };
     let bytes = size_of_val(&attributes);
-    // SAFETY: it writes to a structure of which it is told the size; 0 is this thread.
+    // SAFETY: the kernel writes at most `bytes`, the size of `attributes`. Pid 0 is this thread.
     let outcome =
         unsafe { libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, bytes, 0) };
     (outcome == 0).then_some(attributes)
@@ -53,7 +54,7 @@ fn attributes() -> Option<libc::sched_attr> {
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "neither std nor rustix has this call")]
 fn set(attributes: &libc::sched_attr) -> bool {
-    // SAFETY: it reads a structure that carries its own size; 0 is this thread.
+    // SAFETY: the kernel only reads `attributes`, which holds its own size. Pid 0 is this thread.
     let outcome = unsafe {
         libc::syscall(
             libc::SYS_sched_setattr,
@@ -71,20 +72,20 @@ mod tests {
 
     #[test]
     #[allow(clippy::disallowed_methods, reason = "not simulated")]
-    fn a_thread_keeps_its_priority() {
+    fn short_time_slice_keeps_the_thread_priority() {
         let thread = std::thread::spawn(|| {
-            let mut polite = attributes().unwrap();
-            polite.sched_nice = 5;
-            assert!(set(&polite));
+            let mut low_priority = attributes().unwrap();
+            low_priority.sched_nice = 5;
+            assert!(set(&low_priority));
             let before = attributes().unwrap();
-            take_short_turns();
+            request_short_time_slice();
             let after = attributes().unwrap();
             assert_eq!(
                 (after.sched_policy, after.sched_nice),
                 (before.sched_policy, 5)
             );
-            // Kernels before 6.12 say nothing of turns.
-            assert!([before.sched_runtime, TURN_NS].contains(&after.sched_runtime));
+            // Kernels before 6.12 ignore the requested time slice.
+            assert!([before.sched_runtime, TIME_SLICE_NS].contains(&after.sched_runtime));
         });
         thread.join().unwrap();
     }

@@ -6,7 +6,7 @@ use vnode_api::observe::{HotKey, HotKeys};
 use vnode_runtime::Runtime;
 use vnode_runtime::peer::rpc::observe::{KeyRate, Observe};
 
-use super::{ask_all, text};
+use super::{query_all, text};
 
 /// The hot keys of this node's clients.
 pub(super) fn local(runtime: &Runtime) -> Vec<KeyRate> {
@@ -25,7 +25,7 @@ pub(super) fn local(runtime: &Runtime) -> Vec<KeyRate> {
 
 /// The `limit` hottest keys of the cluster.
 pub(crate) async fn of_cluster(runtime: &Runtime, limit: u32) -> HotKeys {
-    let (answers, silent) = ask_all::<Vec<KeyRate>>(runtime, |_| Observe::HotKeys).await;
+    let (answers, silent) = query_all::<Vec<KeyRate>>(runtime, |_| Observe::HotKeys).await;
     let mut sums = BTreeMap::<_, f64>::new();
     for rate in answers.into_iter().flat_map(|(_, rates)| rates) {
         *sums.entry((rate.service, rate.key)).or_default() += rate.per_second;

@@ -11,7 +11,7 @@ pub struct LogLevel {
 }
 
 impl LogLevel {
-    /// A handle on logging that uses the filter `current`, and takes another through `apply`.
+    /// Creates a handle whose filter is `current`. `apply` is called to install a new filter.
     pub fn new(
         current: &str,
         apply: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static,
@@ -26,12 +26,12 @@ impl LogLevel {
         self.current.lock().clone()
     }
 
-    /// Takes what the `log` setting takes. An invalid filter changes nothing.
+    /// Sets the filter, in the syntax of the `log` setting. An invalid filter changes nothing.
     pub(crate) fn set(&self, filter: &str) -> Result<(), String> {
         let filter = vnode_config::parse_log_filter(filter)?;
         let mut current = self.current.lock();
-        // Before the change, which may turn logging off.
-        tracing::warn!(from = *current, to = filter, "the log level is changed");
+        // Log before the change, which may turn logging off.
+        tracing::warn!(from = *current, to = filter, "changing the log level");
         (self.apply)(&filter)?;
         *current = filter;
         Ok(())

@@ -13,7 +13,7 @@ use vnode_ring::NodeName;
 use vnode_runtime::Runtime;
 use vnode_runtime::peer::rpc::observe::{LogLine, LogLines, Observe};
 
-use super::ask_all;
+use super::query_all;
 
 /// The end of the year 9999, after which RFC 3339 has no times.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
@@ -33,7 +33,7 @@ impl Cursor {
     }
 }
 
-/// Lines of this node. There are none while it does not have the service.
+/// This node's log lines for a service; empty if the node does not have the service.
 pub(super) fn local(runtime: &Runtime, service: &str, after: Option<u64>, limit: u32) -> LogLines {
     let Some(service) = runtime.registry.service(service) else {
         return LogLines::default();
@@ -53,19 +53,19 @@ pub(super) fn local(runtime: &Runtime, service: &str, after: Option<u64>, limit:
     }
 }
 
-/// The cluster's first `limit` lines after a cursor, or else its last.
+/// The cluster's first `limit` lines after the cursor, or its last `limit` lines without a cursor.
 pub(crate) async fn of_cluster(
     runtime: &Runtime,
     service: &str,
     cursor: Option<Cursor>,
     limit: u32,
 ) -> Logs {
-    let question = |node: &NodeName| Observe::Logs {
+    let request = |node: &NodeName| Observe::Logs {
         service: service.to_owned(),
         after: (cursor.as_ref()).map(|cursor| cursor.0.get(node.as_str()).copied().unwrap_or(0)),
         limit,
     };
-    let (pages, silent) = ask_all(runtime, question).await;
+    let (pages, silent) = query_all(runtime, request).await;
     merge(&pages, silent, cursor, limit as usize)
 }
 
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_page_skips_nothing_and_remembers_a_silent_node() {
+    fn later_page_skips_no_lines_and_keeps_the_cursor_of_an_unresponsive_node() {
         let pages = [page("a", 10, &[5, 1, 9]), page("b", 20, &[3, 7])];
         let before = cursor(&[("a", 10), ("b", 20), ("down", 30), ("removed", 40)]);
         let logs = merge(&pages, vec!["down".into()], before, 3);

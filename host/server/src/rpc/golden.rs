@@ -1,4 +1,4 @@
-//! Golden bytes of the RPCs between coordinators.
+//! Golden byte vectors of the RPCs between nodes.
 
 #[path = "../../../../tests/golden/vectors.rs"]
 mod vectors;
@@ -25,12 +25,12 @@ fn check<T: Serialize + DeserializeOwned>(kind: &str) {
 }
 
 #[test]
-fn requests() {
+fn rpc_requests_match_the_golden_bytes() {
     check::<Rpc>("request");
 }
 
 #[test]
-fn responses() {
+fn rpc_responses_match_the_golden_bytes() {
     check::<remote_coverage::Answer>("page");
     check::<partition_sizes::PartitionSizes>("holdings");
     check::<[Sample; 2]>("samples");

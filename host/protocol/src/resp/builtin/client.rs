@@ -28,7 +28,7 @@ pub(super) fn setname(call: &mut Call<'_>) -> After {
     }
 }
 
-/// Names the connection; refuses what would break the lines of CLIENT LIST.
+/// Sets the connection's name. Refuses characters that would break the output of CLIENT LIST.
 pub(super) fn set_name(session: &mut Session, name: &[u8]) -> Result<(), &'static str> {
     session.client.name =
         plain(name).ok_or("Client names cannot contain spaces, newlines or special characters.")?;
@@ -139,7 +139,7 @@ pub(super) fn kill(call: &mut Call<'_>) -> After {
     after(&victims)
 }
 
-/// The form up to Redis 2.8: one address, and the client itself is not spared.
+/// The legacy form `CLIENT KILL ip:port`, which can also kill the calling client.
 fn kill_address(call: &mut Call<'_>) -> After {
     let mut victims = clients(call);
     victims.retain(|client| client.addr.as_bytes() == call.word(2));
@@ -214,18 +214,18 @@ pub(super) fn help(call: &mut Call<'_>) -> After {
             "NO-EVICT (ON|OFF)",
             "    Accepted; no connection is evicted.",
             "NO-TOUCH (ON|OFF)",
-            "    Accepted; reads age nothing.",
+            "    Accepted; keys have no LRU age.",
             "REPLY (ON|OFF|SKIP)",
             "    Control the replies sent to the current connection.",
             "SETINFO (LIB-NAME|LIB-VER) <value>",
-            "    Say which library the client uses.",
+            "    Set the client library's name or version.",
             "SETNAME <name>",
             "    Assign the name <name> to the current connection.",
         ],
     )
 }
 
-/// All connections, this one as it is now.
+/// All connections, with the current state of this one.
 fn clients(call: &Call<'_>) -> Vec<ClientInfo> {
     let own = &call.session.client;
     let mut clients = (call.facts.clients)();
@@ -240,7 +240,8 @@ fn client_id(word: &[u8]) -> Option<u64> {
     u64::try_from(integer(word)?).ok().filter(|id| *id > 0)
 }
 
-/// Whether our connections are of that type: all are normal ones. `None` for a type that Redis does not know either.
+/// Whether connections match a client type; all are `normal`. `None` for a type that Redis does not
+/// know either.
 fn has_type(word: &[u8]) -> Option<bool> {
     let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     if ["master", "replica", "slave", "pubsub"].into_iter().any(is) {
@@ -254,7 +255,7 @@ fn unknown_type(call: &mut Call<'_>, position: usize) -> After {
     call.err(&format!("Unknown client type '{kind}'"))
 }
 
-/// One line of CLIENT LIST, with the fields of Redis that mean something here.
+/// One line of CLIENT LIST, with the Redis fields that apply to this server.
 fn line(client: &ClientInfo, call: &Call<'_>) -> String {
     let (facts, user) = (call.facts, call.session.user_of(client.id));
     let seconds_since = |ms: u64| facts.now_ms().saturating_sub(ms) / 1000;

@@ -127,7 +127,7 @@ pub(super) fn help(call: &mut Call<'_>) -> After {
     )
 }
 
-/// What this node offers beyond Redis, for people.
+/// `VNODE.HELP`: lists the commands that this node offers beyond those of Redis.
 pub(super) fn vnode_help(call: &mut Call<'_>) -> After {
     let ours = TABLE
         .iter()

@@ -1,10 +1,10 @@
-//! CONFIG: the node's settings, and what Redis' tools ask for before they start.
+//! CONFIG: the node's settings, and the Redis settings that tools read at startup.
 
 use super::{After, Call};
 use crate::resp::glob;
 use crate::resp::value::Value;
 
-/// Settings of Redis that its tools ask for, with what is true here: nothing is saved in Redis' ways.
+/// Redis settings that tools query, with values that say that neither RDB nor AOF is used.
 const REDIS: &[(&str, &str)] = &[
     ("appendonly", "no"),
     ("databases", "1"),

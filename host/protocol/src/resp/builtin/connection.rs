@@ -34,7 +34,7 @@ pub(super) fn reset(call: &mut Call<'_>) -> After {
     After::Continue
 }
 
-/// The node queues what follows, and takes `EXEC` and `DISCARD` while that lasts.
+/// Starts a transaction. The node queues the following commands and handles `EXEC` and `DISCARD`.
 pub(super) fn multi(call: &mut Call<'_>) -> After {
     call.session.follows_multi = true;
     call.ok()
@@ -46,7 +46,7 @@ pub(super) fn without_multi(call: &mut Call<'_>) -> After {
     call.err(&format!("{name} without MULTI"))
 }
 
-/// The node forgets the watched keys.
+/// Only replies `OK`; the node clears the watched keys.
 pub(super) fn unwatch(call: &mut Call<'_>) -> After {
     call.ok()
 }
@@ -71,7 +71,8 @@ pub(super) fn time(call: &mut Call<'_>) -> After {
     call.reply(&Value::array(parts))
 }
 
-/// Checks the arguments and answers with the last count. A node then waits and counts again.
+/// Validates the arguments and replies with the previous replica count. A node then waits and
+/// counts again.
 pub(super) fn wait(call: &mut Call<'_>) -> After {
     if integer(call.word(1)).is_none() {
         return call.err("value is not an integer or out of range");
@@ -88,7 +89,8 @@ pub(super) fn wait(call: &mut Call<'_>) -> After {
 /// The user, if one is named, and the password of an `AUTH` or `HELLO`.
 pub type Presented<'a> = (Option<&'a [u8]>, &'a [u8]);
 
-/// The credentials in a request. A node verifies them first, which takes too long to do here.
+/// Extracts the credentials from a request. The node verifies them before dispatch, because that is
+/// too slow to do here.
 #[inline]
 pub fn presented(words: Words<'_>) -> Option<Presented<'_>> {
     match (words.get(0)?, words.len()) {
@@ -109,18 +111,19 @@ pub(super) fn auth(call: &mut Call<'_>) -> After {
              Are you sure your configuration is correct?",
         );
     }
-    if !knows(call, credentials) {
+    if !verify(call, credentials) {
         return call.error("WRONGPASS", WRONGPASS);
     }
     call.session.authenticated = true;
     call.ok()
 }
 
-/// Without a password there is the default user, and any password is his.
-fn knows(call: &Call<'_>, (user, password): Presented<'_>) -> bool {
+/// Checks credentials. With no password configured, only the default user exists and any password
+/// is accepted.
+fn verify(call: &Call<'_>, (user, password): Presented<'_>) -> bool {
     let user = user.unwrap_or(b"default");
     match call.facts.password {
-        Some(knows) => knows(user, password),
+        Some(verify) => verify(user, password),
         None => user == b"default",
     }
 }
@@ -133,7 +136,7 @@ struct Hello<'a> {
 }
 
 impl<'a> Hello<'a> {
-    /// An error is a code and a message.
+    /// Parses the arguments. The error is a RESP error code and its message.
     fn parse(words: Words<'a>) -> Result<Hello<'a>, (&'static str, String)> {
         let protocol = match words.get(1).map(integer) {
             None => None,
@@ -181,7 +184,7 @@ pub(super) fn hello(call: &mut Call<'_>) -> After {
         Err((code, message)) => return call.error(code, &message),
     };
     if let Some(credentials) = credentials {
-        if !knows(call, credentials) {
+        if !verify(call, credentials) {
             return call.error("WRONGPASS", WRONGPASS);
         }
         call.session.authenticated = true;
@@ -215,7 +218,7 @@ fn introduction(call: &Call<'_>) -> Value {
     });
     Value::map([
         ("server", "vnode-host".into()),
-        // Libraries take it for that of Redis.
+        // Client libraries treat this as the Redis version.
         ("version", REDIS_VERSION.into()),
         ("proto", Value::Int(proto)),
         (
@@ -228,7 +231,7 @@ fn introduction(call: &Call<'_>) -> Value {
     ])
 }
 
-/// A version as Redis modules number theirs: 1.2.3 is 10203. What is no number counts as 0.
+/// Encodes a version like Redis modules do: 1.2.3 is 10203. Non-numeric parts count as 0.
 fn number(version: &str) -> i64 {
     let part = |part: &str| part.parse::<i64>().unwrap_or(0).clamp(0, 99);
     let mut parts = version

@@ -1,10 +1,11 @@
-//! INFO.
+//! The INFO command and its sections.
 
 use super::{After, Call};
 use crate::resp::codec::Words;
 use crate::resp::facts::{CommandCounters, Counters, Details, Facts, KeyspaceDetails, ServiceKeys};
 
-/// Version of Redis whose commands and replies this module follows; clients decide by it what they may send.
+/// The Redis version whose commands and replies this module follows. Clients use it to detect
+/// features.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
 type Section = fn(&mut String, &Facts<'_>, &Counters, &Details);
@@ -25,13 +26,13 @@ const SECTIONS: &[(&str, Section)] = &[
 /// Which of the costlier [`Details`] an INFO request shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InfoNeeds {
-    /// [`Details::keyspace`].
+    /// Whether [`Details::keyspace`] is needed.
     pub keyspace: bool,
-    /// [`Details::copies`].
+    /// Whether [`Details::copies`] is needed.
     pub replication: bool,
 }
 
-/// What has to be gathered for this INFO request.
+/// Returns the details that must be gathered for this INFO request.
 pub fn info_needs(words: Words<'_>) -> InfoNeeds {
     InfoNeeds {
         keyspace: shows(words, "Keyspace"),
@@ -41,13 +42,13 @@ pub fn info_needs(words: Words<'_>) -> InfoNeeds {
 
 /// Whether an INFO request asks for the section with this name.
 fn shows(words: Words<'_>, name: &str) -> bool {
-    let asked = words.skip(1);
-    // As in Redis, a plain INFO leaves out what grows with the number of commands.
+    let requested = words.skip(1);
+    // As in Redis, a plain INFO leaves out the per-command statistics.
     let by_default = name != "Commandstats";
-    if asked.is_empty() {
+    if requested.is_empty() {
         return by_default;
     }
-    asked.iter().any(|word| {
+    requested.iter().any(|word| {
         let is = |text: &str| word.eq_ignore_ascii_case(text.as_bytes());
         let guest = name == "Guests" && is("guest");
         guest || is(name) || is("all") || is("everything") || (by_default && is("default"))
@@ -72,7 +73,7 @@ pub(super) fn info(call: &mut Call<'_>) -> After {
     call.text(&text)
 }
 
-/// Appends a line. Guests write some of the content, so it is kept to one.
+/// Appends one line. Control characters are removed, because guests supply some of the content.
 fn line(text: &mut String, content: std::fmt::Arguments<'_>) {
     text.extend(content.to_string().chars().filter(|c| !c.is_control()));
     text.push_str("\r\n");
@@ -124,7 +125,7 @@ fn memory(text: &mut String, facts: &Facts<'_>, counters: &Counters, _: &Details
     line(text, format_args!("maxmemory_policy:noeviction"));
 }
 
-/// Bytes as Redis prints them for people.
+/// Formats a byte count like Redis' `_human` fields.
 fn human(bytes: u64) -> String {
     let units = [("T", 40), ("G", 30), ("M", 20), ("K", 10)];
     match units.iter().find(|(_, bits)| bytes >> bits > 0) {
@@ -166,7 +167,7 @@ fn persistence(text: &mut String, facts: &Facts<'_>, _: &Counters, details: &Det
     }
 }
 
-/// Every node takes writes and none is a replica in Redis's sense, which a client could follow.
+/// Always reports a master: every node accepts writes, and none is a replica in Redis's sense.
 fn replication(text: &mut String, _: &Facts<'_>, _: &Counters, details: &Details) {
     for fixed in [
         "role:master",
@@ -287,7 +288,7 @@ fn guests(text: &mut String, _: &Facts<'_>, counters: &Counters, _: &Details) {
     }
 }
 
-/// The sum as Redis' only database, for tools that look there, and each service by itself.
+/// Reports the total as Redis' `db0`, for tools that read it, and then each service separately.
 fn keyspace(text: &mut String, _: &Facts<'_>, counters: &Counters, details: &Details) {
     let local = local_keyspace(counters);
     let KeyspaceDetails {
@@ -313,7 +314,7 @@ fn keyspace(text: &mut String, _: &Facts<'_>, counters: &Counters, details: &Det
     }
 }
 
-/// What the counters say of the keys, for a caller that has gathered no details.
+/// Key counts from the local counters, for a caller that has not gathered cluster-wide details.
 fn local_keyspace(counters: &Counters) -> KeyspaceDetails {
     let services = counters.guests.iter().filter_map(|guest| {
         Some(ServiceKeys {

@@ -1,4 +1,4 @@
-//! The built-in commands in one table: what COMMAND lists is what `dispatch` runs.
+//! The table of built-in commands, used both by `dispatch` and by COMMAND.
 
 use super::{Builtin, Gate, NodeCommand, Run, client, command, config, connection, info, slowlog};
 
@@ -49,74 +49,74 @@ const VNODE: Builtin = Builtin {
 /// Every built-in command.
 #[rustfmt::skip]
 pub static TABLE: &[Builtin] = &[
-    Builtin { name: "ping", arity: -1, syntax: "[message]", summary: "Ping the server", run: Run::Here(connection::ping), ..BASE },
-    Builtin { name: "echo", arity: 2, syntax: "message", summary: "Echo the given string", run: Run::Here(connection::echo), ..BASE },
-    Builtin { name: "hello", arity: -1, syntax: "[protover [AUTH username password] [SETNAME clientname]]", summary: "Choose the protocol and introduce the client", run: Run::Here(connection::hello), ..OPEN },
-    Builtin { name: "auth", arity: -2, syntax: "[username] password", summary: "Authenticate to the server", run: Run::Here(connection::auth), ..OPEN },
-    Builtin { name: "quit", arity: -1, summary: "Close the connection", run: Run::Here(connection::quit), ..OPEN },
-    Builtin { name: "reset", arity: 1, summary: "Reset the connection", run: Run::Here(connection::reset), ..OPEN },
-    Builtin { name: "select", arity: 2, syntax: "index", summary: "Change the selected database; there is only 0", run: Run::Here(connection::select), ..BASE },
-    Builtin { name: "client", arity: -2, summary: "Look at and change connections", subcommands: CLIENT, ..BASE },
-    Builtin { name: "command", arity: -1, summary: "Get details about all commands", subcommands: COMMAND, run: Run::Here(command::all), ..SERVER },
-    Builtin { name: "info", arity: -1, syntax: "[section [section ...]]", summary: "Get information and statistics about the node", run: Run::Here(info::info), ..SERVER },
-    Builtin { name: "time", arity: 1, summary: "Return the node's time", run: Run::Here(connection::time), ..SERVER },
-    Builtin { name: "config", arity: -2, summary: "Look at the node's settings", subcommands: CONFIG, ..SERVER },
-    Builtin { name: "slowlog", arity: -2, summary: "Look at the node's slow commands", subcommands: SLOWLOG, ..SERVER },
-    Builtin { name: "wait", arity: 3, group: "generic", syntax: "numreplicas timeout", summary: "Wait until replicas have this connection's writes, and count them", run: Run::Here(connection::wait), ..BASE },
+    Builtin { name: "ping", arity: -1, syntax: "[message]", summary: "Ping the server", run: Run::Local(connection::ping), ..BASE },
+    Builtin { name: "echo", arity: 2, syntax: "message", summary: "Echo the given string", run: Run::Local(connection::echo), ..BASE },
+    Builtin { name: "hello", arity: -1, syntax: "[protover [AUTH username password] [SETNAME clientname]]", summary: "Choose the protocol, and optionally authenticate and name the client", run: Run::Local(connection::hello), ..OPEN },
+    Builtin { name: "auth", arity: -2, syntax: "[username] password", summary: "Authenticate to the server", run: Run::Local(connection::auth), ..OPEN },
+    Builtin { name: "quit", arity: -1, summary: "Close the connection", run: Run::Local(connection::quit), ..OPEN },
+    Builtin { name: "reset", arity: 1, summary: "Reset the connection", run: Run::Local(connection::reset), ..OPEN },
+    Builtin { name: "select", arity: 2, syntax: "index", summary: "Change the selected database; there is only 0", run: Run::Local(connection::select), ..BASE },
+    Builtin { name: "client", arity: -2, summary: "Inspect and manage connections", subcommands: CLIENT, ..BASE },
+    Builtin { name: "command", arity: -1, summary: "Get details about all commands", subcommands: COMMAND, run: Run::Local(command::all), ..SERVER },
+    Builtin { name: "info", arity: -1, syntax: "[section [section ...]]", summary: "Get information and statistics about the node", run: Run::Local(info::info), ..SERVER },
+    Builtin { name: "time", arity: 1, summary: "Return the node's time", run: Run::Local(connection::time), ..SERVER },
+    Builtin { name: "config", arity: -2, summary: "Inspect the node's settings", subcommands: CONFIG, ..SERVER },
+    Builtin { name: "slowlog", arity: -2, summary: "Inspect the node's slow log", subcommands: SLOWLOG, ..SERVER },
+    Builtin { name: "wait", arity: 3, group: "generic", syntax: "numreplicas timeout", summary: "Wait until replicas have this connection's writes, and count them", run: Run::Local(connection::wait), ..BASE },
     Builtin { name: "subscribe", arity: -2, syntax: "channel [channel ...]", summary: "Receive what is published to these channels", ..PUBSUB },
     Builtin { name: "psubscribe", arity: -2, syntax: "pattern [pattern ...]", summary: "Receive what is published to matching channels", ..PUBSUB },
     Builtin { name: "unsubscribe", arity: -1, syntax: "[channel [channel ...]]", summary: "Stop receiving from these channels, or from all", ..PUBSUB },
-    Builtin { name: "punsubscribe", arity: -1, syntax: "[pattern [pattern ...]]", summary: "Stop receiving by these patterns, or by all", ..PUBSUB },
+    Builtin { name: "punsubscribe", arity: -1, syntax: "[pattern [pattern ...]]", summary: "Unsubscribe from these patterns, or from all", ..PUBSUB },
     Builtin { name: "publish", arity: 3, syntax: "channel message", summary: "Send a message to the subscribers of all nodes", run: Run::Node(NodeCommand::Publish), ..PUBSUB },
-    Builtin { name: "multi", arity: 1, summary: "Start a transaction in a strong service", run: Run::Here(connection::multi), ..TRANSACTIONS },
-    Builtin { name: "exec", arity: 1, summary: "Run the queued commands atomically", run: Run::Here(connection::without_multi), ..TRANSACTIONS },
-    Builtin { name: "discard", arity: 1, summary: "Drop the queued commands", run: Run::Here(connection::without_multi), ..TRANSACTIONS },
+    Builtin { name: "multi", arity: 1, summary: "Start a transaction in a strong service", run: Run::Local(connection::multi), ..TRANSACTIONS },
+    Builtin { name: "exec", arity: 1, summary: "Run the queued commands atomically", run: Run::Local(connection::without_multi), ..TRANSACTIONS },
+    Builtin { name: "discard", arity: 1, summary: "Drop the queued commands", run: Run::Local(connection::without_multi), ..TRANSACTIONS },
     Builtin { name: "watch", arity: -2, key: Some(1), syntax: "key [key ...]", summary: "Abort the next transaction if one of these keys changes", run: Run::Node(NodeCommand::Watch), ..TRANSACTIONS },
-    Builtin { name: "unwatch", arity: 1, summary: "Forget the watched keys", run: Run::Here(connection::unwatch), ..TRANSACTIONS },
+    Builtin { name: "unwatch", arity: 1, summary: "Forget the watched keys", run: Run::Local(connection::unwatch), ..TRANSACTIONS },
     Builtin { name: "cluster", arity: -2, group: "cluster", summary: "Tell cluster clients which node runs each key", subcommands: CLUSTER, ..BASE },
-    Builtin { name: "readonly", summary: "Declare a cluster client; there are no replicas to read from", run: Run::Here(connection::cluster_mode), ..SLOTS },
-    Builtin { name: "readwrite", summary: "Declare a cluster client", run: Run::Here(connection::cluster_mode), ..SLOTS },
+    Builtin { name: "readonly", summary: "Declare a cluster client; there are no replicas to read from", run: Run::Local(connection::cluster_mode), ..SLOTS },
+    Builtin { name: "readwrite", summary: "Declare a cluster client", run: Run::Local(connection::cluster_mode), ..SLOTS },
     Builtin { name: "vnode.preflist", arity: -2, key: Some(1), syntax: "key [SERVICE service]", summary: "The vnodes that are responsible for a key", run: Run::Node(NodeCommand::Preflist), ..VNODE },
-    Builtin { name: "vnode.trace", arity: -2, syntax: "command [arg [arg ...]]", summary: "Run a command of a guest, and tell what each vnode did", run: Run::Node(NodeCommand::Wished), ..VNODE },
+    Builtin { name: "vnode.trace", arity: -2, syntax: "command [arg [arg ...]]", summary: "Run a guest command and report what each vnode did", run: Run::Node(NodeCommand::Wished), ..VNODE },
     Builtin { name: "vnode.with", arity: -3, syntax: "[N n] [R r] [W w] [PR n] [PW n] [DW n] [NODE_CONFIRMS n] [TIMEOUT ms] [ID token] [PARTIAL] -- command [arg [arg ...]]", summary: "Run a command of a guest with other quorums, or with an idempotency token", run: Run::Node(NodeCommand::Wished), ..VNODE },
     Builtin { name: "vnode.replicas", arity: -2, key: Some(1), syntax: "key [SERVICE service]", summary: "What each replica of a key holds right now", run: Run::Node(NodeCommand::Replicas), ..VNODE },
-    Builtin { name: "vnode.ring", arity: 1, summary: "The ring: its size and who owns what", run: Run::Node(NodeCommand::Ring), ..VNODE },
-    Builtin { name: "vnode.status", arity: 1, summary: "How the cluster is, and what is wrong with it", run: Run::Node(NodeCommand::Status), ..VNODE },
-    Builtin { name: "vnode.help", arity: 1, summary: "The commands of this node", run: Run::Here(command::vnode_help), ..VNODE },
+    Builtin { name: "vnode.ring", arity: 1, summary: "The ring's size and partition owners", run: Run::Node(NodeCommand::Ring), ..VNODE },
+    Builtin { name: "vnode.status", arity: 1, summary: "The cluster's health and current problems", run: Run::Node(NodeCommand::Status), ..VNODE },
+    Builtin { name: "vnode.help", arity: 1, summary: "The commands of this node", run: Run::Local(command::vnode_help), ..VNODE },
 ];
 
 #[rustfmt::skip]
 static CLIENT: &[Builtin] = &[
-    Builtin { name: "client|id", arity: 2, summary: "The connection's id", run: Run::Here(client::id), ..BASE },
-    Builtin { name: "client|getname", arity: 2, summary: "The connection's name", run: Run::Here(client::getname), ..BASE },
-    Builtin { name: "client|setname", arity: 3, syntax: "connection-name", summary: "Name the connection", run: Run::Here(client::setname), ..BASE },
-    Builtin { name: "client|setinfo", arity: 4, syntax: "<LIB-NAME libname | LIB-VER libver>", summary: "Say which library the client uses", run: Run::Here(client::setinfo), ..BASE },
-    Builtin { name: "client|info", arity: 2, summary: "About this connection", run: Run::Here(client::info), ..BASE },
-    Builtin { name: "client|list", arity: -2, syntax: "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]]", summary: "About all connections", run: Run::Here(client::list), ..BASE },
-    Builtin { name: "client|kill", arity: -3, syntax: "<ip:port | [ID client-id] [ADDR ip:port] [LADDR ip:port] [USER username] [TYPE type] [SKIPME yes/no]>", summary: "Close connections", run: Run::Here(client::kill), ..BASE },
-    Builtin { name: "client|no-evict", arity: 3, syntax: "<ON | OFF>", summary: "Accepted; no connection is evicted", run: Run::Here(client::no_evict), ..BASE },
-    Builtin { name: "client|no-touch", arity: 3, syntax: "<ON | OFF>", summary: "Accepted; reads age nothing", run: Run::Here(client::no_touch), ..BASE },
-    Builtin { name: "client|reply", arity: 3, syntax: "<ON | OFF | SKIP>", summary: "Choose which commands are answered", run: Run::Here(client::reply), ..BASE },
-    Builtin { name: "client|help", arity: 2, summary: "Show the subcommands", run: Run::Here(client::help), ..BASE },
+    Builtin { name: "client|id", arity: 2, summary: "The connection's id", run: Run::Local(client::id), ..BASE },
+    Builtin { name: "client|getname", arity: 2, summary: "The connection's name", run: Run::Local(client::getname), ..BASE },
+    Builtin { name: "client|setname", arity: 3, syntax: "connection-name", summary: "Name the connection", run: Run::Local(client::setname), ..BASE },
+    Builtin { name: "client|setinfo", arity: 4, syntax: "<LIB-NAME libname | LIB-VER libver>", summary: "Set the client library's name or version", run: Run::Local(client::setinfo), ..BASE },
+    Builtin { name: "client|info", arity: 2, summary: "Describe this connection", run: Run::Local(client::info), ..BASE },
+    Builtin { name: "client|list", arity: -2, syntax: "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]]", summary: "List all connections", run: Run::Local(client::list), ..BASE },
+    Builtin { name: "client|kill", arity: -3, syntax: "<ip:port | [ID client-id] [ADDR ip:port] [LADDR ip:port] [USER username] [TYPE type] [SKIPME yes/no]>", summary: "Close connections", run: Run::Local(client::kill), ..BASE },
+    Builtin { name: "client|no-evict", arity: 3, syntax: "<ON | OFF>", summary: "Accepted; no connection is evicted", run: Run::Local(client::no_evict), ..BASE },
+    Builtin { name: "client|no-touch", arity: 3, syntax: "<ON | OFF>", summary: "Accepted; keys have no LRU age", run: Run::Local(client::no_touch), ..BASE },
+    Builtin { name: "client|reply", arity: 3, syntax: "<ON | OFF | SKIP>", summary: "Choose which commands are answered", run: Run::Local(client::reply), ..BASE },
+    Builtin { name: "client|help", arity: 2, summary: "Show the subcommands", run: Run::Local(client::help), ..BASE },
 ];
 
 #[rustfmt::skip]
 static COMMAND: &[Builtin] = &[
-    Builtin { name: "command|count", arity: 2, summary: "Number of commands", run: Run::Here(command::count), ..SERVER },
-    Builtin { name: "command|list", arity: -2, syntax: "[FILTERBY <MODULE module-name | ACLCAT category | PATTERN pattern>]", summary: "Names of commands", run: Run::Here(command::list), ..SERVER },
-    Builtin { name: "command|info", arity: -2, syntax: "[command-name [command-name ...]]", summary: "Details about commands", run: Run::Here(command::info), ..SERVER },
-    Builtin { name: "command|docs", arity: -2, syntax: "[command-name [command-name ...]]", summary: "Documentation of commands", run: Run::Here(command::docs), ..SERVER },
-    Builtin { name: "command|getkeys", arity: -3, syntax: "command [arg ...]", summary: "The keys in a call", run: Run::Here(command::getkeys), ..SERVER },
-    Builtin { name: "command|help", arity: 2, summary: "Show the subcommands", run: Run::Here(command::help), ..SERVER },
+    Builtin { name: "command|count", arity: 2, summary: "Number of commands", run: Run::Local(command::count), ..SERVER },
+    Builtin { name: "command|list", arity: -2, syntax: "[FILTERBY <MODULE module-name | ACLCAT category | PATTERN pattern>]", summary: "Names of commands", run: Run::Local(command::list), ..SERVER },
+    Builtin { name: "command|info", arity: -2, syntax: "[command-name [command-name ...]]", summary: "Details about commands", run: Run::Local(command::info), ..SERVER },
+    Builtin { name: "command|docs", arity: -2, syntax: "[command-name [command-name ...]]", summary: "Documentation of commands", run: Run::Local(command::docs), ..SERVER },
+    Builtin { name: "command|getkeys", arity: -3, syntax: "command [arg ...]", summary: "The keys in a call", run: Run::Local(command::getkeys), ..SERVER },
+    Builtin { name: "command|help", arity: 2, summary: "Show the subcommands", run: Run::Local(command::help), ..SERVER },
 ];
 
 #[rustfmt::skip]
 static CONFIG: &[Builtin] = &[
-    Builtin { name: "config|get", arity: -3, syntax: "parameter [parameter ...]", summary: "The values of settings", run: Run::Here(config::get), ..SERVER },
-    Builtin { name: "config|set", arity: -4, syntax: "parameter value [parameter value ...]", summary: "Refused: settings are fixed when the node starts", run: Run::Here(config::refuse), ..SERVER },
-    Builtin { name: "config|resetstat", arity: 2, summary: "Refused: counters only grow", run: Run::Here(config::refuse), ..SERVER },
-    Builtin { name: "config|rewrite", arity: 2, summary: "Refused: the node writes no configuration", run: Run::Here(config::refuse), ..SERVER },
-    Builtin { name: "config|help", arity: 2, summary: "Show the subcommands", run: Run::Here(config::help), ..SERVER },
+    Builtin { name: "config|get", arity: -3, syntax: "parameter [parameter ...]", summary: "The values of settings", run: Run::Local(config::get), ..SERVER },
+    Builtin { name: "config|set", arity: -4, syntax: "parameter value [parameter value ...]", summary: "Refused: settings are fixed when the node starts", run: Run::Local(config::refuse), ..SERVER },
+    Builtin { name: "config|resetstat", arity: 2, summary: "Refused: counters only grow", run: Run::Local(config::refuse), ..SERVER },
+    Builtin { name: "config|rewrite", arity: 2, summary: "Refused: the node writes no configuration", run: Run::Local(config::refuse), ..SERVER },
+    Builtin { name: "config|help", arity: 2, summary: "Show the subcommands", run: Run::Local(config::help), ..SERVER },
 ];
 
 #[rustfmt::skip]
@@ -124,15 +124,15 @@ static SLOWLOG: &[Builtin] = &[
     Builtin { name: "slowlog|get", arity: -2, syntax: "[count]", summary: "The newest slow commands", run: Run::Node(NodeCommand::SlowLog), ..SERVER },
     Builtin { name: "slowlog|len", arity: 2, summary: "The number of entries", run: Run::Node(NodeCommand::SlowLog), ..SERVER },
     Builtin { name: "slowlog|reset", arity: 2, summary: "Remove all entries", run: Run::Node(NodeCommand::SlowLog), ..SERVER },
-    Builtin { name: "slowlog|help", arity: 2, summary: "Show the subcommands", run: Run::Here(slowlog::help), ..SERVER },
+    Builtin { name: "slowlog|help", arity: 2, summary: "Show the subcommands", run: Run::Local(slowlog::help), ..SERVER },
 ];
 
 #[rustfmt::skip]
 static CLUSTER: &[Builtin] = &[
     Builtin { name: "cluster|info", arity: 2, summary: "Whether the ring has hash slots", ..SLOTS },
-    Builtin { name: "cluster|slots", arity: 2, summary: "The node of each run of slots", ..SLOTS },
+    Builtin { name: "cluster|slots", arity: 2, summary: "The node of each slot range", ..SLOTS },
     Builtin { name: "cluster|shards", arity: 2, summary: "The slots of each node", ..SLOTS },
-    Builtin { name: "cluster|nodes", arity: 2, summary: "The same as text", ..SLOTS },
+    Builtin { name: "cluster|nodes", arity: 2, summary: "The nodes and their slots, as text", ..SLOTS },
     Builtin { name: "cluster|myid", arity: 2, summary: "The id of this node", ..SLOTS },
     Builtin { name: "cluster|keyslot", arity: 3, syntax: "key", summary: "The slot of a key", ..SLOTS },
 ];

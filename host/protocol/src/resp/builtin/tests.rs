@@ -65,7 +65,7 @@ fn catalog() -> Catalog {
     Catalog::new(vec![service("kv", kv), service("ping", ping)])
 }
 
-/// A node with one client, and what it says.
+/// A test node with one client session.
 struct Node {
     catalog: Catalog,
     session: Session,
@@ -88,7 +88,7 @@ impl Node {
         }
     }
 
-    fn say_bytes(&mut self, words: &[&[u8]]) -> Vec<u8> {
+    fn send_bytes(&mut self, words: &[&[u8]]) -> Vec<u8> {
         let mut request = Vec::new();
         write::array(&mut request, words.len());
         words
@@ -97,7 +97,7 @@ impl Node {
         let mut args = Args::default();
         parse(&request, &Limits::default(), &mut args).unwrap();
         let password = self.password;
-        let knows = move |user: &[u8], word: &[u8]| {
+        let verify = move |user: &[u8], word: &[u8]| {
             user == b"default" && password.is_some_and(|password| password.as_bytes() == word)
         };
         let other = Session::new(9, "127.0.0.1:6000".into(), "127.0.0.1:7379".into(), 0).client;
@@ -110,7 +110,7 @@ impl Node {
             now_us: 1_001_500_250,
             uptime_seconds: &|| 90_000,
             catalog: &self.catalog,
-            password: self.password.is_some().then_some(&knows),
+            password: self.password.is_some().then_some(&verify),
             settings: &|| vec![("port".into(), "7379".into())],
             clients: &|| vec![other.clone()],
             counters: &counters,
@@ -123,9 +123,9 @@ impl Node {
         out
     }
 
-    fn say(&mut self, line: &str) -> String {
+    fn send(&mut self, line: &str) -> String {
         let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        String::from_utf8(self.say_bytes(&words)).unwrap()
+        String::from_utf8(self.send_bytes(&words)).unwrap()
     }
 }
 
@@ -149,7 +149,7 @@ fn counters() -> Counters {
 }
 
 #[test]
-fn refusals_use_the_words_of_redis() {
+fn error_messages_match_redis() {
     let long = "x".repeat(140);
     let table = [
         (
@@ -244,26 +244,26 @@ fn refusals_use_the_words_of_redis() {
     ];
     for (line, expected) in table {
         assert_eq!(
-            Node::new().say(line),
+            Node::new().send(line),
             format!("-ERR {expected}\r\n"),
             "{line}"
         );
     }
     assert_eq!(
-        Node::new().say("hello 4"),
+        Node::new().send("hello 4"),
         "-NOPROTO unsupported protocol version\r\n"
     );
-    assert!(Node::new().say("auth a b").starts_with("-WRONGPASS "));
-    assert!(Node::new().say("cluster meet").contains("VNODE.RING"));
+    assert!(Node::new().send("auth a b").starts_with("-WRONGPASS "));
+    assert!(Node::new().send("cluster meet").contains("VNODE.RING"));
     assert!(
         Node::new()
-            .say("config set a b")
+            .send("config set a b")
             .contains("fixed when the node starts")
     );
 }
 
 #[test]
-fn plain_commands_answer() {
+fn simple_built_in_commands_reply_as_in_redis() {
     let mut node = Node::new();
     let table = [
         ("PING", "+PONG\r\n"),
@@ -299,14 +299,14 @@ fn plain_commands_answer() {
         ("client getname", "$-1\r\n"),
     ];
     for (line, expected) in table {
-        assert_eq!(node.say(line), expected, "{line}");
+        assert_eq!(node.send(line), expected, "{line}");
     }
-    assert_eq!(node.say("quit"), "+OK\r\n");
+    assert_eq!(node.send("quit"), "+OK\r\n");
     assert_eq!(node.next, Next::Replied(After::Close));
 }
 
 #[test]
-fn names_go_to_built_ins_then_to_services_in_order() {
+fn names_resolve_to_built_ins_first_and_then_to_services_in_order() {
     let mut node = Node::new();
     for (line, service, command) in [
         ("get k", 0, 0),
@@ -315,14 +315,14 @@ fn names_go_to_built_ins_then_to_services_in_order() {
         ("Ping.Ping", 1, 0),
         ("keys", 0, 2),
     ] {
-        assert_eq!(node.say(line), "");
+        assert_eq!(node.send(line), "");
         assert_eq!(
             node.next,
             Next::Guest(GuestCommand { service, command }),
             "{line}"
         );
     }
-    node.say("vnode.preflist k");
+    node.send("vnode.preflist k");
     assert_eq!(node.next, Next::Node(NodeCommand::Preflist));
     let catalog = catalog();
     assert!(catalog.has_short_name(GuestCommand {
@@ -339,7 +339,7 @@ fn names_go_to_built_ins_then_to_services_in_order() {
 #[test]
 fn hello_switches_the_protocol() {
     let mut node = Node::new();
-    let reply = node.say("hello 3 setname me");
+    let reply = node.send("hello 3 setname me");
     assert!(
         reply.starts_with("%7\r\n$6\r\nserver\r\n$10\r\nvnode-host\r\n"),
         "{reply}"
@@ -347,50 +347,50 @@ fn hello_switches_the_protocol() {
     assert!(reply.contains("$4\r\nmode\r\n$10\r\nstandalone\r\n"));
     assert!(reply.contains("$4\r\nname\r\n$2\r\nkv\r\n$3\r\nver\r\n:10203\r\n"));
     assert_eq!(node.session.client.name, "me");
-    assert_eq!(node.say("client setname "), "+OK\r\n");
-    assert_eq!(node.say("client getname"), "_\r\n");
-    let info = node.say("client info");
+    assert_eq!(node.send("client setname "), "+OK\r\n");
+    assert_eq!(node.send("client getname"), "_\r\n");
+    let info = node.send("client info");
     assert!(info.starts_with('=') && info.contains("\r\ntxt:id=7 addr=127.0.0.1:5000 "));
-    assert!(node.say("info clients").contains("\r\ntxt:# Clients\r\n"));
+    assert!(node.send("info clients").contains("\r\ntxt:# Clients\r\n"));
 }
 
 #[test]
-fn a_password_keeps_everything_but_the_door_shut() {
+fn password_blocks_commands_until_the_client_authenticates() {
     let mut node = Node::new();
     node.password = Some("secret");
     node.session.authenticated = false;
     let noauth = "-NOAUTH Authentication required.\r\n";
-    assert_eq!(node.say("ping"), noauth);
-    assert_eq!(node.say("get k"), noauth);
+    assert_eq!(node.send("ping"), noauth);
+    assert_eq!(node.send("get k"), noauth);
     assert!(
-        node.say("hello 3")
+        node.send("hello 3")
             .starts_with("-NOAUTH HELLO must be called")
     );
     assert_eq!(node.session.protocol(), Protocol::Resp2);
-    assert!(node.say("auth wrong").starts_with("-WRONGPASS"));
+    assert!(node.send("auth wrong").starts_with("-WRONGPASS"));
     assert!(
-        node.say("hello 3 auth default wrong")
+        node.send("hello 3 auth default wrong")
             .starts_with("-WRONGPASS")
     );
-    assert_eq!(node.say("auth secret"), "+OK\r\n");
-    assert_eq!(node.say("ping"), "+PONG\r\n");
-    node.say("reset");
-    assert_eq!(node.say("ping"), noauth);
-    assert!(node.say("hello 2 auth default secret").starts_with('*'));
-    assert_eq!(node.say("ping"), "+PONG\r\n");
+    assert_eq!(node.send("auth secret"), "+OK\r\n");
+    assert_eq!(node.send("ping"), "+PONG\r\n");
+    node.send("reset");
+    assert_eq!(node.send("ping"), noauth);
+    assert!(node.send("hello 2 auth default secret").starts_with('*'));
+    assert_eq!(node.send("ping"), "+PONG\r\n");
 }
 
 #[test]
 fn clients_are_listed_and_killed() {
     let mut node = Node::new();
-    node.say("get k");
-    let list = node.say("client list");
+    node.send("get k");
+    let list = node.send("client list");
     let own = "id=7 addr=127.0.0.1:5000 laddr=127.0.0.1:7379 name= age=1 idle=0 flags=N db=0 sub=0 psub=0 ssub=0 multi=-1 \
                events=r cmd=client|list user=default redir=-1 resp=2 lib-name= lib-ver=\n";
     assert!(list.contains(own), "{list}");
     assert_eq!(list.matches("id=").count(), 2);
     assert_eq!(
-        node.say("client list id 9")
+        node.send("client list id 9")
             .matches("addr=127.0.0.1:6000")
             .count(),
         1
@@ -401,14 +401,14 @@ fn clients_are_listed_and_killed() {
         ("client kill type normal skipme no", ":2\r\n", vec![9, 7]),
         ("client kill 127.0.0.1:5000", "+OK\r\n", vec![7]),
     ] {
-        assert_eq!(node.say(line), reply, "{line}");
+        assert_eq!(node.send(line), reply, "{line}");
         assert_eq!(node.next, Next::Replied(After::Kill(ids)), "{line}");
     }
     for line in [
         "client kill id 7 type normal",
         "client kill type pubsub skipme no",
     ] {
-        assert_eq!(node.say(line), ":0\r\n", "{line}");
+        assert_eq!(node.send(line), ":0\r\n", "{line}");
         assert_eq!(node.next, Next::Replied(After::Continue));
     }
 }
@@ -416,42 +416,42 @@ fn clients_are_listed_and_killed() {
 #[test]
 fn replies_can_be_switched_off() {
     let mut node = Node::new();
-    assert_eq!(node.say("client reply skip"), "");
-    assert_eq!(node.say("ping"), "");
-    assert_eq!(node.say("ping"), "+PONG\r\n");
-    assert_eq!(node.say("client reply off"), "");
-    assert_eq!(node.say("client reply skip"), "");
-    assert_eq!(node.say("ping"), "");
-    assert_eq!(node.say("ping"), "");
-    assert_eq!(node.say("client reply on"), "+OK\r\n");
-    assert_eq!(node.say("ping"), "+PONG\r\n");
+    assert_eq!(node.send("client reply skip"), "");
+    assert_eq!(node.send("ping"), "");
+    assert_eq!(node.send("ping"), "+PONG\r\n");
+    assert_eq!(node.send("client reply off"), "");
+    assert_eq!(node.send("client reply skip"), "");
+    assert_eq!(node.send("ping"), "");
+    assert_eq!(node.send("ping"), "");
+    assert_eq!(node.send("client reply on"), "+OK\r\n");
+    assert_eq!(node.send("ping"), "+PONG\r\n");
 }
 
 #[test]
-fn guest_commands_are_documented_like_redis_own() {
+fn command_info_and_docs_describe_guest_commands_in_redis_format() {
     let mut node = Node::new();
     let info = "*1\r\n*10\r\n$3\r\ndel\r\n:-2\r\n*1\r\n+write\r\n:1\r\n:-1\r\n:1\r\n*3\r\n+@write\r\n+@slow\r\n+@kv\r\n*0\r\n\
                 *1\r\n*6\r\n$5\r\nflags\r\n*2\r\n+RW\r\n+update\r\n$12\r\nbegin_search\r\n*4\r\n$4\r\ntype\r\n$5\r\nindex\r\n\
                 $4\r\nspec\r\n*2\r\n$5\r\nindex\r\n:1\r\n$9\r\nfind_keys\r\n*4\r\n$4\r\ntype\r\n$5\r\nrange\r\n$4\r\nspec\r\n\
                 *6\r\n$7\r\nlastkey\r\n:-1\r\n$7\r\nkeystep\r\n:1\r\n$5\r\nlimit\r\n:0\r\n*0\r\n";
-    assert_eq!(node.say("command info DEL"), info);
+    assert_eq!(node.send("command info DEL"), info);
     let docs = "*2\r\n$6\r\nkv.del\r\n*10\r\n$7\r\nsummary\r\n$10\r\nAbout DEL.\r\n$5\r\nsince\r\n$5\r\n1.2.3\r\n$5\r\ngroup\r\n\
                 $2\r\nkv\r\n$6\r\nmodule\r\n$2\r\nkv\r\n$9\r\narguments\r\n*1\r\n*8\r\n$4\r\nname\r\n$3\r\nkey\r\n$4\r\ntype\r\n\
                 $3\r\nkey\r\n$14\r\nkey_spec_index\r\n:0\r\n$5\r\nflags\r\n*1\r\n+multiple\r\n";
-    assert_eq!(node.say("command docs kv.del nosuch"), docs);
+    assert_eq!(node.send("command docs kv.del nosuch"), docs);
     assert!(
-        node.say("command docs client|id")
+        node.send("command docs client|id")
             .starts_with("*2\r\n$9\r\nclient|id\r\n")
     );
     let commands = TABLE.len() + 5 + 3;
-    assert_eq!(node.say("command count"), format!(":{commands}\r\n"));
-    assert!(node.say("command").starts_with(&format!("*{commands}\r\n")));
+    assert_eq!(node.send("command count"), format!(":{commands}\r\n"));
+    assert!(node.send("command").starts_with(&format!("*{commands}\r\n")));
 }
 
 #[test]
-fn info_stays_in_its_lines() {
+fn info_has_all_sections_and_strips_line_breaks_from_guest_text() {
     let mut node = Node::new();
-    let all = node.say("info everything");
+    let all = node.send("info everything");
     for section in [
         "Server",
         "Clients",
@@ -473,13 +473,13 @@ fn info_stays_in_its_lines() {
     assert!(all.contains(
         "cmdstat_get:calls=3,usec=10,usec_per_call=3.33,rejected_calls=0,failed_calls=0\r\n"
     ));
-    assert!(!node.say("info").contains("Commandstats"));
+    assert!(!node.send("info").contains("Commandstats"));
     let keyspace = "# Keyspace\r\ndb0:keys=3,expires=0,avg_ttl=0\r\nservice_kv:keys=3\r\n";
-    assert_eq!(node.say("info KEYSPACE"), format!("$63\r\n{keyspace}\r\n"));
+    assert_eq!(node.send("info KEYSPACE"), format!("$63\r\n{keyspace}\r\n"));
 }
 
 #[test]
-fn every_reply_is_one_value_and_no_words_panic() {
+fn built_ins_reply_with_one_valid_value_for_arbitrary_arguments() {
     let table = TABLE
         .iter()
         .flat_map(|builtin| std::iter::once(builtin).chain(builtin.subcommands));
@@ -491,7 +491,7 @@ fn every_reply_is_one_value_and_no_words_panic() {
                 words.extend(std::iter::repeat_n(filler, extra));
                 let mut node = Node::new();
                 node.session.client.protocol = Protocol::Resp3;
-                let reply = node.say_bytes(&words);
+                let reply = node.send_bytes(&words);
                 if !reply.is_empty() {
                     let checked = check(&reply, &ReplyLimits::default());
                     assert_eq!(checked, Ok(()), "{} {extra} {filler:?}", builtin.name);

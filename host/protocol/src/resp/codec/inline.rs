@@ -37,8 +37,8 @@ pub(super) fn parse(
     })
 }
 
-/// Splits a line into words as redis-cli does, and Redis with inline requests: `"…"` with backslash escapes, `'…'` with
-/// `\'` only, and quotes may open within a word but must close at its end.
+/// Splits a line into arguments like Redis and redis-cli: `"…"` has backslash escapes, `'…'` has
+/// only `\'`, and a quote may open inside an argument but must close at its end.
 fn split(line: &[u8], limits: &Limits, args: &mut Args) -> Result<(), ProtocolError> {
     args.inline = true;
     let mut rest = line;

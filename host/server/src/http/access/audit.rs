@@ -7,8 +7,8 @@ use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use vnode_access::AUDIT;
 
-/// It is written when dropped, so a client that hangs up does not go unrecorded. It has neither the
-/// query nor the body, which may hold secrets.
+/// An audit record, logged on drop so that it survives a client disconnect. It omits the query and
+/// the body, which may hold secrets.
 pub(super) struct Entry {
     user: Option<String>,
     client: IpAddr,
@@ -28,7 +28,7 @@ impl Entry {
         }
     }
 
-    /// Writes it with the response's status.
+    /// Logs the entry with the response's status.
     pub(super) fn complete(mut self, response: Response) -> Response {
         self.status = Some(response.status());
         response

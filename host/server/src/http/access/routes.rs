@@ -1,18 +1,18 @@
-//! The role that each route needs. One that is not listed needs an admin.
+//! The role that each route needs. An unlisted route needs an admin.
 
 use axum::http::Method;
 use vnode_access::Role::{self, Admin, Deploy, Read};
 
 use self::Needs::{AllServices, Cluster, Service};
 
-/// A role, and what it must apply to.
+/// The role that a route requires, and the scope that the grant must cover.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::http) enum Needs {
-    /// Nothing more: the route shows no stored data, or its handler checks the rest.
+    /// The role in any scope: the route shows no stored data, or its handler checks the scope.
     Cluster(Role),
-    /// Every key of the `{service}` in the path.
+    /// The role on every key of the `{service}` in the path.
     Service(Role),
-    /// Every key of every service.
+    /// The role on every key of every service.
     AllServices(Role),
 }
 
@@ -23,7 +23,7 @@ impl Needs {
     }
 }
 
-/// The routes that anybody may use.
+/// The routes that need no authentication.
 const OPEN: &[&str] = &["/", "/ui/{file}", "/healthz", "/readyz", "/v1/session"];
 
 #[rustfmt::skip]
@@ -43,11 +43,11 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET", "/v1/effects", Cluster(Read)),
     ("GET", "/v1/subscribe", Cluster(Read)),
     ("POST", "/v1/services/{service}/commands/{command}", Cluster(Read)),
-    // Events quote the traps of guests.
+    // Events can contain the trap messages of any guest.
     ("GET", "/v1/events", AllServices(Read)),
     ("GET", "/v1/hot-keys", AllServices(Read)),
     ("GET", "/v1/services/{service}/logs", Service(Read)),
-    // These four quote keys and replies.
+    // The responses of these four routes contain keys and replies.
     ("GET", "/v1/services/{service}/rollouts/current", Service(Read)),
     ("GET", "/v1/services/{service}/rollouts/current/differences", Service(Read)),
     ("GET", "/v1/services/{service}/rollouts/current/writes", Service(Read)),
@@ -68,7 +68,7 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("DELETE", "/v1/services/{service}/shadow", Service(Deploy)),
 ];
 
-/// What a route needs; `None` if it is open.
+/// Returns the role that a route requires, or `None` if it needs no authentication.
 pub(in crate::http) fn needs(method: &Method, route: &str) -> Option<Needs> {
     let method = match method.as_str() {
         "HEAD" => "GET",

@@ -10,7 +10,7 @@ use vnode_access::{AUDIT, Caller, Credentials, Sessions};
 use vnode_api::users::{Login, Session};
 
 use crate::http::Node;
-use crate::http::body::Sent;
+use crate::http::body::JsonBody;
 use crate::http::problem::Problem;
 use crate::shared::Shared;
 
@@ -19,7 +19,7 @@ use crate::shared::Shared;
     get,
     path = "/v1/session",
     tag = "users",
-    responses((status = 200, description = "Who the client is, if anybody", body = Session)),
+    responses((status = 200, description = "The logged-in user, if any", body = Session)),
 )]
 pub(in crate::http) async fn show_session(State(node): Node, request: Request) -> Json<Session> {
     let (parts, _) = request.into_parts();
@@ -50,7 +50,7 @@ pub(in crate::http) async fn log_in(
 ) -> Result<impl IntoResponse, Problem> {
     let (parts, body) = request.into_parts();
     let (client, headers) = (super::address(&parts), parts.headers.clone());
-    let Sent::<Login>(login) = Sent::from_request(Request::from_parts(parts, body), &())
+    let JsonBody::<Login>(login) = JsonBody::from_request(Request::from_parts(parts, body), &())
         .await
         // The parser's error could quote the password.
         .map_err(|_| {
@@ -82,7 +82,7 @@ pub(in crate::http) async fn log_out(State(node): Node, headers: HeaderMap) -> i
     (set_cookie(&node, &headers, "", 0), describe(&node, None))
 }
 
-/// The user of a request's cookie, if its login still holds.
+/// The user identified by a request's session cookie, if the login is still valid.
 pub(super) fn caller(node: &Shared, headers: &HeaderMap) -> Option<Caller> {
     let access = &node.runtime().access;
     let caller = access.sessions.caller(id(node, headers)?)?;
@@ -97,7 +97,7 @@ fn describe(node: &Shared, caller: Option<&Caller>) -> Json<Session> {
     })
 }
 
-/// Browsers share cookies among the ports of a host, which may belong to several nodes.
+/// Includes the port, because browsers share cookies among all nodes on one host.
 fn cookie_name(node: &Shared) -> String {
     format!("vnode_session_{}", node.addresses.http.port())
 }
@@ -117,7 +117,7 @@ fn set_cookie(
     id: &str,
     seconds: u64,
 ) -> [(HeaderName, String); 1] {
-    // The origin is right also behind a proxy that ends TLS.
+    // `Origin` has the right scheme even behind a TLS-terminating proxy.
     let origin = request.get(header::ORIGIN);
     let is_https = origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
     let (name, secure) = (cookie_name(node), if is_https { "; Secure" } else { "" });

@@ -1,11 +1,11 @@
-//! The leases that keep other admin operations away from a restore or an import.
+//! Leases that lock out other admin operations on a service during a restore or an import.
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use vnode_api::backup::{LeaseRequest, LeaseStep, StepDone};
 
-use super::super::body::Sent;
+use super::super::body::JsonBody;
 use super::super::deploys::refused;
 use super::super::problem::Problem;
 use super::super::{Node, services};
@@ -21,14 +21,14 @@ use crate::shared::Shared;
     tag = "backups",
     request_body = LeaseRequest,
     responses(
-        (status = 200, description = "The cluster has taken the step", body = StepDone),
+        (status = 200, description = "The lease was updated", body = StepDone),
         (status = 409, description = "Another operation on the service is under way"),
         (status = 501, description = "The cluster is below feature level 3"),
     ),
 )]
 pub(in crate::http) async fn step_lease(
     State(node): Node,
-    Sent(request): Sent<LeaseRequest>,
+    JsonBody(request): JsonBody<LeaseRequest>,
 ) -> Result<Json<StepDone>, Problem> {
     let (rollouts, id) = (node.rollouts(), request.id);
     let taken = match request.step {
@@ -39,7 +39,7 @@ pub(in crate::http) async fn step_lease(
         }
         LeaseStep::Import { service } => {
             let service = services::find(&node, &service)?;
-            await_turn(&node, service.name(), Some(id)).await?;
+            require_unleased(&node, service.name(), Some(id)).await?;
             rollouts.lease_for_import(id, service.name()).await
         }
         LeaseStep::Renew => rollouts.renew_lease(id).await.map_err(Into::into),
@@ -48,9 +48,9 @@ pub(in crate::http) async fn step_lease(
     taken.map(|()| DONE).map_err(refused)
 }
 
-/// Refuses an operation on a service while another one holds a lease on it. It takes a few seconds
-/// to tell whether that one is alive. `own` is the caller's lease, for a repeated request.
-pub(in crate::http) async fn await_turn(
+/// Refuses an operation on a service while another operation holds a lease on it. Checking whether
+/// the holder is alive takes a few seconds. `own` is the caller's lease, for a repeated request.
+pub(in crate::http) async fn require_unleased(
     node: &Shared,
     service: &str,
     own: Option<u64>,
@@ -61,7 +61,7 @@ pub(in crate::http) async fn await_turn(
     let free = node.rollouts().await_unleased(service).await;
     free.map_err(|error| {
         Problem::new(StatusCode::CONFLICT, error.to_string())
-            .hint("nothing was changed; run the command again when that has ended")
+            .hint("nothing was changed; run the command again after that operation ends")
     })
 }
 
@@ -74,6 +74,6 @@ pub(super) fn holder(node: &Shared, service: &str) -> Option<u64> {
 /// The response to a step of an operation that has lost its lease.
 pub(super) fn lapsed(operation: &str) -> Problem {
     let detail =
-        format!("this {operation} is no longer under way; it has ended or was silent too long");
+        format!("this {operation} is no longer under way; it has ended or its lease expired");
     Problem::new(StatusCode::CONFLICT, detail).hint("run the command again")
 }

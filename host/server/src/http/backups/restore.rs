@@ -1,4 +1,4 @@
-//! The steps of a restore or an import.
+//! HTTP routes for restores and imports.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,19 +23,19 @@ use vnode_rollout::deploy::DeployError;
 use vnode_runtime::backup;
 use vnode_store::Change;
 
-use super::super::body::Sent;
+use super::super::body::JsonBody;
 use super::super::deploys::{component, refused, unfit};
 use super::super::problem::Problem;
 use super::super::{Node, services};
-use super::leases::{await_turn, holder, lapsed};
+use super::leases::{require_unleased, holder, lapsed};
 use super::{DONE, invalid, unavailable};
 use crate::capacity::Capacity;
 use crate::shared::Shared;
 
-/// Room for the definitions of as many services as a cluster can have.
+/// Body limit that fits the definitions of the maximum number of services.
 const DEFINITIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Upload a component that a restore will name
+/// Upload a component for a later restore
 ///
 /// The nodes keep it for five minutes.
 #[utoipa::path(
@@ -44,7 +44,7 @@ const DEFINITIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
     tag = "backups",
     request_body(content = inline(Component), content_type = "application/wasm"),
     responses(
-        (status = 200, description = "The nodes can run it", body = StepDone),
+        (status = 200, description = "The nodes can run the component", body = StepDone),
         (status = 422, description = "The component is invalid"),
     ),
 )]
@@ -63,8 +63,8 @@ pub(in crate::http) async fn offer_component(
 
 /// Begin a restore
 ///
-/// The services are added without rows, beside those that they will replace. The restore holds a
-/// lease on their names, which its loads renew.
+/// The services are added without rows, alongside the services that they will replace. The restore
+/// holds a lease on their names, which each load request renews.
 #[utoipa::path(
     post,
     path = "/v1/backups/restore",
@@ -80,7 +80,7 @@ pub(in crate::http) async fn offer_component(
 pub(in crate::http) async fn begin_restore(
     State(node): Node,
     Query(query): Query<RestoreQuery>,
-    Sent(request): Sent<RestoreRequest, DEFINITIONS_BYTES_MAX>,
+    JsonBody(request): JsonBody<RestoreRequest, DEFINITIONS_BYTES_MAX>,
 ) -> Result<Json<StepDone>, Problem> {
     if query.pause_effects && !node.rollouts().has_leases() {
         return Err(refused(DeployError::OldMembers));
@@ -90,7 +90,7 @@ pub(in crate::http) async fn begin_restore(
         .await
         .map_err(|error| refused(error.into()))?;
     for service in &request.services {
-        await_turn(&node, &service.name, Some(request.id)).await?;
+        require_unleased(&node, &service.name, Some(request.id)).await?;
     }
     check_target(&node, &node.runtime().view(), &request)?;
     let services = request.services.into_iter().map(|service| Restoration {
@@ -158,10 +158,10 @@ fn check_target(node: &Shared, view: &View, request: &RestoreRequest) -> Result<
     params(("service" = String, Path, description = "The name of the service"), LoadQuery),
     request_body(content = Binary, content_type = "application/octet-stream"),
     responses(
-        (status = 200, description = "All replicas have them on disk", body = StepDone),
+        (status = 200, description = "All replicas have the rows on disk", body = StepDone),
         (status = 409, description = "This restore is not under way"),
         (status = 422, description = "The rows are invalid"),
-        (status = 503, description = "Some range does not answer; the request can be repeated"),
+        (status = 503, description = "A range is unavailable; the request can be repeated"),
     ),
 )]
 pub(in crate::http) async fn load_rows(
@@ -184,7 +184,7 @@ pub(in crate::http) async fn load_rows(
 fn loading(node: &Shared, name: &str, id: u64) -> Result<Arc<Service>, Problem> {
     let view = node.runtime().view();
     let all = view.map().services();
-    // Below feature level 3 it has its own name.
+    // Below feature level 3 the restored service is not staged, and has its final name already.
     let mut entries = all
         .staged(name)
         .into_iter()
@@ -198,7 +198,7 @@ fn loading(node: &Shared, name: &str, id: u64) -> Result<Arc<Service>, Problem> 
 
 /// Finish a restore
 ///
-/// Its services replace those with the same names, all in one step.
+/// The restored services atomically replace the services with the same names.
 #[utoipa::path(
     post,
     path = "/v1/backups/restore/finish",
@@ -206,14 +206,14 @@ fn loading(node: &Shared, name: &str, id: u64) -> Result<Arc<Service>, Problem> 
     params(RestoreQuery),
     request_body = RestoreRequest,
     responses(
-        (status = 200, description = "The services serve", body = StepDone),
+        (status = 200, description = "The restored services are serving", body = StepDone),
         (status = 409, description = "This restore is not under way"),
     ),
 )]
 pub(in crate::http) async fn finish_restore(
     State(node): Node,
     Query(query): Query<RestoreQuery>,
-    Sent(request): Sent<RestoreRequest, DEFINITIONS_BYTES_MAX>,
+    JsonBody(request): JsonBody<RestoreRequest, DEFINITIONS_BYTES_MAX>,
 ) -> Result<Json<StepDone>, Problem> {
     let services = request.services.into_iter();
     let services = services.map(|one| (one.name, (!one.is_removed).then_some(one.short_names)));
@@ -223,9 +223,9 @@ pub(in crate::http) async fn finish_restore(
     Ok(DONE)
 }
 
-/// Write rows into a service, past its guest
+/// Write rows into a service, bypassing its guest
 ///
-/// Their values and deadlines replace those of the same keys.
+/// The rows replace the values and expiry times of existing keys.
 #[utoipa::path(
     post,
     path = "/v1/backups/services/{service}/import",
@@ -233,11 +233,11 @@ pub(in crate::http) async fn finish_restore(
     params(("service" = String, Path, description = "The name of the service"), ImportQuery),
     request_body(content = Binary, content_type = "application/octet-stream"),
     responses(
-        (status = 200, description = "All replicas have them on disk", body = StepDone),
+        (status = 200, description = "All replicas have the rows on disk", body = StepDone),
         (status = 404, description = "The service does not exist"),
-        (status = 409, description = "The lease has ended, or is another operation's"),
+        (status = 409, description = "The lease has ended, or belongs to another operation"),
         (status = 422, description = "The rows are invalid, and none was written"),
-        (status = 503, description = "Some range does not answer; the request can be repeated"),
+        (status = 503, description = "A range is unavailable; the request can be repeated"),
     ),
 )]
 pub(in crate::http) async fn import_rows(
@@ -250,7 +250,7 @@ pub(in crate::http) async fn import_rows(
     match query.lease {
         Some(_) if query.lease != holder(&node, &name) => return Err(lapsed("import")),
         Some(_) => {}
-        None => await_turn(&node, &name, None).await?,
+        None => require_unleased(&node, &name, None).await?,
     }
     let (service, body) = (services::find(&node, &name)?, rows_in(body)?);
     let mut rows = decode_rows(&body).map_err(|error| invalid(error.to_string()))?;

@@ -9,8 +9,8 @@ use vnode_protocol::resp::codec::Limits;
 
 use super::{Problem, refused};
 
-/// The words of the command `name`, if they are within the limits.
-pub(super) fn into_words(
+/// Builds the argument list of the command `name`, or fails if it exceeds the limits.
+pub(super) fn into_command_args(
     name: &str,
     arguments: Arguments,
     limits: &Limits,
@@ -25,15 +25,15 @@ pub(super) fn into_words(
     if arguments.0.len() >= limits.args_max {
         return Err(too_big());
     }
-    let mut words = vec![name.as_bytes().to_vec()];
+    let mut args = vec![name.as_bytes().to_vec()];
     for argument in arguments.0 {
-        let word = into_bytes(argument)?;
-        if word.len() > limits.arg_bytes_max {
+        let arg = into_bytes(argument)?;
+        if arg.len() > limits.arg_bytes_max {
             return Err(too_big());
         }
-        words.push(word);
+        args.push(arg);
     }
-    Ok(CommandArgs::copy(words.iter().map(Vec::as_slice)))
+    Ok(CommandArgs::copy(args.iter().map(Vec::as_slice)))
 }
 
 fn into_bytes(argument: Argument) -> Result<Vec<u8>, Problem> {
@@ -47,7 +47,7 @@ fn into_bytes(argument: Argument) -> Result<Vec<u8>, Problem> {
         Argument::Inexact(number) => {
             let hint =
                 "send numbers with a point or an exponent, and those beyond 64 bits, as strings";
-            Err(invalid(format!("the number {number:?} may not be what was sent")).hint(hint))
+            Err(invalid(format!("the number {number:?} may have lost precision")).hint(hint))
         }
     }
 }

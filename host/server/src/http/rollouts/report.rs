@@ -17,7 +17,7 @@ use vnode_rollout::undo::Writes;
 
 use crate::http::cluster::names;
 
-/// What a rollout would do.
+/// Builds the plan that describes what a rollout would do.
 pub(super) fn plan(
     view: &View,
     service: &Service,
@@ -41,7 +41,7 @@ pub(super) fn plan(
     let moving = view.map().transfers().len();
     if moving > 0 {
         warnings.push(format!(
-            "{moving} partitions are on their way to other owners"
+            "{moving} partitions are being transferred to other owners"
         ));
     }
     let versions = view.map().versions().get(service.name());
@@ -50,7 +50,7 @@ pub(super) fn plan(
     {
         let (from, to) = (&before.from.version, &before.to.version);
         warnings.push(format!(
-            "the rollout from {from} to {to} becomes final with it: there is no way back to {from} then"
+            "this finalizes the rollout from {from} to {to}: there is no way back to {from} afterwards"
         ));
         if view.map().guarding(service.name()) == Guarding::On {
             warnings.push(format!(
@@ -87,7 +87,7 @@ fn canaries(order: &Order) -> Vec<u16> {
     canaries.map(|partition| partition.number()).collect()
 }
 
-/// How far a rollout is.
+/// Builds the progress report of a rollout.
 pub(super) fn progress(
     view: &View,
     service: &Service,
@@ -145,7 +145,7 @@ pub(super) fn progress(
     }
 }
 
-/// The keys that a version wrote.
+/// Converts the keys that a version wrote to the API type.
 pub(super) fn writes(writes: Writes) -> api::Writes {
     let mut all = api::Writes {
         gaps: writes.gaps,
@@ -168,7 +168,7 @@ pub(super) fn writes(writes: Writes) -> api::Writes {
     all
 }
 
-/// As much of a digest as people compare.
+/// The short form of a digest, for display.
 fn digest_start(digest: &str) -> String {
     digest.chars().take(12).collect()
 }
@@ -182,7 +182,7 @@ pub(in crate::http) fn versions(view: &View, service: &Service) -> Option<servic
     for partition in view.ring().size().partitions() {
         let release = versions.assigned(partition);
         let alike = at_hand.iter().filter(|one| one.version == release.version);
-        // Guests need not count up; their digests tell them apart.
+        // Two guests may declare the same version; add the digest to distinguish them.
         let name = match alike.count() {
             1 => release.version.clone(),
             _ => format!("{} {}", release.version, digest_start(&release.digest)),

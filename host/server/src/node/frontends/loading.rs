@@ -16,7 +16,7 @@ use super::{Stage, serving};
 use crate::certificates::ListenerTls;
 use crate::node::listener::{admit, negotiate};
 
-/// Further clients wait in the listen backlog.
+/// Maximum number of connections while joining. Further clients wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 128;
 /// A larger request is answered too, but its connection is closed rather than buffered.
 const REQUEST_BYTES_MAX: usize = 128 << 10;

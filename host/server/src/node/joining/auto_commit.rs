@@ -14,8 +14,8 @@ use crate::node::Shared;
 /// The pause between attempts while the view does not change.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Whether the node's join is staged and it may commit it. Changes that an operator has staged are
-/// the operator's to commit.
+/// Whether the node's join is staged and only joins are staged. Any other staged change is left for
+/// the operator to commit.
 pub(super) fn is_due(map: &ClusterMap, node: &NodeName) -> bool {
     is_staged(map, node)
         && map
@@ -38,7 +38,7 @@ pub(super) async fn commit(node: Arc<Shared>, held_back: Arc<AtomicBool>) {
         if !is_staged(view.map(), &node.name) {
             return;
         }
-        // Only members that are known to be up are asked for objections.
+        // Wait until every member's state is known: only live members are asked for objections.
         if is_due(view.map(), &node.name)
             && view.unheard().is_empty()
             && let Ok(plan) = view.map().plan()

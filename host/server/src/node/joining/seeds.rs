@@ -22,7 +22,7 @@ pub(super) struct Seeds {
     advertised: String,
 }
 
-/// What one round has dealt with so far.
+/// The names and addresses already probed in the current round.
 #[derive(Default)]
 struct Visited {
     names: BTreeSet<String>,
@@ -39,7 +39,7 @@ impl Seeds {
         }
     }
 
-    /// Each as `HOST:PORT`.
+    /// The seed addresses, each as `HOST:PORT`.
     pub(super) fn names(&self) -> &[String] {
         &self.names
     }
