@@ -156,6 +156,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn the_properties_hold_for_the_seeds_and_for_damaged_copies() {
+fn fuzz_properties_hold_for_seeds_and_corrupted_seeds() {
     seeds::exercise(&seeds(), check);
 }

@@ -202,7 +202,7 @@ pub(crate) fn shorten<'a>(mut words: impl Iterator<Item = &'a [u8]>, count: usiz
 #[derive(Clone, Copy)]
 enum Secrets {
     None,
-    /// After the word at this position.
+    /// After the argument at this position.
     After(usize),
     /// After the option `AUTH` or `AUTH2`.
     InOption,

@@ -24,9 +24,9 @@ pub(crate) struct Timings {
 struct Batch {
     first_seq: u32,
     arrived: Instant,
-    /// The first [`WORDS_MAX`] words of each command, one command after the other.
+    /// The first [`WORDS_MAX`] arguments of each command, concatenated.
     words: CommandArgs,
-    /// For each command: its start in `words`, and its full number of words.
+    /// For each command: its start in `words`, and its full number of arguments.
     commands: SmallVec<[(u32, u32); 2]>,
     unanswered: usize,
 }

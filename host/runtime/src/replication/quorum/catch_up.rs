@@ -151,7 +151,7 @@ pub(super) fn on_merged(port: &mut impl Port, id: RequestId, answer: &[u8]) {
         return catch_up.advance(port);
     }
     // Fail over only if the store refuses writes. After any other error this replica keeps running
-    // commands on the same key, and a second coordinator would race with it.
+    // commands on the same key, and a second coordinating replica would race with it.
     let store_refused = matches!(&*first_word(answer), "ERR" | "OOM");
     for Looked { mut request, .. } in catch_up.commands {
         // A trace is about this replica, so it does not fail over.

@@ -38,7 +38,7 @@ fn clients_of(node: &TestNode, executor: usize) -> Vec<u64> {
 }
 
 #[test]
-fn a_client_that_moves_between_executors_loses_nothing() {
+fn client_moved_between_executors_loses_no_requests() {
     let node = TestNode::in_memory();
     let other = node.connect();
     let mut client = node.connect();
@@ -97,7 +97,7 @@ fn send_and_move(
 }
 
 #[test]
-fn a_link_that_moves_between_executors_loses_nothing() {
+fn peer_link_moved_between_executors_loses_no_commands() {
     let node = TestNode::in_memory();
     let (mut link, here) = socket_pair();
     let runtime = &node.runtime;
