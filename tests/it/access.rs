@@ -20,16 +20,16 @@ struct User {
 }
 
 impl User {
-    /// Has no credentials.
-    const NOBODY: User = User {
+    /// A caller without credentials.
+    const ANONYMOUS: User = User {
         name: String::new(),
         password: String::new(),
         token: String::new(),
     };
 
-    /// Turns access control on.
+    /// Adds the first user, an admin, which turns access control on.
     fn first(node: &Node) -> User {
-        User::NOBODY.add(node, "root", "--role admin")
+        User::ANONYMOUS.add(node, "root", "--role admin")
     }
 
     fn add(&self, node: &Node, name: &str, flags: &str) -> User {
@@ -67,7 +67,7 @@ impl User {
         )
     }
 
-    /// The standard output of a command that succeeds.
+    /// Runs a CLI command that must succeed, and returns its standard output.
     fn must(&self, node: &Node, words: &str) -> String {
         let output = self.cli(node, words, "");
         assert!(output.status.success(), "{words}: {}", text(&output));
@@ -129,7 +129,7 @@ impl Exchange {
         line.split(' ').nth(1).expect(&line).parse().unwrap()
     }
 
-    /// Everything until the node closes the connection.
+    /// Reads until the node closes the connection.
     fn rest(mut self) -> String {
         let mut rest = String::new();
         self.0.read_to_string(&mut rest).unwrap();

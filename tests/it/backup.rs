@@ -13,12 +13,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use serde_json::Value;
 use tests::{Node, Starter, eventually};
 
-/// A node in memory with only the key-value guest.
+/// Starts an in-memory node with only the key-value guest.
 fn kv_node() -> Node {
     Starter::new(&["--vnode", "kv", "--storage", "memory", "--ring-size", "8"]).start()
 }
 
-/// A command that is killed when this is dropped.
+/// A running CLI command, killed on drop.
 struct Running(Child);
 
 impl Running {
@@ -38,7 +38,7 @@ impl Drop for Running {
     }
 }
 
-/// What a command prints as JSON.
+/// Runs a CLI command and parses its JSON output.
 fn json(node: &Node, args: &[&str]) -> Value {
     let output = node.cli(&[&["--format", "json"], args].concat());
     assert!(
@@ -55,7 +55,7 @@ fn export(node: &Node, service: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The rows of an export.
+/// Exports a service and returns its rows.
 fn rows(node: &Node, service: &str) -> Vec<Value> {
     let export = export(node, service);
     let lines = export
@@ -64,7 +64,7 @@ fn rows(node: &Node, service: &str) -> Vec<Value> {
     lines.filter(|line| line.get("key").is_some()).collect()
 }
 
-/// Imports so many keys with a prefix, and values that compress to about half.
+/// Imports `keys` keys with the given prefix. The values compress to about half their size.
 fn fill(node: &Node, service: &str, (prefix, keys, value_bytes): (&str, u64, usize)) {
     let (file, mut dice) = (
         tempfile::NamedTempFile::new().unwrap(),
@@ -91,7 +91,8 @@ fn manifest(destination: &Path, id: &Value) -> Value {
     serde_json::from_str(text.split_once('\n').unwrap().1).unwrap()
 }
 
-/// Runs `step` with rising numbers while `work` runs. `work` can ask how many steps are done.
+/// Calls `step` with increasing numbers while `work` runs. `work` receives a function that returns
+/// the number of completed steps.
 fn under_load<T>(mut step: impl FnMut(u64) + Send, work: impl FnOnce(&dyn Fn() -> u64) -> T) -> T {
     struct Stop<'a>(&'a AtomicBool);
     impl Drop for Stop<'_> {
@@ -109,7 +110,7 @@ fn under_load<T>(mut step: impl FnMut(u64) + Send, work: impl FnOnce(&dyn Fn() -
                 std::thread::sleep(crate::strong::PACE);
             }
         });
-        eventually("the load", || {
+        eventually("the background load to complete 20 steps", || {
             (done.load(Ordering::SeqCst) >= 20).then_some(())
         });
         work(&|| done.load(Ordering::SeqCst))

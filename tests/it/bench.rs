@@ -1,4 +1,5 @@
-//! `host bench` against real nodes: what it counts is what happened, and what is not true is found.
+//! `host bench` against real nodes: its counts match the node's, and it detects missing or wrong
+//! values.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -8,22 +9,22 @@ use serde_json::Value;
 use tests::resp::Reply;
 use tests::{Cluster, Node, Starter, arg, command, finish, run, signal, text};
 
-/// A folder for reports that goes away with the test.
+/// Returns a temporary folder and a report path inside it.
 fn folder() -> (tempfile::TempDir, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
     let out = folder.path().join("report");
     (folder, out)
 }
 
-/// Runs `host bench run` to its end.
+/// Runs `host bench run` to completion.
 fn bench(node: &Node, out: &Path, args: &[&str]) -> Output {
     let endpoint = format!("http://{}", node.http);
     let head = ["-e", &endpoint, "bench", "run", "--out", arg(&out)];
     finish(command().args(head).args(args))
 }
 
-/// The same with the report, which has to be without a failure.
-fn clean(node: &Node, out: &Path, args: &[&str]) -> Value {
+/// Runs a benchmark, asserts that no operation failed, and returns the report.
+fn bench_without_failures(node: &Node, out: &Path, args: &[&str]) -> Value {
     let output = bench(node, out, args);
     assert!(output.status.success(), "{args:?}: {}", text(&output));
     let report = report(out);
@@ -39,7 +40,7 @@ fn operations(report: &Value) -> &Vec<Value> {
     report["operations"].as_array().unwrap()
 }
 
-/// Successful operations with this command's name.
+/// The number of successful operations that used `command`.
 fn successful(report: &Value, command: &str) -> u64 {
     let of = |operation: &&Value| {
         operation["command"].as_str().unwrap().split(' ').next() == Some(command)
@@ -51,7 +52,7 @@ fn successful(report: &Value, command: &str) -> u64 {
         .sum()
 }
 
-/// How often the node has answered this command well.
+/// The node's count of successful replies to `command`.
 fn answered(node: &Node, service: &str, command: &str) -> f64 {
     let labels =
         format!(r#"vnode_commands_total{{service="{service}",command="{command}",outcome="ok"}}"#);
@@ -108,7 +109,7 @@ fn every_workload_runs_without_a_failure_and_all_counts_agree() {
             "--pipeline",
             "4",
         ];
-        let report = clean(&node, &out, &args);
+        let report = bench_without_failures(&node, &out, &args);
         for ((service, command), before) in commands.iter().zip(before) {
             let filled = report["filled"]["keys"]
                 .as_u64()
@@ -152,10 +153,10 @@ fn every_workload_runs_without_a_failure_and_all_counts_agree() {
 }
 
 #[test]
-fn the_tutorials_driver_is_what_runs_when_nobody_says() {
+fn the_default_workload_is_the_riak_core_tutorials_driver() {
     let node = Node::in_memory();
     let (_folder, out) = folder();
-    let report = clean(&node, &out, &["--duration", "300ms"]);
+    let report = bench_without_failures(&node, &out, &["--duration", "300ms"]);
     let mix: Vec<(&str, u64)> = operations(&report)
         .iter()
         .map(|operation| {
@@ -181,20 +182,20 @@ fn the_tutorials_driver_is_what_runs_when_nobody_says() {
     );
     let help = text(&run(&["bench", "run", "--help"]));
     assert!(help.contains("[default: 60s]"), "{help}");
-    // Its keys are plain numbers, its values have their size.
+    // The default workload uses numeric keys and 100-byte values.
     let keys = node.client().run("KEYS *").items();
     assert!(
         keys.iter()
             .all(|key| key.text().parse::<u64>().is_ok_and(|key| key < 100_000))
     );
     let Reply::Bulk(value) = node.client().run(&format!("GET {}", keys[0].text())) else {
-        panic!("no value");
+        panic!("GET did not return a value");
     };
     assert_eq!(value.len(), 100);
 }
 
 #[test]
-fn commands_of_ones_own_are_sent_as_they_are_written() {
+fn custom_commands_are_sent_as_written() {
     let node = Node::in_memory();
     let (_folder, out) = folder();
     let args = [
@@ -212,7 +213,7 @@ fn commands_of_ones_own_are_sent_as_they_are_written() {
         &out,
         &[&args[..], &["--duration", "300ms", "--value", "5B"]].concat(),
     );
-    // Refused commands are in the report, and are no lies of the node.
+    // Rejected commands appear in the report, but are not wrong results, so the exit code is 0.
     assert_eq!(output.status.code(), Some(0), "{}", text(&output));
     let report = report(&out);
     assert_eq!(kinds(&report), ["ERR"]);
@@ -225,13 +226,13 @@ fn commands_of_ones_own_are_sent_as_they_are_written() {
             .starts_with("ERR unknown command 'nonsense'")
     );
     let Reply::Bulk(value) = node.client().run("GET mine:7") else {
-        panic!("no value");
+        panic!("GET did not return a value");
     };
     assert!(value.starts_with(b"a ") && value.len() == 7, "{value:?}");
 }
 
 #[test]
-fn an_open_loop_sends_what_its_rate_says_and_nothing_else() {
+fn an_open_loop_schedules_exactly_rate_times_duration_requests() {
     let node = Node::in_memory();
     for threads in ["1", "2"] {
         let (_folder, out) = folder();
@@ -245,7 +246,7 @@ fn an_open_loop_sends_what_its_rate_says_and_nothing_else() {
             "--threads",
             threads,
         ];
-        let report = clean(&node, &out, &args);
+        let report = bench_without_failures(&node, &out, &args);
         let sent = report["successful"].as_u64().unwrap() + report["not_sent"].as_u64().unwrap();
         assert_eq!(sent, 700, "{threads} threads");
         assert_eq!(report["settings"]["loop"], "open");
@@ -253,7 +254,7 @@ fn an_open_loop_sends_what_its_rate_says_and_nothing_else() {
 }
 
 #[test]
-fn acknowledged_keys_that_are_gone_and_values_that_nobody_wrote_are_found() {
+fn lost_acknowledged_keys_and_unexpected_values_are_detected() {
     let node = Node::in_memory();
     for (harm, kind) in [("CLEAR", "missing"), ("SET 1 something", "wrong")] {
         let (_folder, out) = folder();
@@ -283,7 +284,7 @@ fn acknowledged_keys_that_are_gone_and_values_that_nobody_wrote_are_found() {
 }
 
 #[test]
-fn a_node_that_is_killed_meanwhile_costs_its_clients_little_and_nobody_an_acknowledged_write() {
+fn killing_a_node_during_a_run_loses_no_acknowledged_write() {
     let mut cluster = Cluster::of(3, &["--storage", "memory"]);
     let (_folder, out) = folder();
     let fault = "500ms:kill node3";
@@ -315,7 +316,7 @@ fn a_node_that_is_killed_meanwhile_costs_its_clients_little_and_nobody_an_acknow
         (&"kill node3".into(), &Value::Null)
     );
     assert!(cluster.node_mut(3).has_ended());
-    // Its two clients lost their connections and went on elsewhere.
+    // The killed node's two workers lost their connections and reconnected to other nodes.
     assert!(
         report["connections_lost"].as_u64().unwrap() >= 2,
         "{report}"
@@ -327,7 +328,7 @@ fn a_node_that_is_killed_meanwhile_costs_its_clients_little_and_nobody_an_acknow
 }
 
 #[test]
-fn ctrl_c_ends_early_and_the_report_is_written() {
+fn ctrl_c_stops_the_run_and_writes_the_report() {
     let node = Node::in_memory();
     let (_folder, out) = folder();
     let endpoint = format!("http://{}", node.http);
@@ -368,12 +369,12 @@ fn ctrl_c_ends_early_and_the_report_is_written() {
 }
 
 #[test]
-fn reports_are_compared_and_drawn_again() {
+fn reports_can_be_compared_and_plotted_again() {
     let node = Node::in_memory();
     let (_one, a) = folder();
     let (_two, b) = folder();
-    clean(&node, &a, &["--duration", "300ms"]);
-    clean(&node, &b, &["--duration", "300ms", "--workers", "4"]);
+    bench_without_failures(&node, &a, &["--duration", "300ms"]);
+    bench_without_failures(&node, &b, &["--duration", "300ms", "--workers", "4"]);
     let said = text(&run(&[
         "bench",
         "compare",
@@ -426,7 +427,7 @@ fn reports_are_compared_and_drawn_again() {
 }
 
 #[test]
-fn what_cannot_be_measured_is_refused_before_anything_is_written() {
+fn invalid_runs_are_refused_before_any_report_is_written() {
     let node = Starter::new(&["--vnode", "kv", "--storage", "memory"]).start();
     let http = node.http.to_string();
     let table: [(&[&str], i32, &str); 9] = [
@@ -465,7 +466,7 @@ fn what_cannot_be_measured_is_refused_before_anything_is_written() {
         assert!(!out.exists(), "{args:?}");
     }
     let (_folder, out) = folder();
-    clean(&node, &out, &["--duration", "200ms"]);
+    bench_without_failures(&node, &out, &["--duration", "200ms"]);
     let output = bench(&node, &out, &["--duration", "200ms"]);
     assert_eq!(output.status.code(), Some(5), "{}", text(&output));
     let (_folder, out) = folder();

@@ -1,11 +1,11 @@
-//! Limits of the operating system on the number of vnodes.
+//! Operating system limits on the number of vnodes.
 
 use std::process::Command;
 
 use tests::resp::Reply;
 use tests::{Starter, arg, finish, host, text};
 
-/// Runs its arguments with 32 GiB of address space.
+/// A command wrapper that limits the address space to 32 GiB.
 const LIMITED: [&str; 3] = ["sh", "-c", r#"ulimit -v 33554432 && exec "$0" "$@""#];
 
 #[test]
@@ -21,7 +21,7 @@ fn all_vnodes_start_in_a_limited_address_space_and_a_resize_beyond_it_is_refused
 }
 
 #[test]
-fn a_ring_that_does_not_fit_is_refused_before_anything_is_written() {
+fn a_ring_too_large_for_the_address_space_is_refused_before_any_write() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let mut command = Command::new(LIMITED[0]);

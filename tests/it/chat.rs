@@ -25,14 +25,15 @@ fn chat_cluster() -> Cluster {
     cluster
 }
 
-/// Posts the message that must get this id. The token keeps a retry from posting it twice.
+/// Posts a message and asserts that it gets `id`. The idempotency token keeps a retry from posting
+/// it twice.
 fn say(node: &Node, room: i64, id: i64) {
     let command = format!("VNODE.WITH id {room}-{id} -- CHAT.SAY room{room} ann text{id}");
     assert_eq!(retry(node, &command), Reply::Int(id), "{command}");
 }
 
 fn texts(messages: Reply) -> Vec<String> {
-    let text = |message: &Reply| message.at("text").expect("a text").text();
+    let text = |message: &Reply| message.at("text").expect("the message has a `text` field").text();
     messages.items().iter().map(text).collect()
 }
 

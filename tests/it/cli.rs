@@ -1,4 +1,4 @@
-//! The command line: what people and scripts get for what they type.
+//! The command line: output, errors and exit codes.
 
 use std::net::{TcpListener, TcpStream};
 use std::process::Output;
@@ -7,15 +7,16 @@ use serde_json::Value;
 use tests::resp::Reply;
 use tests::{Node, command, finish, run, text};
 
-/// What it printed, once it succeeded.
-fn good(output: &Output) -> String {
+/// Asserts that a command succeeded, and returns its standard output.
+fn expect_success(output: &Output) -> String {
     assert!(output.status.success(), "{}", text(output));
     assert!(output.stderr.is_empty(), "{}", text(output));
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-/// The error of one that did not, with its exit code: what, perhaps where, and what next.
-fn bad(output: &Output, code: i32) -> String {
+/// Asserts that a command failed with exit code `code`, and returns its error: an `error:` line,
+/// then optional `in:` and `next:` lines.
+fn expect_failure(output: &Output, code: i32) -> String {
     let said = String::from_utf8(output.stderr.clone()).unwrap();
     assert_eq!(output.status.code(), Some(code), "{said}");
     assert!(
@@ -34,19 +35,19 @@ fn bad(output: &Output, code: i32) -> String {
 }
 
 fn json(output: &Output) -> Value {
-    serde_json::from_str(&good(output)).unwrap()
+    serde_json::from_str(&expect_success(output)).unwrap()
 }
 
 #[test]
-fn status_says_ok_and_exits_with_nothing_to_say() {
+fn status_of_a_healthy_node_prints_ok_and_exits_with_zero() {
     let node = Node::in_memory();
-    let said = good(&node.cli(&["status"]));
+    let said = expect_success(&node.cli(&["status"]));
     assert!(said.starts_with("OK  serving, no problems"), "{said}");
     assert!(said.contains("as seen by a@test"), "{said}");
 }
 
 #[test]
-fn json_output_is_the_body_of_the_api() {
+fn json_output_equals_the_http_response_body() {
     let node = Node::in_memory();
     let table: [(&[&str], &str); 6] = [
         (&["cluster", "status"], "/v1/cluster"),
@@ -68,7 +69,7 @@ fn json_output_is_the_body_of_the_api() {
 }
 
 #[test]
-fn call_prints_replies_as_they_are_in_a_pipe() {
+fn call_prints_raw_replies_when_piped() {
     let node = Node::in_memory();
     let table: [(&[&str], &str); 10] = [
         (&["set", "k", "v"], "OK\n"),
@@ -84,7 +85,7 @@ fn call_prints_replies_as_they_are_in_a_pipe() {
     ];
     for (words, expected) in table {
         assert_eq!(
-            good(&node.cli(&[&["call"], words].concat())),
+            expect_success(&node.cli(&[&["call"], words].concat())),
             expected,
             "{words:?}"
         );
@@ -95,7 +96,7 @@ fn call_prints_replies_as_they_are_in_a_pipe() {
 }
 
 #[test]
-fn bytes_of_the_shell_arrive_as_they_are() {
+fn non_utf8_arguments_and_values_pass_through_unchanged() {
     use std::ffi::OsStr;
     use std::os::unix::ffi::OsStrExt;
     let node = Node::in_memory();
@@ -106,7 +107,7 @@ fn bytes_of_the_shell_arrive_as_they_are() {
             .args(["-e", &endpoint, "call", "set", "k"])
             .arg(bytes),
     );
-    assert_eq!(good(&set), "OK\n");
+    assert_eq!(expect_success(&set), "OK\n");
     assert_eq!(node.client().run("GET k"), Reply::Bulk(b"\xff\xfe".into()));
     let get = finish(
         command()
@@ -119,27 +120,27 @@ fn bytes_of_the_shell_arrive_as_they_are() {
 #[test]
 fn a_command_that_fails_exits_with_one() {
     let node = Node::in_memory();
-    let said = bad(&node.cli(&["call", "get"]), 1);
+    let said = expect_failure(&node.cli(&["call", "get"]), 1);
     assert!(
         said.contains("ERR wrong number of arguments for 'get' command"),
         "{said}"
     );
-    let said = bad(&node.cli(&["call", "nope", "x"]), 1);
+    let said = expect_failure(&node.cli(&["call", "nope", "x"]), 1);
     assert!(
         said.contains("unknown command \"nope\"") && said.contains("\n  next: "),
         "{said}"
     );
-    let said = bad(&node.cli(&["call", "incrby", "k", "x"]), 1);
+    let said = expect_failure(&node.cli(&["call", "incrby", "k", "x"]), 1);
     assert!(said.contains("not an integer"), "{said}");
-    bad(&node.cli(&["vnode", "show", "kv/64"]), 1);
-    bad(
+    expect_failure(&node.cli(&["vnode", "show", "kv/64"]), 1);
+    expect_failure(
         &node.cli(&["ring", "preflist", "k", "--service", "nope"]),
         1,
     );
 }
 
 #[test]
-fn a_question_that_makes_no_sense_exits_with_two() {
+fn a_usage_error_exits_with_two() {
     let node = Node::in_memory();
     for args in [
         &["vnode", "show", "x"][..],
@@ -150,7 +151,7 @@ fn a_question_that_makes_no_sense_exits_with_two() {
             all.clear();
         }
         all.extend(args);
-        bad(&run(&all), 2);
+        expect_failure(&run(&all), 2);
     }
     for args in [
         &["ring", "partition", "x"][..],
@@ -163,8 +164,8 @@ fn a_question_that_makes_no_sense_exits_with_two() {
 }
 
 #[test]
-fn a_node_that_is_not_there_is_said_so_with_its_address() {
-    // The port of a client is taken, so that no other node gets it, and nobody listens there.
+fn an_unreachable_node_is_reported_with_its_address() {
+    // Use a client socket's port: no other node can bind it, and nothing listens on it.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let closed = client.local_addr().unwrap();
@@ -176,7 +177,7 @@ fn a_node_that_is_not_there_is_said_so_with_its_address() {
         &["vnode", "list"],
         &["node", "drain"],
     ] {
-        let said = bad(&run(&[&["-e", &endpoint], words].concat()), 1);
+        let said = expect_failure(&run(&[&["-e", &endpoint], words].concat()), 1);
         assert!(
             said.contains(&endpoint) && said.contains("\n  next: "),
             "{said}"
@@ -185,40 +186,40 @@ fn a_node_that_is_not_there_is_said_so_with_its_address() {
 }
 
 #[test]
-fn what_answers_and_is_no_node_is_said_so() {
+fn an_endpoint_that_does_not_speak_http_is_reported_with_its_address() {
     let node = Node::in_memory();
     let endpoint = format!("http://{}", node.resp);
-    let said = bad(&run(&["-e", &endpoint, "--timeout", "2s", "status"]), 1);
+    let said = expect_failure(&run(&["-e", &endpoint, "--timeout", "2s", "status"]), 1);
     assert!(said.contains(&node.resp.to_string()), "{said}");
 }
 
 #[test]
 fn the_ring_is_shown_in_letters_with_a_legend() {
     let node = Node::in_memory();
-    let said = good(&node.cli(&["ring"]));
+    let said = expect_success(&node.cli(&["ring"]));
     assert!(said.contains("Node a: 64 (100.0%) a@test"), "{said}");
     assert!(said.contains(&"aaaa|".repeat(16)), "{said}");
-    assert_eq!(good(&node.cli(&["ring", "show"])), said);
-    let said = good(&node.cli(&["ring", "preflist", "user:42", "--n", "2"]));
+    assert_eq!(expect_success(&node.cli(&["ring", "show"])), said);
+    let said = expect_success(&node.cli(&["ring", "preflist", "user:42", "--n", "2"]));
     let partition = node.json("/v1/ring/preflist?key=user:42")["partition"]
         .as_u64()
         .unwrap();
     assert!(said.contains(&format!("partition {partition}\n")), "{said}");
     assert_eq!(said.lines().count(), 3, "{said}");
-    let said = good(&node.cli(&["ring", "partition", "7"]));
+    let said = expect_success(&node.cli(&["ring", "partition", "7"]));
     assert!(said.contains("a@test") && said.contains("kv"), "{said}");
 }
 
 #[test]
-fn members_vnodes_and_guests_are_tables_for_awk() {
+fn members_vnodes_and_guests_print_as_tables() {
     let node = Node::in_memory();
-    let said = good(&node.cli(&["cluster", "status"]));
+    let said = expect_success(&node.cli(&["cluster", "status"]));
     for word in [
         "Status", "Ring", "Pending", "Node", "valid", "100.0%", "a@test",
     ] {
         assert!(said.contains(word), "{word}: {said}");
     }
-    let said = good(&node.cli(&["vnode", "list"]));
+    let said = expect_success(&node.cli(&["vnode", "list"]));
     assert_eq!(said.lines().count(), 193, "{said}");
     let columns = said.lines().next().unwrap().split_whitespace().count();
     for line in said.lines() {
@@ -228,9 +229,9 @@ fn members_vnodes_and_guests_are_tables_for_awk() {
             "{line}"
         );
     }
-    let said = good(&node.cli(&["vnode", "show", "counter/14"]));
+    let said = expect_success(&node.cli(&["vnode", "show", "counter/14"]));
     assert!(said.contains("counter") && said.contains("14"), "{said}");
-    let said = good(&node.cli(&["guest", "show"]));
+    let said = expect_success(&node.cli(&["guest", "show"]));
     let digest = node.json("/v1/services")["services"][2]["digest"]
         .as_str()
         .unwrap()
@@ -241,8 +242,8 @@ fn members_vnodes_and_guests_are_tables_for_awk() {
 }
 
 #[test]
-fn inspect_shows_a_guest_from_the_binary_and_the_same_from_a_file() {
-    let built_in = good(&run(&["inspect", "kv"]));
+fn inspect_describes_built_in_guests_and_component_files() {
+    let built_in = expect_success(&run(&["inspect", "kv"]));
     for word in [
         "kv 0.",
         "vnode:host@0.1.0",
@@ -270,15 +271,15 @@ fn inspect_shows_a_guest_from_the_binary_and_the_same_from_a_file() {
     let garbage = folder.path().join("garbage.wasm");
     std::fs::write(&garbage, "garbage").unwrap();
     for path in [garbage.to_str().unwrap(), "missing.wasm", "nobody"] {
-        let said = bad(&run(&["inspect", path]), 1);
+        let said = expect_failure(&run(&["inspect", path]), 1);
         assert!(said.contains(path) && said.contains("\n  next: "), "{said}");
     }
 }
 
 #[test]
-fn every_shell_gets_its_completions() {
+fn completions_are_generated_for_bash_zsh_and_fish() {
     for shell in ["bash", "zsh", "fish"] {
-        let script = good(&run(&["completions", shell]));
+        let script = expect_success(&run(&["completions", shell]));
         assert!(
             script.contains("preflist") && script.contains("ring-size"),
             "{shell}"
@@ -293,7 +294,7 @@ fn every_template_makes_a_project() {
     let new = |args: &[&str]| finish(command().current_dir(folder.path()).arg("new").args(args));
     for template in ["kv", "counter", "ping", "empty"] {
         let name = format!("my-{template}");
-        let said = good(&new(&[&name, "--template", template]));
+        let said = expect_success(&new(&[&name, "--template", template]));
         assert!(
             said.contains("cargo test") && said.contains("host build"),
             "{said}"
@@ -309,18 +310,18 @@ fn every_template_makes_a_project() {
             let contents = std::fs::read_to_string(&path).unwrap();
             assert!(!contents.contains("{{"), "{}", path.display());
         }
-        let said = bad(&new(&[&name]), 1);
+        let said = expect_failure(&new(&[&name]), 1);
         assert!(said.contains("nothing was written"), "{said}");
     }
     for name in ["1a", "A", "fn", "a b", "../up"] {
-        bad(&new(&[name]), 2);
+        expect_failure(&new(&[name]), 2);
     }
     let made = std::fs::read_dir(folder.path()).unwrap().count();
     assert_eq!(made, 4);
 }
 
 #[test]
-fn help_and_version_are_no_errors() {
+fn help_and_version_exit_successfully() {
     for args in [
         &["--help"][..],
         &["-h"],
@@ -328,15 +329,15 @@ fn help_and_version_are_no_errors() {
         &["call", "--help"],
         &["help", "ring"],
     ] {
-        let said = good(&run(args));
+        let said = expect_success(&run(args));
         assert!(said.contains("Usage:"), "{args:?}: {said}");
     }
-    assert!(good(&run(&["--version"])).starts_with("host 0."));
-    assert!(good(&run(&["--help"])).contains("Exit codes: 0 ok, 1 failed, 2 usage, 3 unhealthy"));
+    assert!(expect_success(&run(&["--version"])).starts_with("host 0."));
+    assert!(expect_success(&run(&["--help"])).contains("Exit codes: 0 ok, 1 failed, 2 usage, 3 unhealthy"));
 }
 
 #[test]
-fn commands_of_the_contract_stay_where_they_are() {
+fn stable_subcommands_still_exist() {
     let table: [&[&str]; 22] = [
         &["run"],
         &["new"],
@@ -362,12 +363,12 @@ fn commands_of_the_contract_stay_where_they_are() {
         &["completions"],
     ];
     for words in table {
-        good(&run(&[words, &["--help"][..]].concat()));
+        expect_success(&run(&[words, &["--help"][..]].concat()));
     }
 }
 
 #[test]
-fn a_reader_that_goes_away_is_no_error() {
+fn a_closed_stdout_pipe_is_not_an_error() {
     let node = Node::in_memory();
     let mut child = command()
         .args(["-e", &format!("http://{}", node.http), "vnode", "list"])

@@ -1,4 +1,4 @@
-//! What client libraries rely on: safe retries, `WAIT`, timeouts, and limits that hold.
+//! Behaviour that client libraries rely on: safe retries, `WAIT`, timeouts and enforced limits.
 
 use tests::resp::Client;
 use tests::{Cluster, Node, eventually, signal, up};
@@ -11,7 +11,8 @@ mod wait;
 
 const MEMORY: &[&str] = &["--storage", "memory"];
 
-/// A key of a service whose replicas are on these nodes, the first of which runs its commands.
+/// Finds a key of `service` for which `fits` accepts the node numbers of its replicas. The first
+/// number is the node of the coordinating replica.
 fn key_on(client: &mut Client, service: &str, fits: impl Fn(&[usize]) -> bool) -> String {
     let mut nodes = |key: &String| -> Vec<usize> {
         let replicas = client.call(&["VNODE.PREFLIST", key, "SERVICE", service]);
@@ -22,10 +23,11 @@ fn key_on(client: &mut Client, service: &str, fits: impl Fn(&[usize]) -> bool) -
         names.map(|name| name[4..5].parse().unwrap()).collect()
     };
     let mut keys = (0..10_000).map(|n| format!("k{n}"));
-    keys.find(|key| fits(&nodes(key))).expect("such a key")
+    keys.find(|key| fits(&nodes(key))).expect("some key has a matching preflist")
 }
 
-/// Whether each of three nodes has one replica, and `first` runs the commands.
+/// Matches a preflist with one replica on each of three nodes and the coordinating replica on node
+/// `first`.
 fn led_by(first: usize) -> impl Fn(&[usize]) -> bool {
     move |nodes| nodes[0] == first && (1..=3).all(|node| nodes.contains(&node))
 }
@@ -34,11 +36,11 @@ fn send_signal(name: &str, node: &Node) {
     signal(name, &node.pid().to_string());
 }
 
-/// Kills a node and waits until the others have noticed.
+/// Kills a node and waits until the other nodes see it as down.
 fn take_down(cluster: &mut Cluster, number: usize) {
     cluster.kill(number);
     let left = cluster.alive().count();
-    eventually("the others to notice", || {
+    eventually("the other nodes to see the killed node as down", || {
         let noticed = |node: &Node| up(&node.json("/v1/cluster")).len() == left;
         cluster.alive().all(noticed).then_some(())
     });

@@ -1,4 +1,4 @@
-//! Reads that wait for the disk hold up no other client.
+//! Reads that wait for the disk do not delay other clients.
 
 use tests::distortion::Distortion;
 use tests::resp::{Client, Reply, line};
@@ -7,11 +7,11 @@ use tests::{Cluster, eventually};
 use crate::redis::shown;
 use crate::strong::{await_in_sync, deploy};
 
-/// One thread for all clients, and few vnodes, so that each has several of the test's keys.
+/// One executor for all clients, and few enough vnodes that each has several of the test's keys.
 const FLAGS: &[&str] = &["--n", "1", "--executors", "1", "--ring-size", "8"];
 const KEYS: usize = 64;
 
-/// Sends commands, and returns once the node waits for the disk.
+/// Blocks disk reads, sends `commands`, and returns once the node is waiting for the disk.
 fn send_and_block(cluster: &Cluster, disk: &Distortion, commands: &[String]) -> Client {
     let (mut client, before) = (cluster.node(1).client(), disk.blocked_reads(1));
     disk.block_reads(1, true);
@@ -21,14 +21,14 @@ fn send_and_block(cluster: &Cluster, disk: &Distortion, commands: &[String]) -> 
             .flat_map(|one| line(one))
             .collect::<Vec<_>>(),
     );
-    eventually("a read of the disk", || {
+    eventually("a blocked disk read", || {
         (disk.blocked_reads(1) > before).then_some(())
     });
     client
 }
 
 #[test]
-fn a_miss_delays_only_the_commands_on_its_key() {
+fn a_cache_miss_delays_only_the_commands_on_its_key() {
     let mut cluster = Cluster::of(1, FLAGS);
     assert_eq!(cluster.node(1).client().run("SET cold old"), Reply::ok());
     // The restart moves the row to a table.
@@ -52,7 +52,7 @@ fn a_miss_delays_only_the_commands_on_its_key() {
 }
 
 #[test]
-fn a_command_that_misses_an_undeclared_row_runs_once_and_holds_no_other_vnode() {
+fn a_cache_miss_on_an_undeclared_row_applies_once_and_blocks_no_other_vnode() {
     let mut cluster = Cluster::of(1, FLAGS);
     deploy(cluster.node(1), "wallet", &[]);
     assert_eq!(
@@ -61,8 +61,8 @@ fn a_command_that_misses_an_undeclared_row_runs_once_and_holds_no_other_vnode() 
     );
     let disk = cluster.distort();
     let mut other = cluster.node(1).client();
-    // This reads the savings and the balance, but leaves the number of entries on disk.
-    eventually("the wallet serves", || {
+    // Warm the cache with the savings and balance rows, but leave the entry count on disk.
+    eventually("the wallet service to answer", || {
         matches!(other.run("BALANCE ann"), Reply::Array(_)).then_some(())
     });
     assert_eq!(other.run("SET hot value"), Reply::ok());
@@ -82,10 +82,10 @@ fn a_command_that_misses_an_undeclared_row_runs_once_and_holds_no_other_vnode() 
 }
 
 #[test]
-fn rows_are_served_even_if_no_read_ever_succeeds_without_waiting() {
+fn rows_are_served_even_if_every_read_misses_the_cache() {
     let flags = [FLAGS, &["--cache-bytes", "1MiB"]].concat();
     let mut cluster = Cluster::of(1, &flags);
-    // Too large for a vnode's share of the cache.
+    // Each value is too large for a vnode's share of the cache.
     let value = "v".repeat(200_000);
     for key in 0..16 {
         let reply = cluster
@@ -130,7 +130,7 @@ fn a_follower_that_needs_the_disk_for_a_write_serves_its_other_clients() {
     disk.block_reads(follower, true);
     let mut waiting = cluster.node(follower).client();
     waiting.send(&line("DEPOSIT ann 5"));
-    eventually("a read of the disk", || {
+    eventually("a blocked disk read", || {
         (disk.blocked_reads(follower) > 0).then_some(())
     });
     assert_eq!(other.run("ECHO here").text(), "here");

@@ -1,4 +1,4 @@
-//! Settings: where they come from, who wins, and what is said about a wrong one.
+//! Settings: their sources, their precedence, and the errors for invalid values.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 use tests::resp::Reply;
 use tests::{Starter, arg, command, finish, run, text};
 
-/// Value and origin of a setting as `host config show` has them.
+/// The value and origin of a setting, as printed by `host config show`.
 fn shown(args: &[&str], env: &[(&str, &str)], key: &str) -> (String, String) {
     let mut command = command();
     command
@@ -29,7 +29,7 @@ fn file(folder: &Path, contents: &str) -> String {
 }
 
 #[test]
-fn a_flag_wins_over_a_variable_and_that_over_the_file_and_that_over_the_default() {
+fn precedence_is_flag_then_environment_then_file_then_default() {
     let folder = tempfile::tempdir().unwrap();
     let path = file(folder.path(), "# a comment\nring_size = 128\n");
     let config = ["--config", path.as_str()];
@@ -50,7 +50,7 @@ fn a_flag_wins_over_a_variable_and_that_over_the_file_and_that_over_the_default(
 }
 
 #[test]
-fn a_service_has_demands_of_its_own_and_a_command_may_lower_them() {
+fn a_service_has_its_own_quorum_settings_and_a_command_can_lower_them() {
     let folder = tempfile::tempdir().unwrap();
     let path = file(folder.path(), "[service.kv]\nnode_confirms = 2\n");
     let node = Starter::three(&["--storage", "memory", "--config", &path]).start();
@@ -66,7 +66,7 @@ fn a_service_has_demands_of_its_own_and_a_command_may_lower_them() {
 }
 
 #[test]
-fn a_node_uses_what_the_file_and_the_environment_say() {
+fn a_node_applies_settings_from_the_file_and_the_environment() {
     let folder = tempfile::tempdir().unwrap();
     let contents = "vnode = [\"kv\", \"ping\"]\nring_size = 16\nstorage = \"memory\"\n\
                     [limits]\nkey_bytes_max = \"8B\"\n[service.kv]\nn = 1\n";
@@ -98,7 +98,7 @@ fn a_node_uses_what_the_file_and_the_environment_say() {
 }
 
 #[test]
-fn a_list_in_the_environment_has_commas() {
+fn a_list_in_an_environment_variable_is_comma_separated() {
     let node = Starter::new(&["--storage", "memory"])
         .env("VNODE_VNODE", "ping, counter")
         .start();
@@ -109,7 +109,7 @@ fn a_list_in_the_environment_has_commas() {
 }
 
 #[test]
-fn a_wrong_file_is_refused_with_its_line() {
+fn an_invalid_config_file_is_refused_with_its_line_number() {
     let folder = tempfile::tempdir().unwrap();
     let table = [
         (
@@ -205,7 +205,7 @@ fn the_default_file_has_every_setting_and_changes_nothing() {
 }
 
 #[test]
-fn show_refuses_what_a_start_would_refuse() {
+fn config_show_refuses_invalid_settings() {
     let output = run(&["config", "show", "--n", "0"]);
     assert_eq!(output.status.code(), Some(2), "{}", text(&output));
     let output = finish(
@@ -222,11 +222,11 @@ fn show_refuses_what_a_start_would_refuse() {
 }
 
 #[test]
-fn a_node_starts_with_settings_as_people_type_them() {
+fn common_spellings_of_settings_are_accepted_and_typos_get_a_hint() {
     let node = Starter::three(&["--log", "warning", "--storage", "MEMORY"])
         .env("VNODE_SYNCH", "always")
         .env("VNODE_CONFIG", "")
-        // Not an IP address to Rust, but the system resolves it without asking a name server.
+        // Rust does not parse this as an IP address, but the system resolves it without DNS.
         .env("VNODE_HTTP", "127.1:0")
         .start();
     let port = node.http.port();

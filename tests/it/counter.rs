@@ -1,4 +1,4 @@
-//! The counter service: no increment is lost, and no sum leaves its range.
+//! The counter service: no increment is lost, and no sum overflows.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use tests::resp::{Protocol, Reply, line};
 use tests::{Node, Starter};
 
 #[test]
-fn every_command_answers_the_sum() {
+fn every_counter_command_returns_the_current_sum() {
     let node = Node::in_memory();
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut client = node.client_in(protocol);
@@ -40,7 +40,7 @@ fn a_thousand_increments_in_a_pipeline_count_to_a_thousand_in_order() {
 }
 
 #[test]
-fn clients_that_count_at_the_same_time_lose_nothing() {
+fn concurrent_increments_are_not_lost() {
     let node = Node::in_memory();
     let seen: Vec<i64> = std::thread::scope(|scope| {
         let count = || {
@@ -53,7 +53,7 @@ fn clients_that_count_at_the_same_time_lose_nothing() {
             .flat_map(|thread| thread.join().unwrap())
             .collect()
     });
-    // Each increment saw a sum of its own: none overwrote another.
+    // Every increment returned a distinct sum, so no update was lost.
     assert_eq!(
         seen.into_iter().collect::<BTreeSet<_>>(),
         (1..=1000).collect()
@@ -61,9 +61,10 @@ fn clients_that_count_at_the_same_time_lose_nothing() {
     assert_eq!(node.client().run("COUNT shared"), 1000.into());
 }
 
-/// More executors than cores, all after one vnode: whoever finds it taken leaves its commands behind those that wait.
+/// More executors than cores compete for one vnode. An executor that finds the vnode busy queues
+/// its commands behind the waiting ones.
 #[test]
-fn executors_that_want_one_vnode_keep_the_order_of_every_client() {
+fn executors_competing_for_one_vnode_preserve_each_clients_order() {
     const CLIENTS: usize = 12;
     const WAVES: usize = 40;
     const WAVE: usize = 25;
@@ -86,7 +87,7 @@ fn executors_that_want_one_vnode_keep_the_order_of_every_client() {
     for own in &seen {
         assert!(
             own.is_sorted_by(|a, b| a < b),
-            "a client's commands changed places"
+            "a client's commands were reordered"
         );
     }
     let all: BTreeSet<i64> = seen.into_iter().flatten().collect();
@@ -117,7 +118,7 @@ fn a_sum_out_of_range_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn what_is_no_number_is_refused() {
+fn non_integer_amounts_and_wrong_arities_are_refused() {
     let node = Node::in_memory();
     let mut client = node.client();
     let integer = Reply::Error("ERR value is not an integer or out of range".into());

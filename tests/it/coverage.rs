@@ -1,11 +1,11 @@
-//! Commands that ask the whole ring: KEYS, VALUES, DBSIZE, CLEAR and SCAN.
+//! Coverage commands, which run on the whole ring: KEYS, VALUES, DBSIZE, CLEAR and SCAN.
 
 use std::collections::BTreeSet;
 
 use tests::resp::{Client, Protocol, Reply, encode, line};
 use tests::{Node, Starter};
 
-/// Puts so many keys, the name of each made from its number.
+/// Sets `count` keys named by `name`, and returns their names.
 fn fill(client: &mut Client, count: usize, name: impl Fn(usize) -> String) -> BTreeSet<String> {
     let names: BTreeSet<_> = (0..count).map(name).collect();
     let commands: Vec<_> = names
@@ -18,15 +18,15 @@ fn fill(client: &mut Client, count: usize, name: impl Fn(usize) -> String) -> BT
     names
 }
 
-/// The texts of an array, each of them once.
+/// Returns an array's strings as a set, and asserts that there are no duplicates.
 fn distinct(reply: Reply) -> BTreeSet<String> {
     let items = reply.items();
     let texts: BTreeSet<_> = items.iter().map(Reply::text).collect();
-    assert_eq!(texts.len(), items.len(), "something came twice");
+    assert_eq!(texts.len(), items.len(), "the reply contains a duplicate");
     texts
 }
 
-/// Runs SCAN to its end: the keys in the order in which they came, and the number of pages.
+/// Runs SCAN to completion. Returns the keys in reply order, and the number of pages.
 fn scan(client: &mut Client, options: &str) -> (Vec<String>, usize) {
     let mut cursor = "0".to_owned();
     let mut keys = Vec::new();
@@ -42,16 +42,17 @@ fn scan(client: &mut Client, options: &str) -> (Vec<String>, usize) {
         if cursor == "0" {
             return (keys, page);
         }
-        assert!(page < 100_000, "the scan does not end");
+        assert!(page < 100_000, "the scan does not terminate");
     }
     unreachable!()
 }
 
-/// Runs SCAN to its end and expects exactly these keys, once each.
+/// Runs SCAN to completion and asserts that it returns exactly `expected`, each key once. Returns
+/// the number of pages.
 fn scans(client: &mut Client, options: &str, expected: &BTreeSet<String>) -> usize {
     let (keys, pages) = scan(client, options);
     let found: BTreeSet<_> = keys.iter().cloned().collect();
-    assert_eq!(found.len(), keys.len(), "{options}: some key came twice");
+    assert_eq!(found.len(), keys.len(), "{options}: SCAN returned a key twice");
     assert!(
         found == *expected,
         "{options}: {} of {} keys",
@@ -108,7 +109,7 @@ fn patterns_pick_keys_as_in_redis() {
 }
 
 #[test]
-fn scan_gives_every_key_exactly_once_whatever_count_says() {
+fn scan_returns_every_key_exactly_once_for_any_count() {
     let node = Node::in_memory();
     let mut client = node.client();
     assert_eq!(scan(&mut client, ""), (vec![], 1));
@@ -125,11 +126,11 @@ fn scan_gives_every_key_exactly_once_whatever_count_says() {
     }
     assert!(
         pages.is_sorted_by(|a, b| a >= b),
-        "a larger COUNT takes no more pages: {pages:?}"
+        "a larger COUNT must not need more pages: {pages:?}"
     );
     assert!(
         pages[0] > 60,
-        "COUNT 1 does not give everything at once: {pages:?}"
+        "COUNT 1 should need many pages: {pages:?}"
     );
     let some: BTreeSet<_> = names
         .iter()
@@ -142,10 +143,10 @@ fn scan_gives_every_key_exactly_once_whatever_count_says() {
 }
 
 #[test]
-fn a_group_of_keys_with_one_tag_is_scanned_whole_though_larger_than_count() {
+fn scan_returns_all_keys_of_a_tag_that_is_larger_than_count() {
     let node = Node::in_memory();
     let mut client = node.client();
-    // More than a page of any command, all in one partition and with one hash.
+    // These keys share one hash and partition, and exceed the page size of every command.
     let mut names = fill(&mut client, 2500, |n| format!("{{tag}}:{n}"));
     names.extend(fill(&mut client, 200, |n| format!("key:{n}")));
     for options in ["", " COUNT 5", " COUNT 1000"] {
@@ -158,7 +159,7 @@ fn a_group_of_keys_with_one_tag_is_scanned_whole_though_larger_than_count() {
 }
 
 #[test]
-fn keys_that_are_there_all_the_time_are_scanned_while_others_come_and_go() {
+fn scan_returns_stable_keys_once_while_other_keys_are_added_and_deleted() {
     let node = Node::in_memory();
     let mut client = node.client();
     let names = fill(&mut client, 300, |n| format!("stays:{n}"));
@@ -179,7 +180,7 @@ fn keys_that_are_there_all_the_time_are_scanned_while_others_come_and_go() {
 }
 
 #[test]
-fn a_cursor_goes_on_on_any_connection_and_any_number_is_a_cursor() {
+fn a_scan_cursor_works_on_any_connection_and_any_u64_is_valid() {
     let node = Node::in_memory();
     let names = fill(&mut node.client(), 100, |n| format!("key:{n}"));
     let mut cursor = "0".to_owned();
@@ -205,7 +206,7 @@ fn a_cursor_goes_on_on_any_connection_and_any_number_is_a_cursor() {
 }
 
 #[test]
-fn an_answer_beyond_the_limit_is_refused_and_says_what_helps() {
+fn an_oversized_coverage_reply_is_refused_and_suggests_scan() {
     let node = Starter::three(&["--storage", "memory", "--coverage-items-max", "100"]).start();
     let mut client = node.client();
     let names = fill(&mut client, 101, |n| format!("key:{n}"));

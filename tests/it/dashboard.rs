@@ -1,5 +1,5 @@
-//! The dashboard: its files, the figures that it reads, and the scenarios of `tests/dashboard/`,
-//! which drive it in Chromium.
+//! The dashboard: its static files, the statistics that it reads, and the Chromium scenarios in
+//! `tests/dashboard/`.
 
 use std::process::Command;
 
@@ -8,7 +8,8 @@ use tests::{Cluster, Node, Starter, eventually, finish, root, text, tool};
 
 const SMALL: &[&str] = &["--storage", "memory", "--ring-size", "16"];
 
-/// The command that runs a scenario against a node, unless a tool is missing.
+/// Builds the command that runs a scenario against a node. Returns `None` if a required tool is
+/// missing.
 fn scenario(name: &str, node: &Node) -> Option<Command> {
     tool("chromium")?;
     tool("npm")?;
@@ -39,7 +40,7 @@ fn an_operator_grows_a_cluster_and_sees_a_node_fail() {
 }
 
 #[test]
-fn an_operator_deploys_and_rolls_back_and_hostile_text_stays_text() {
+fn an_operator_deploys_and_rolls_back_and_hostile_text_is_escaped() {
     let flags = ["--rollout-time-percent=1000000", "--slowlog-threshold=0s"];
     let node = Starter::three(&[SMALL, &flags].concat()).start();
     if let Some(mut command) = scenario("guests", &node) {
@@ -71,7 +72,7 @@ fn every_file_of_the_dashboard_is_served() {
 }
 
 #[test]
-fn statistics_have_each_command_s_outcomes_and_latencies() {
+fn statistics_include_outcomes_and_latencies_per_command() {
     let node = Node::in_memory();
     let mut client = node.client();
     for line in ["SET a 1", "SET b 2", "EXPIRE a never"] {

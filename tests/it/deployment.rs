@@ -1,4 +1,5 @@
-//! The command lines and probes of `host/deploy`, run as plain processes without an engine.
+//! Runs the command lines and probes of `host/deploy` as plain processes, without systemd or a
+//! container engine.
 
 mod files;
 mod machine;
@@ -88,7 +89,7 @@ fn the_image_serves_and_keeps_its_data_in_the_volume() {
     let words = [&image.entrypoint[..], &image.cmd].concat();
     for (command, expected) in [("SET k v", "OK"), ("GET k", "v")] {
         let node = Process::spawn(&mut machine.command(&words, &image.env));
-        eventually("the health check", || {
+        eventually("the container health check to pass", || {
             is_healthy(machine, &image).then_some(())
         });
         assert_eq!(machine.client().run(command).text(), expected);
@@ -98,9 +99,9 @@ fn the_image_serves_and_keeps_its_data_in_the_volume() {
     assert!(!is_healthy(machine, &image));
 }
 
-/// Waits until a node reports three valid members. `flags` lead the command line to it.
+/// Waits until a node reports three valid members. `flags` tell the CLI how to reach the node.
 fn await_three_members(flags: &[&str]) {
-    eventually("three members", || {
+    eventually("three valid members", || {
         let output = run(&[flags, &["--format", "json", "cluster", "status"]].concat());
         let cluster: Value = serde_json::from_slice(&output.stdout).ok()?;
         let members = cluster["members"].as_array()?.iter();
@@ -126,20 +127,21 @@ fn the_compose_services_form_a_cluster() {
     };
     let _nodes: Vec<_> = machines.iter().zip(services.values()).map(start).collect();
     for machine in &machines {
-        eventually("the health check", || {
+        eventually("the container health check to pass", || {
             is_healthy(machine, &image).then_some(())
         });
     }
     await_three_members(&["-e", &machines[0].address(7380)]);
-    eventually("a write", || {
+    eventually("a write to succeed on the first node", || {
         (machines[0].client().run("SET k v") == Reply::ok()).then_some(())
     });
-    eventually("a read", || {
+    eventually("the third node to return the written value", || {
         (machines[2].client().run("GET k") == "v".into()).then_some(())
     });
 }
 
-/// The files of a secret, as the manual creates it from those of `host tls dev`.
+/// The files of a Kubernetes secret and their sources in the output of `host tls dev`, as the
+/// manual creates them.
 fn secret(name: &Value) -> &'static [(&'static str, &'static str)] {
     match name.as_str().unwrap() {
         "vnode-peer-tls" => &[
@@ -156,7 +158,7 @@ fn named<'a>(list: &'a Value, name: &Value) -> Option<&'a Value> {
     items(list).iter().find(|item| item["name"] == *name)
 }
 
-/// Does the kubelet's work for one pod.
+/// Starts one pod as the kubelet would: mounts its secrets and expands its variables.
 fn start_pod(machine: &Machine, pod: &Value, certificates: &std::path::Path) -> Process {
     let container = &pod["containers"][0];
     for mount in items(&container["volumeMounts"]) {
@@ -186,7 +188,7 @@ fn start_pod(machine: &Machine, pod: &Value, certificates: &std::path::Path) -> 
     Process::spawn(&mut machine.command(&[image.entrypoint, args].concat(), &image.env))
 }
 
-/// The status code of a probe. Like the kubelet, it does not verify the certificate.
+/// Runs a probe and returns its HTTP status. Like the kubelet, it does not verify the certificate.
 fn probe(machine: &Machine, container: &Value, kind: &str) -> String {
     let get = &container[kind]["httpGet"];
     let port = &named(&container["ports"], &get["port"]).unwrap()["containerPort"];
@@ -243,7 +245,7 @@ fn the_stateful_set_forms_a_cluster_with_tls() {
         });
     };
 
-    // A pod that waits for the others is alive and not ready.
+    // A pod that is waiting for its peers is live but not ready.
     let _first = start(&machines[0]);
     passes(&machines[0], "startupProbe");
     passes(&machines[0], "livenessProbe");

@@ -1,4 +1,4 @@
-//! `host dev` as the author of a guest meets it: what was saved is what answers, and nothing is left of it in the end.
+//! `host dev`: saved changes are swapped in, and no processes or files remain after it exits.
 
 mod languages;
 
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tests::resp::{Client, Reply};
 use tests::{PATIENCE, arg, command, eventually, finish, guest, root, signal, text};
 
-/// The command as a process, with a directory for temporary files of its own.
+/// A running `host dev` process with its own temporary directory.
 struct Dev {
     child: Child,
     said: Arc<Mutex<String>>,
@@ -22,27 +22,27 @@ struct Dev {
 
 impl Dev {
     fn start(args: &[&str]) -> Dev {
-        let temporary = tempfile::tempdir().expect("a folder");
-        let (output, writer) = std::io::pipe().expect("a pipe");
+        let temporary = tempfile::tempdir().expect("a temporary folder can be created");
+        let (output, writer) = std::io::pipe().expect("a pipe can be created");
         let child = command()
             .arg("dev")
             .args(args)
             .env("TMPDIR", temporary.path())
             .env("CARGO_TARGET_DIR", target())
-            // How busy the machine is decides nothing.
+            // Long timeouts keep the result independent of machine load.
             .env("VNODE_REQUEST_TIMEOUT", "20s")
             .env("VNODE_COMMAND_BUDGET", "10s")
-            .stdout(writer.try_clone().expect("a pipe"))
+            .stdout(writer.try_clone().expect("the handle can be cloned"))
             .stderr(writer)
             .spawn()
             .expect("the program starts");
         let said = Arc::new(Mutex::new(String::new()));
-        let heard = Arc::clone(&said);
+        let collected = Arc::clone(&said);
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
-                let mut heard = heard.lock().expect("no reader panics");
-                heard.push_str(&line);
-                heard.push('\n');
+                let mut collected = collected.lock().expect("no reader panics");
+                collected.push_str(&line);
+                collected.push('\n');
             }
         });
         Dev {
@@ -56,12 +56,12 @@ impl Dev {
         self.said.lock().expect("no reader panics").clone()
     }
 
-    /// Waits until it has said all these words so often.
-    fn says(&self, times: usize, words: &[&str]) {
-        self.says_within(PATIENCE, times, words);
+    /// Waits until the output contains each of `words` at least `times` times.
+    fn await_output(&self, times: usize, words: &[&str]) {
+        self.await_output_within(PATIENCE, times, words);
     }
 
-    fn says_within(&self, patience: Duration, times: usize, words: &[&str]) {
+    fn await_output_within(&self, patience: Duration, times: usize, words: &[&str]) {
         let missing = |said: &str| {
             let mut words = words.iter();
             words
@@ -79,10 +79,10 @@ impl Dev {
         }
     }
 
-    /// Where the nodes are, once they are ready.
+    /// Waits until the nodes are ready, and returns their names and RESP ports.
     fn nodes(&self) -> Vec<(String, u16)> {
-        // What guests are made of may have to be compiled first.
-        self.says_within(5 * PATIENCE, 1, &["\nready "]);
+        // Allow extra time: the guest's dependencies may need compiling first.
+        self.await_output_within(5 * PATIENCE, 1, &["\nready "]);
         let said = self.said();
         let nodes = said.lines().filter_map(|line| {
             let (name, rest) = line.split_once("     redis-cli -p ")?;
@@ -92,16 +92,17 @@ impl Dev {
         nodes.collect()
     }
 
-    /// Waits until it has ended. Then there is no node any more to which somebody is connected, and no data of one.
-    fn leaves_nothing(&mut self, clients: &mut [Client]) -> ExitStatus {
-        let status = eventually("the command to end", || {
-            self.child.try_wait().expect("a child")
+    /// Waits for the process to exit. Asserts that the clients' connections are closed and that no
+    /// node data remains.
+    fn await_exit_and_cleanup(&mut self, clients: &mut [Client]) -> ExitStatus {
+        let status = eventually("`host dev` to exit", || {
+            self.child.try_wait().expect("the process status is readable")
         });
         for client in clients {
             assert_eq!(client.try_reply(), None);
         }
         let left: Vec<_> = fs::read_dir(self.temporary.path())
-            .expect("a folder")
+            .expect("the directory is readable")
             .collect();
         assert!(left.is_empty(), "{left:?}");
         status
@@ -111,19 +112,21 @@ impl Dev {
 impl Drop for Dev {
     fn drop(&mut self) {
         if matches!(self.child.try_wait(), Ok(None)) {
-            // It has to end its nodes, which it could not if it were killed.
+            // Use SIGTERM, not SIGKILL, so that the process can stop its nodes.
             signal("TERM", &self.child.id().to_string());
             drop(self.child.wait());
         }
     }
 }
 
-/// Guests are compiled where those of other tests are: all have the same dependencies.
+/// The Cargo target directory, shared with the other tests' guests because they have the same
+/// dependencies.
 fn target() -> PathBuf {
     root().join("target/test-guests")
 }
 
-/// A project of a guest that counts, with the dependencies that the repository has, which are compiled already.
+/// Creates a counter guest project. It uses the repository's lock file, whose dependencies are
+/// already compiled.
 fn project(folder: &Path, name: &str) -> PathBuf {
     let made = finish(
         command()
@@ -132,29 +135,29 @@ fn project(folder: &Path, name: &str) -> PathBuf {
     );
     assert!(made.status.success(), "{}", text(&made));
     let project = folder.join(name);
-    fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).expect("a lock file");
+    fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).expect("the file can be copied");
     project
 }
 
 fn client(port: u16) -> Client {
-    let stream = TcpStream::connect(("127.0.0.1", port)).expect("the node takes clients");
+    let stream = TcpStream::connect(("127.0.0.1", port)).expect("the node accepts connections");
     stream
         .set_read_timeout(Some(PATIENCE))
         .expect("a timeout can be set");
     Client::new(stream)
 }
 
-/// The process of the node.
+/// The node's process id.
 fn process(client: &mut Client) -> String {
     let info = client.run("INFO server").text();
     let process = info
         .lines()
         .find_map(|line| line.strip_prefix("process_id:"));
-    process.expect("INFO has it").trim().to_owned()
+    process.expect("INFO includes process_id").trim().to_owned()
 }
 
-/// Waits until a counter has this value, which only one version of the guest says.
-fn counts(client: &mut Client, key: &str, wanted: i64) {
+/// Waits until `COUNT key` returns `wanted`, which identifies the guest version.
+fn await_count(client: &mut Client, key: &str, wanted: i64) {
     eventually(&format!("{key} to be {wanted}"), || {
         let reply = client.run(&format!("COUNT {key}"));
         (reply == Reply::Int(wanted)).then_some(())
@@ -162,23 +165,24 @@ fn counts(client: &mut Client, key: &str, wanted: i64) {
 }
 
 #[test]
-fn what_is_saved_is_what_answers() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn saved_changes_are_rebuilt_and_swapped_in_on_every_node() {
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let project = project(folder.path(), "watched");
     let source = project.join("src/lib.rs");
-    let first = fs::read_to_string(&source).expect("a source");
+    let first = fs::read_to_string(&source).expect("the file is readable");
     let mut dev = Dev::start(&[arg(&project), "--port", "0", "--nodes", "2"]);
     let found = dev.nodes();
     let names: Vec<&str> = found.iter().map(|(name, _)| name.as_str()).collect();
     assert_eq!(names, ["node1", "node2"]);
     let mut clients: Vec<Client> = found.iter().map(|(_, port)| client(*port)).collect();
     let [one, other] = &mut clients[..] else {
-        panic!("two nodes");
+        panic!("expected two nodes");
     };
     assert_eq!(one.run("INCR a"), Reply::Int(1));
     assert_eq!(other.run("COUNT a"), Reply::Int(1));
 
-    // The same version with other contents, which also refuses one key and fails at another.
+    // Edit the source but not its version: `COUNT` adds 1000, rejects one key and panics on
+    // another.
     let counted = "\"COUNT\" => Ok(Reply::int(count))";
     assert!(first.contains(counted), "{first}");
     let answer = "\"COUNT\" if key == b\"no\" => Err(Error::overflow()),
@@ -187,13 +191,13 @@ fn what_is_saved_is_what_answers() {
         "#[inline(never)]\nfn divide(by: i64) {\n    assert!(by > 0, \"by nothing\");\n}\n";
     let second = format!("{}\n{divide}", first.replace(counted, answer));
     fs::write(&source, &second).expect("the source is written");
-    counts(one, "a", 1001);
-    counts(other, "a", 1001);
-    dev.says(1, &["src/lib.rs changed", "swapped to sha256 "]);
+    await_count(one, "a", 1001);
+    await_count(other, "a", 1001);
+    dev.await_output(1, &["src/lib.rs changed", "swapped to sha256 "]);
     let refused = one.run("COUNT no");
     assert!(refused.is_error("ERR"), "{refused:?}");
     let words = refused.text();
-    dev.says(
+    dev.await_output(
         1,
         &["version=", "command=COUNT", &format!("refused: {words}")],
     );
@@ -204,7 +208,7 @@ fn what_is_saved_is_what_answers() {
         .position(|line| line.contains("assert!"))
         .expect("a line")
         + 1;
-    dev.says(
+    dev.await_output(
         1,
         &[
             &format!("panicked at src/lib.rs:{line}:"),
@@ -213,9 +217,9 @@ fn what_is_saved_is_what_answers() {
         ],
     );
 
-    // What does not compile changes nothing.
+    // After a compile error the previous version keeps serving.
     fs::write(&source, format!("{second}oops")).expect("the source is written");
-    dev.says(
+    dev.await_output(
         1,
         &[
             "--> src/lib.rs:",
@@ -224,19 +228,19 @@ fn what_is_saved_is_what_answers() {
     );
     assert_eq!(one.run("COUNT a"), Reply::Int(1001));
     fs::write(&source, second.replace("1000", "2000")).expect("the source is written");
-    counts(other, "a", 2001);
-    dev.says(2, &["swapped to sha256 "]);
+    await_count(other, "a", 2001);
+    dev.await_output(2, &["swapped to sha256 "]);
 
     signal("INT", &dev.child.id().to_string());
-    let status = dev.leaves_nothing(&mut clients);
+    let status = dev.await_exit_and_cleanup(&mut clients);
     assert_eq!(status.code(), Some(0), "{}", dev.said());
 }
 
 #[test]
-fn a_component_is_watched_until_its_node_dies() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn a_component_file_is_watched_and_a_node_crash_stops_host_dev() {
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let file = folder.path().join("mine.wasm");
-    fs::copy(guest("counter"), &file).expect("a component");
+    fs::copy(guest("counter"), &file).expect("the file can be copied");
     let mut dev = Dev::start(&[arg(&file), "--port", "0"]);
     let found = dev.nodes();
     let (name, port) = found.first().expect("a node");
@@ -245,9 +249,9 @@ fn a_component_is_watched_until_its_node_dies() {
     assert_eq!(client.run("INCR a"), Reply::Int(1));
     let node = process(&mut client);
 
-    // Another guest is no version of this one.
-    fs::copy(guest("kv"), &file).expect("a component");
-    dev.says(
+    // A different guest is not accepted as a new version.
+    fs::copy(guest("kv"), &file).expect("the file can be copied");
+    dev.await_output(
         1,
         &[
             "mine.wasm changed",
@@ -256,28 +260,28 @@ fn a_component_is_watched_until_its_node_dies() {
         ],
     );
     assert_eq!(client.run("INCR a"), Reply::Int(2));
-    fs::copy(guest("counter"), &file).expect("a component");
-    dev.says(1, &["the component is the same as before"]);
+    fs::copy(guest("counter"), &file).expect("the file can be copied");
+    dev.await_output(1, &["the component is the same as before"]);
 
     signal("KILL", &node);
-    let status = dev.leaves_nothing(&mut [client]);
+    let status = dev.await_exit_and_cleanup(&mut [client]);
     assert_eq!(status.code(), Some(1));
-    dev.says(
+    dev.await_output(
         1,
         &["error: node1 ended by itself: signal: 9", "\n  next: "],
     );
 }
 
 #[test]
-fn a_node_that_cannot_start_says_why() {
-    let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let port = taken.local_addr().expect("an address").port();
+fn a_node_that_cannot_start_reports_the_reason() {
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
+    let port = taken.local_addr().expect("the listener has an address").port();
     let file = guest("counter");
     let mut dev = Dev::start(&[arg(&file), "--port", &port.to_string()]);
-    let status = dev.leaves_nothing(&mut []);
+    let status = dev.await_exit_and_cleanup(&mut []);
     assert_eq!(status.code(), Some(1));
     let port = format!("127.0.0.1:{port}");
-    dev.says(
+    dev.await_output(
         1,
         &[
             &port,
@@ -288,8 +292,8 @@ fn a_node_that_cannot_start_says_why() {
 }
 
 #[test]
-fn what_cannot_be_served_is_refused_before_anything_starts() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn invalid_arguments_are_refused_before_any_node_starts() {
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let empty = arg(&folder.path()).to_owned();
     for args in [
         &[empty.as_str()][..],
@@ -298,8 +302,8 @@ fn what_cannot_be_served_is_refused_before_anything_starts() {
         &[arg(&guest("counter")), "--nodes", "3", "--port", "65520"],
     ] {
         let mut dev = Dev::start(args);
-        let status = dev.leaves_nothing(&mut []);
+        let status = dev.await_exit_and_cleanup(&mut []);
         assert_eq!(status.code(), Some(2), "{args:?}: {}", dev.said());
-        dev.says(1, &["error: "]);
+        dev.await_output(1, &["error: "]);
     }
 }

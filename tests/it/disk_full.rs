@@ -1,4 +1,5 @@
-//! A full disk: new data is refused with a reason, while reads and deletes go on and make room.
+//! A full disk: new data is refused with a reason, while reads and deletes still work and free
+//! space.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
@@ -11,7 +12,7 @@ use tests::{Cluster, Node, Starter, arg, eventually, tool};
 
 use crate::strong::retry;
 
-/// A file system of 20 MiB, mounted in the namespace of a process that lasts as long as this.
+/// A 20 MiB file system, mounted in the namespace of a helper process that exits on drop.
 struct SmallDisk {
     holder: Child,
     root: PathBuf,
@@ -19,7 +20,7 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// `None` after skipping the test.
+    /// Returns `None`, and marks the test as skipped, if the file system cannot be mounted.
     fn mount() -> Option<SmallDisk> {
         let mount = tempfile::tempdir().unwrap();
         let script = "mount -t tmpfs -o size=20m none $0 && echo && exec cat";
@@ -42,14 +43,14 @@ impl SmallDisk {
         line.map(|_| disk)
     }
 
-    /// A node on this disk, whose log cannot be written either.
+    /// Configures a node on this disk. Its log goes to `/dev/full`, so logging fails too.
     fn node(&self, args: &[&str]) -> Starter {
         Starter::new(&[args, &["--ring-size", "8"]].concat())
             .data(&self.root.join("data"))
             .wrapped(&["sh", "-c", "exec \"$@\" 2>/dev/full", "sh"])
     }
 
-    /// Writes a file of so many bytes, or as many as fit.
+    /// Writes a file of `bytes` bytes, or as many as fit.
     fn add_ballast(&self, name: &str, bytes: u64) -> PathBuf {
         let path = self.root.join(name);
         let mut file = File::create(&path).unwrap();
@@ -65,7 +66,7 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Text that does not get smaller when it is compressed.
+/// Returns incompressible text.
 fn noise() -> String {
     let noise = |n: u64| {
         n.wrapping_mul(0x9e37_79b9_7f4a_7c15)
@@ -75,7 +76,7 @@ fn noise() -> String {
     (0..6000).map(|n| format!("{:016x}", noise(n))).collect()
 }
 
-/// Writes until it is refused: how many were acknowledged, and the refusal.
+/// Writes keys until a write is refused. Returns the number of acknowledged writes and the error.
 fn fill(client: &mut Client, value: &str) -> (usize, Reply) {
     for n in 0..1000 {
         let reply = client.call(&["SET", &format!("k{n}"), value]);
@@ -83,10 +84,10 @@ fn fill(client: &mut Client, value: &str) -> (usize, Reply) {
             return (n, reply);
         }
     }
-    panic!("the disk is never full")
+    panic!("the disk did not fill up")
 }
 
-/// Waits until so many more keys can be written.
+/// Writes `keys` new keys, retrying each until there is room for it.
 fn await_room(node: &Node, keys: usize) {
     let (mut client, value) = (node.client(), noise());
     for n in 0..keys {
@@ -110,7 +111,7 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
     let node = disk.node(&["--vnode", "kv", "--sync", "always"]).start();
     let value = noise();
     let mut client = node.client();
-    // From now on the rows are counted as they come.
+    // After the first `DBSIZE`, the node updates its row count on every write.
     assert_eq!(client.run("DBSIZE"), 0.into());
     let (acknowledged, refusal) = fill(&mut client, &value);
     assert!(acknowledged > 5, "{acknowledged}");
@@ -118,9 +119,9 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
         refusal.is_error("ERR") && refusal.text().contains("No space left"),
         "{refusal:?}"
     );
-    // The end of a flush could make a little room again.
+    // Fill the disk further, because a flush that completes could free a little space.
     let more = disk.add_ballast("more", 2 << 20);
-    eventually("the node to notice", || is_full(&node).then_some(()));
+    eventually("the node to report a full disk", || is_full(&node).then_some(()));
     assert!(client.run("SET next v").is_error("ERR"));
     assert_eq!(client.run("EXISTS next"), 0.into());
     for n in 0..20 {
@@ -131,7 +132,7 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
         assert_eq!(
             client.run(&format!("GET k{n}")),
             value.as_str().into(),
-            "reads go on"
+            "reads must work on a full disk"
         );
     }
     assert_eq!(node.get("/healthz").0, 200);
@@ -191,12 +192,12 @@ fn a_node_restarts_and_purges_on_a_disk_that_something_else_has_filled() {
     let node = disk.node(&[]).start();
     assert_eq!(node.client().run("EXISTS k0 k1"), 1.into());
     node.must(&["service", "remove", "kv", "--purge", "--yes"]);
-    eventually("room", || (!is_full(&node)).then_some(()));
+    eventually("the node to be writable again", || (!is_full(&node)).then_some(()));
     crate::strong::deploy(&node, "kv", &[]);
     await_room(&node, keys / 4);
 }
 
-/// Three nodes fill up together, and all get their space back.
+/// Fills the disks of three nodes, then checks that deletes free space on all of them.
 fn a_full_cluster_recovers_after_deletes(consistency: &str) {
     let disks: Option<Vec<_>> = (0..3).map(|_| SmallDisk::mount()).collect();
     let Some(disks) = disks else {
@@ -220,7 +221,7 @@ fn a_full_cluster_recovers_after_deletes(consistency: &str) {
     });
     assert_eq!(retry(&nodes[1], "DEL k0"), 1.into());
     assert_eq!(retry(&nodes[2], "CLEAR"), Reply::ok());
-    eventually("room everywhere", || {
+    eventually("all nodes to be writable again", || {
         (!nodes.iter().any(is_full)).then_some(())
     });
     await_room(&nodes[0], 40);
@@ -237,7 +238,7 @@ fn a_full_strong_cluster_recovers_after_deletes() {
 }
 
 #[test]
-fn others_take_the_writes_of_a_node_whose_disk_is_full_and_say_that_it_is() {
+fn peers_take_over_the_writes_of_a_node_with_a_full_disk_and_report_it() {
     let Some(disk) = SmallDisk::mount() else {
         return;
     };
@@ -257,10 +258,10 @@ fn others_take_the_writes_of_a_node_whose_disk_is_full_and_say_that_it_is() {
     first.must(&["cluster", "wait"]);
     let (mut client, value) = (first.client(), noise());
     for n in 0.. {
-        assert!(n < 1000, "the disk is never full");
+        assert!(n < 1000, "the disk did not fill up");
         let reply = client.call(&["SET", &format!("big{n}"), &value]);
         assert_eq!(reply, Reply::ok(), "big{n}");
-        // The disk fills up between these, before the node has told anybody.
+        // The disk fills up during these writes, before the node has notified its peers.
         for m in 0..20 {
             assert_eq!(client.run(&format!("SET and{n}-{m} v")), Reply::ok());
         }
@@ -271,20 +272,20 @@ fn others_take_the_writes_of_a_node_whose_disk_is_full_and_say_that_it_is() {
             break;
         }
     }
-    // The end of a flush could make a little room again.
+    // Fill the disk further, because a flush that completes could free a little space.
     disk.add_ballast("more", 1 << 20);
-    let problem = eventually("the others to say so", || {
+    let problem = eventually("a peer to report the node as degraded", || {
         let status = first.json("/v1/status");
         let problems = status["problems"].as_array()?.iter();
-        let told = |problem: &&Value| problem["code"] == "member_degraded";
-        problems.clone().find(told).cloned()
+        let is_degraded = |problem: &&Value| problem["code"] == "member_degraded";
+        problems.clone().find(is_degraded).cloned()
     });
     let said = problem["text"].as_str().unwrap();
     assert!(
         said.starts_with("a@test: writes are refused: ") && said.contains("No space left"),
         "{said}"
     );
-    // Whoever is asked, and whose keys they are.
+    // Writes succeed through every node, whichever node owns the key.
     for (number, node) in [first, cluster.node(2), &small].into_iter().enumerate() {
         let mut client = node.client();
         for n in 0..60 {
@@ -294,14 +295,14 @@ fn others_take_the_writes_of_a_node_whose_disk_is_full_and_say_that_it_is() {
             assert_eq!(client.run(&format!("GET {key}")), "v".into(), "{key}");
         }
     }
-    // What is asked of all vnodes knows of them, too.
+    // Coverage commands see the new keys too.
     assert_eq!(client.run("KEYS small*").items().len(), 180);
     fs::remove_file(ballast).unwrap();
-    eventually("nobody to have a problem", || {
-        let well = |node: &&Node| node.json("/v1/status")["verdict"] == "ok";
+    eventually("all nodes to report status ok", || {
+        let is_healthy = |node: &&Node| node.json("/v1/status")["verdict"] == "ok";
         [first, cluster.node(2), &small]
             .iter()
-            .all(well)
+            .all(is_healthy)
             .then_some(())
     });
 }

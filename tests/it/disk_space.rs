@@ -1,4 +1,4 @@
-//! Disk space comes back without further writes.
+//! Disk space is reclaimed without further writes.
 
 use std::path::Path;
 
@@ -7,7 +7,8 @@ use tests::{Cluster, Node, Starter, eventually};
 
 const VALUE_BYTES: usize = 100_000;
 
-/// Size of all files below a path, except the reserve. Files may vanish meanwhile.
+/// The total size of the files under `path`, excluding the reserve. Tolerates files that are
+/// deleted during the walk.
 fn size(path: &Path) -> u64 {
     match path.read_dir() {
         _ if path.ends_with("reserve") => 0,
@@ -64,18 +65,18 @@ fn deleted_rows_are_reclaimed(keys: usize) {
 }
 
 #[test]
-fn deleted_rows_give_their_space_back() {
+fn space_of_deleted_rows_is_reclaimed() {
     deleted_rows_are_reclaimed(200);
 }
 
 #[test]
 #[ignore = "soak"]
-fn deleted_rows_give_their_space_back_on_every_level() {
+fn space_of_deleted_rows_is_reclaimed_on_every_table_level() {
     deleted_rows_are_reclaimed(6000);
 }
 
 #[test]
-fn partitions_that_move_away_give_their_space_back() {
+fn space_of_handed_off_partitions_is_reclaimed() {
     const KEYS: usize = 200;
     let flags = [
         "--n",

@@ -1,11 +1,12 @@
-//! A graceful end: no new work, what is under way is finished, then exit code 0.
+//! Graceful shutdown: the node refuses new work, finishes requests in flight, and exits with code
+//! 0.
 
 use std::io::Write;
 
 use tests::resp::{Client, Reply, line};
 use tests::{Node, Starter, eventually, text};
 
-/// A node that cannot end yet, because a client has still to take its replies.
+/// Starts a node that cannot finish draining, because a client has not read its replies.
 fn busy() -> (Node, Client, String) {
     let flags = ["--storage", "memory", "--drain-timeout", "10m"];
     let node = Starter::three(&flags).start();
@@ -14,7 +15,7 @@ fn busy() -> (Node, Client, String) {
     assert_eq!(client.call(&["SET", "big", &value]), Reply::ok());
     client.send(&line("GET big").repeat(20));
     let counter = r#"vnode_commands_total{service="kv",command="GET",outcome="ok"}"#;
-    eventually("all of it to be under way", || {
+    eventually("all 20 GETs to be executed", || {
         (node.metric(counter)? == 20.0).then_some(())
     });
     (node, client, value)
@@ -25,7 +26,7 @@ fn is_draining(node: &Node) -> bool {
 }
 
 #[test]
-fn an_idle_node_ends_at_once_with_exit_code_zero() {
+fn an_idle_node_exits_promptly_with_code_zero() {
     for _ in 0..3 {
         let node = Node::in_memory();
         let mut client = node.client();
@@ -37,12 +38,12 @@ fn an_idle_node_ends_at_once_with_exit_code_zero() {
 }
 
 #[test]
-fn while_it_drains_it_is_alive_and_not_ready_and_takes_no_commands() {
+fn a_draining_node_is_live_but_not_ready_and_refuses_commands() {
     let (mut node, mut client, value) = busy();
     let mut idle = node.client();
     assert_eq!(idle.run("PING"), Reply::Simple("PONG".into()));
     node.ask_to_end();
-    eventually("the node to drain", || is_draining(&node).then_some(()));
+    eventually("the node to start draining", || is_draining(&node).then_some(()));
     let (status, body) = node.get("/readyz");
     assert_eq!(status, 503);
     assert!(
@@ -70,13 +71,13 @@ fn while_it_drains_it_is_alive_and_not_ready_and_takes_no_commands() {
     assert_eq!(
         client.try_reply(),
         None,
-        "after its last reply it is closed"
+        "the connection must close after its last reply"
     );
     assert_eq!(node.ended().status.code(), Some(0));
 }
 
 #[test]
-fn a_client_can_ask_for_the_drain_too() {
+fn the_cli_can_drain_a_node() {
     let node = Node::in_memory();
     let said = node.cli(&["node", "drain"]);
     assert!(said.status.success(), "{}", text(&said));
@@ -84,7 +85,7 @@ fn a_client_can_ask_for_the_drain_too() {
 }
 
 #[test]
-fn work_that_never_ends_does_not_hold_the_node_for_ever() {
+fn the_drain_timeout_stops_a_node_with_unread_replies() {
     let node = Starter::three(&["--storage", "memory", "--drain-timeout", "200ms"]).start();
     let value = "v".repeat(1 << 20);
     let mut client = node.client();
@@ -94,10 +95,10 @@ fn work_that_never_ends_does_not_hold_the_node_for_ever() {
 }
 
 #[test]
-fn all_that_was_acknowledged_before_the_drain_is_there_after_it() {
+fn writes_acknowledged_before_a_drain_survive_it() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
-    // Long enough that nothing is on disk by itself.
+    // The sync interval is so long that only the drain flushes the writes to disk.
     let flags = ["--sync", "interval", "--sync-interval", "10m"];
     let node = Starter::three(&flags).data(&data).start();
     let mut client = node.client();
@@ -116,7 +117,7 @@ fn all_that_was_acknowledged_before_the_drain_is_there_after_it() {
 }
 
 #[test]
-fn every_command_under_way_is_answered_or_the_connection_ends() {
+fn a_drain_acknowledges_exactly_the_pipelined_writes_that_it_applied() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let node = Starter::three(&[]).data(&data).start();
@@ -126,7 +127,7 @@ fn every_command_under_way_is_answered_or_the_connection_ends() {
         let commands: Vec<_> = (0..200_000)
             .map(|n| line(&format!("SET k{n} {n}")))
             .collect();
-        // The node ends in the middle of it.
+        // Ignore the error: the node exits during this write.
         drop(writer.write_all(&commands.concat()));
     });
     let mut acknowledged = 0;
@@ -149,7 +150,7 @@ fn every_command_under_way_is_answered_or_the_connection_ends() {
     assert_eq!(
         client.run("DBSIZE").int(),
         acknowledged,
-        "what was done was acknowledged"
+        "every applied write must have been acknowledged"
     );
     assert_eq!(
         client.run(&format!("EXISTS k{}", acknowledged - 1)),

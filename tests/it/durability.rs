@@ -1,4 +1,4 @@
-//! `kill -9` and a start again: what was acknowledged is there, and nothing is torn.
+//! `kill -9` and restart: acknowledged writes survive, and no value is torn.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -10,17 +10,18 @@ use tests::{Node, Starter, arg, eventually, finish, text};
 
 const WRITERS: usize = 3;
 
-/// What one writer knows of its keys when the node is gone.
+/// One writer's record of its writes until the node was killed.
 #[derive(Default)]
-struct Notes {
-    /// Versions by key: the last that was sent, and those that were acknowledged, with the time.
+struct WriteLog {
+    /// For each key: the last version sent, and each acknowledged version with its time.
     keys: BTreeMap<String, (u64, Vec<(u64, Instant)>)>,
-    /// The same for its counter: increments sent, and acknowledged sums.
+    /// The number of increments sent. `counted` has each acknowledged sum with its time.
     sent: i64,
     counted: Vec<(i64, Instant)>,
 }
 
-/// A value that shows when it is torn: its version, and a run of bytes whose length follows from it.
+/// A value in which a torn write is detectable: the version, then a run of letters whose length is
+/// derived from the version.
 fn value(version: u64) -> String {
     let length = usize::try_from(version * 37 % 2000).unwrap();
     let letter = char::from(b'a' + u8::try_from(version % 26).unwrap());
@@ -29,13 +30,13 @@ fn value(version: u64) -> String {
 
 fn version_of(text: &str) -> u64 {
     let version = text.split(':').next().unwrap().parse().unwrap();
-    assert_eq!(text, value(version), "a value is whole");
+    assert_eq!(text, value(version), "the value is torn");
     version
 }
 
-/// Writes until the node is gone. Few keys, so that they are written again and again.
-fn write(mut client: Client, writer: usize, from: u64) -> Notes {
-    let mut notes = Notes::default();
+/// Writes until the connection fails. Uses few keys, so that each is overwritten many times.
+fn write(mut client: Client, writer: usize, from: u64) -> WriteLog {
+    let mut notes = WriteLog::default();
     for batch in from.. {
         let versions: Vec<u64> = (batch * 8..batch * 8 + 8).collect();
         let mut bytes = Vec::new();
@@ -71,12 +72,13 @@ fn write(mut client: Client, writer: usize, from: u64) -> Notes {
     notes
 }
 
-/// Lets writers write until `enough`, kills the node, and returns what the writers know.
+/// Runs the writers until `enough` is true, then kills the node. Returns their records and the time
+/// of the kill.
 fn write_and_kill(
     mut node: Node,
     round: u64,
     enough: impl Fn(&Node) -> bool,
-) -> (Vec<Notes>, Instant) {
+) -> (Vec<WriteLog>, Instant) {
     std::thread::scope(|scope| {
         let from = (round + 1) * 1_000_000;
         let writers: Vec<_> = (0..WRITERS)
@@ -85,7 +87,7 @@ fn write_and_kill(
                 scope.spawn(move || write(client, writer, from))
             })
             .collect();
-        eventually("enough writes", || enough(&node).then_some(()));
+        eventually("enough writes before the kill", || enough(&node).then_some(()));
         let killed = Instant::now();
         node.kill();
         let notes = writers
@@ -96,8 +98,9 @@ fn write_and_kill(
     })
 }
 
-/// Checks that everything acknowledged `before` is there, or something newer that was sent.
-fn check(node: &Node, notes: &[Notes], before: Instant) -> usize {
+/// Asserts that each write acknowledged by the time `before`, or a newer write to its key, has
+/// survived. Returns the number of keys checked.
+fn check(node: &Node, notes: &[WriteLog], before: Instant) -> usize {
     let mut client = node.client();
     let mut checked = 0;
     for (writer, notes) in notes.iter().enumerate() {
@@ -125,14 +128,14 @@ fn check(node: &Node, notes: &[Notes], before: Instant) -> usize {
         let first = notes.counted.first().map_or(1, |(sum, _)| *sum);
         assert!(
             found < first + notes.sent,
-            "counter {writer} counted {found}, too much"
+            "counter {writer} is {found}, more than the increments sent"
         );
     }
     checked
 }
 
 #[test]
-fn with_sync_always_nothing_acknowledged_is_lost_whenever_the_node_is_killed() {
+fn sync_always_loses_no_acknowledged_write_on_a_kill() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let start = || Starter::three(&["--sync", "always"]).data(&data).start();
@@ -148,7 +151,7 @@ fn with_sync_always_nothing_acknowledged_is_lost_whenever_the_node_is_killed() {
 }
 
 #[test]
-fn with_sync_interval_all_that_is_older_than_the_interval_is_there_and_whole() {
+fn sync_interval_keeps_all_writes_older_than_the_interval_intact() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let start = || {
@@ -163,13 +166,13 @@ fn with_sync_interval_all_that_is_older_than_the_interval_is_there_and_whole() {
             begun.elapsed() > Duration::from_millis(1600)
         });
         node = start();
-        // Twenty intervals: what a busy machine may take to get to the disk.
+        // Allow twenty sync intervals, because a loaded machine may be slow to sync.
         assert!(check(&node, &notes, killed - Duration::from_secs(1)) > 20);
     }
 }
 
 #[test]
-fn deleted_keys_stay_deleted_and_versions_stay_side_by_side() {
+fn deletes_and_siblings_survive_a_kill() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let start = || Starter::three(&["--sync", "always"]).data(&data).start();
@@ -193,7 +196,7 @@ fn deleted_keys_stay_deleted_and_versions_stay_side_by_side() {
     assert_eq!(
         client.run("VGET cart"),
         versions,
-        "contexts outlive a crash"
+        "siblings and their causal context must survive a crash"
     );
     assert_eq!(client.run("CLEAR"), Reply::ok());
     node.kill();
@@ -212,12 +215,12 @@ fn a_restart_keeps_name_ring_and_contents_of_an_idle_node() {
     let ring = node.json("/v1/ring");
     let preflist = node.json("/v1/ring/preflist?key=k");
     let on_disk = Instant::now();
-    eventually("the interval to pass", || {
+    eventually("the sync interval to pass", || {
         (on_disk.elapsed() > Duration::from_secs(1)).then_some(())
     });
     node.kill();
     let node = Starter::three(&[]).data(&data).start();
-    // Its addresses are others now, which becomes a change of the map; who owns what is not.
+    // The node's new addresses may raise the map's epoch, but ownership must not change.
     let mut again = node.json("/v1/ring");
     assert!(again["epoch"].as_u64() >= ring["epoch"].as_u64());
     again["epoch"] = ring["epoch"].clone();
@@ -227,7 +230,7 @@ fn a_restart_keeps_name_ring_and_contents_of_an_idle_node() {
     assert_eq!(node.client().run("GET k"), "v".into());
 }
 
-/// Tries to start on a directory, and expects a refusal with these words.
+/// Asserts that a start on `data` fails with an error that contains each of `words`.
 fn refused(data: &Path, flags: &[&str], words: &[&str]) {
     let start = [
         "--vnode",
@@ -248,7 +251,7 @@ fn refused(data: &Path, flags: &[&str], words: &[&str]) {
 }
 
 #[test]
-fn what_the_ring_is_made_of_cannot_change() {
+fn ring_size_and_hash_cannot_change_on_restart() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let node = Starter::three(&["--sync", "always"]).data(&data).start();
@@ -267,7 +270,7 @@ fn what_the_ring_is_made_of_cannot_change() {
 }
 
 #[test]
-fn a_second_process_on_the_same_directory_is_refused_and_does_the_first_no_harm() {
+fn a_second_process_on_a_data_directory_is_refused_without_harming_the_first() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let mut node = Starter::three(&["--sync", "always"]).data(&data).start();
@@ -279,22 +282,22 @@ fn a_second_process_on_the_same_directory_is_refused_and_does_the_first_no_harm(
         assert_eq!(client.run("INCR n"), client.run("COUNT n"));
     }
     node.kill();
-    // The lock went with the process, whatever became of it.
+    // The directory lock is released even when its process is killed.
     let node = Starter::three(&[]).data(&data).start();
     assert_eq!(node.client().run("GET k"), "v".into());
     assert_eq!(node.client().run("COUNT n"), 3.into());
 }
 
 #[test]
-fn damaged_files_of_the_compile_cache_are_made_again() {
+fn damaged_compile_cache_files_are_rebuilt() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     Starter::three(&[]).data(&data).once();
     type Damage = fn(&mut Vec<u8>);
     let damage: [(&str, Damage); 4] = [
         ("a flipped bit", |bytes| *bytes.last_mut().unwrap() ^= 1),
-        ("a cut", |bytes| bytes.truncate(bytes.len() / 2)),
-        ("nothing", Vec::clear),
+        ("a truncated file", |bytes| bytes.truncate(bytes.len() / 2)),
+        ("an empty file", Vec::clear),
         ("zeros", |bytes| bytes.fill(0)),
     ];
     for (what, damage) in damage {
@@ -315,7 +318,7 @@ fn damaged_files_of_the_compile_cache_are_made_again() {
 }
 
 #[test]
-fn a_torn_end_of_the_journal_is_dropped_and_all_before_it_is_there() {
+fn a_torn_journal_tail_is_dropped_and_earlier_records_survive() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let start = || Starter::three(&["--sync", "always"]).data(&data).start();

@@ -16,7 +16,7 @@ use crate::strong::{await_in_sync, deploy, in_memory, retry};
 
 const MODES: [&str; 2] = ["strong", "causal"];
 
-/// So many nodes in memory that serve the courier with these settings.
+/// Starts an in-memory cluster and deploys the `courier` guest with these settings.
 fn couriers(nodes: usize, settings: &[&str]) -> Cluster {
     let cluster = Cluster::of(nodes, &in_memory());
     cluster.seated();
@@ -40,13 +40,13 @@ fn notes(node: &Node, key: &str) -> String {
     }
 }
 
-/// Waits until the notes of a key end with this one, and returns them.
+/// Waits until a key's last note is `last`, and returns all its notes.
 fn await_note(node: &Node, key: &str, last: &str) -> String {
     let has_last = |notes: &String| notes.ends_with(&format!("{last};"));
     eventually(last, || Some(notes(node, key)).filter(has_last))
 }
 
-/// The sum of a metric over the nodes that run.
+/// The sum of a metric over the running nodes.
 fn total(cluster: &Cluster, metric: &str) -> f64 {
     cluster.alive().filter_map(|node| node.metric(metric)).sum()
 }
@@ -59,9 +59,9 @@ fn pending(kind: &str) -> String {
     format!(r#"vnode_tasks_pending{{service="courier",kind="{kind}"}}"#)
 }
 
-/// Waits for so many dead letters, and returns them.
+/// Waits until there are `count` dead letters, and returns them.
 fn await_dead_letters(node: &Node, count: usize) -> Vec<serde_json::Value> {
-    eventually("the dead letters", || {
+    eventually("the expected number of dead letters", || {
         let listing = node.json("/v1/services/courier/dead-letters");
         let dead = listing["dead_letters"].as_array().cloned();
         dead.filter(|dead| dead.len() == count)
@@ -75,7 +75,7 @@ fn a_command_that_fails_has_no_effects() {
         let (node, mut subscriber) = (cluster.node(1), cluster.node(1).client());
         subscriber.run("SUBSCRIBE k");
         assert!(node.client().run("ABORT k").is_error("ABORTED"));
-        // These would come after the ones that were dropped.
+        // Any effect of the aborted command would arrive before these effects.
         ok(node, "TELL k courier NOTE k message");
         assert_eq!(await_note(node, "k", "message"), "message;");
         ok(node, "TIMER k t 0 0 NOTE k timer");
@@ -86,7 +86,7 @@ fn a_command_that_fails_has_no_effects() {
 }
 
 #[test]
-fn an_effect_that_cannot_work_is_refused_with_the_reason() {
+fn an_invalid_effect_is_refused_with_the_reason() {
     let cluster = couriers(1, &[]);
     let mut client = cluster.node(1).client();
     for (command, why) in [
@@ -108,12 +108,12 @@ fn an_effect_that_cannot_work_is_refused_with_the_reason() {
 }
 
 #[test]
-fn a_restore_keeps_the_rows_that_went_with_a_message() {
+fn rollback_with_restore_keeps_rows_written_together_with_a_message() {
     let cluster = couriers(1, &[]);
     let (node, other) = (cluster.node(1), tests::guest("courier-other"));
     let declared = ["--expect-divergence=SEND", "--soak", "0s", "--wait"];
     node.must(&[&["guest", "upgrade", tests::arg(&other)], &declared[..]].concat());
-    eventually("the new version to send", || {
+    eventually("the new guest version to send a message", || {
         ok(node, "SEND k0 k1");
         (retry(node, "STATE k1").items()[4] != Reply::Int(0)).then_some(())
     });
@@ -137,7 +137,7 @@ fn a_guarded_rollout_compares_messages() {
         "--soak",
         "1h",
     ]);
-    let why = eventually("the rollback", || {
+    let why = eventually("the rollout to be rolled back", || {
         ok(node, "SEND k0 k1");
         let rollout = node.json("/v1/services/courier/rollouts/current");
         (rollout["state"] == "rolled-back").then(|| rollout["why"].to_string())
@@ -147,6 +147,6 @@ fn a_guarded_rollout_compares_messages() {
     assert_eq!(
         retry(node, "STATE k1").items()[4],
         Reply::Int(0),
-        "none was the new version's"
+        "no message from the new version may be delivered"
     );
 }

@@ -1,4 +1,4 @@
-//! Rows with a deadline, in causal and strong services.
+//! Key expiry in causal and strong services.
 
 use tests::resp::{Reply, line};
 use tests::{Cluster, Node, Starter, arg, eventually, guest};
@@ -7,7 +7,7 @@ const SMALL: &[&str] = &["--ring-size", "16"];
 /// The built-in kv, and the same guest as a strong service.
 pub(crate) const SERVICES: [&str; 2] = ["kv", "firm"];
 const KEYS: u64 = 40;
-/// Seconds that no test outlasts.
+/// A TTL in seconds that is longer than any test.
 const LONG: i64 = 100_000;
 
 pub(crate) fn deploy_firm(node: &Node) {
@@ -22,17 +22,17 @@ pub(crate) fn deploy_firm(node: &Node) {
     ]);
 }
 
-/// Runs a command for each of the keys that start with `name`, and repeats them all while a
-/// failover interrupts any.
+/// Runs a command on each key with the prefix `name`. Repeats the whole pipeline while any reply is
+/// a transient error.
 fn each(node: &Node, command: &str, name: &str, rest: &str) -> Vec<Reply> {
     let one = |n| line(format!("{command} {name}{n} {rest}").trim());
     let lines: Vec<_> = (0..KEYS).map(one).collect();
-    let is_passing = |reply: &Reply| {
+    let is_transient = |reply: &Reply| {
         let codes = ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN", "NOREPLICAS"];
         codes.iter().any(|code| reply.is_error(code))
     };
     eventually(command, || {
-        Some(node.client().pipeline(&lines)).filter(|all| !all.iter().any(is_passing))
+        Some(node.client().pipeline(&lines)).filter(|all| !all.iter().any(is_transient))
     })
 }
 
@@ -40,7 +40,7 @@ fn all(reply: Reply) -> Vec<Reply> {
     (0..KEYS).map(|_| reply.clone()).collect()
 }
 
-/// The rows in the replicas of a service.
+/// The total number of rows in a service's replicas, excluding fallbacks.
 fn rows(cluster: &Cluster, service: &str) -> u64 {
     let of_node = |node: &Node| -> u64 {
         let all = node.json("/v1/vnodes");
@@ -58,7 +58,7 @@ fn await_rows(cluster: &Cluster, service: &str, expected: u64) {
 }
 
 #[test]
-fn a_pipeline_sets_keeps_and_removes_deadlines_in_order() {
+fn a_pipeline_sets_keeps_and_removes_ttls_in_order() {
     let node = Node::in_memory();
     deploy_firm(&node);
     for service in SERVICES {
@@ -84,7 +84,7 @@ fn a_pipeline_sets_keeps_and_removes_deadlines_in_order() {
 }
 
 #[test]
-fn space_comes_back_without_a_read_and_after_a_restart() {
+fn expired_rows_are_removed_without_a_read_even_after_a_restart() {
     let mut cluster = Cluster::apart(1, SMALL);
     deploy_firm(cluster.node(1));
     cluster
@@ -108,7 +108,7 @@ fn space_comes_back_without_a_read_and_after_a_restart() {
                     .metric(name)
                     .filter(|sum| *sum >= KEYS as f64)
             };
-            eventually("the emptied rows to be removed", || {
+            eventually("the tombstones of expired rows to be collected", || {
                 metric("vnode_reaped_tombstones_total")
             });
             assert!(metric("vnode_expired_rows_total").is_some());
@@ -117,7 +117,7 @@ fn space_comes_back_without_a_read_and_after_a_restart() {
 }
 
 #[test]
-fn deadlines_survive_a_kill_a_join_and_a_resize_and_nothing_comes_back() {
+fn ttls_survive_a_kill_a_join_and_a_resize_and_expired_keys_stay_gone() {
     let mut cluster = Cluster::of(3, &[SMALL, &["--sync", "always"]].concat());
     cluster.seated();
     deploy_firm(cluster.node(1));
@@ -130,7 +130,7 @@ fn deadlines_survive_a_kill_a_join_and_a_resize_and_nothing_comes_back() {
         }
     };
     set(cluster.node(1), "long", &format!("v EX {LONG}"));
-    // On all replicas, so that whichever coordinates the next write has seen it.
+    // Write to all replicas, so that whichever one coordinates the next write has seen this one.
     each(
         cluster.node(1),
         "VNODE.WITH W 3 -- kv.SET",
@@ -140,7 +140,7 @@ fn deadlines_survive_a_kill_a_join_and_a_resize_and_nothing_comes_back() {
     each(cluster.node(1), "firm.SET", "brief", "stale");
     cluster.node(1).must(&["cluster", "wait"]);
 
-    // The node that is away keeps the values from before the deadline was set.
+    // The killed node keeps the old values, which have no TTL.
     cluster.kill(3);
     set(cluster.node(1), "brief", "v PX 200");
     for service in SERVICES {
@@ -174,7 +174,7 @@ fn deadlines_survive_a_kill_a_join_and_a_resize_and_nothing_comes_back() {
 }
 
 #[test]
-fn the_newer_commands_of_kv_yield_their_names_to_any_other_service() {
+fn newer_kv_commands_yield_their_short_names_to_other_services() {
     let shelf = guest("shelf");
     let together = Starter::three(&["--storage", "memory", "--vnode", arg(&shelf)]).start();
     let later = Node::in_memory();
@@ -202,7 +202,7 @@ fn the_limiter_admits_no_more_than_its_limit_across_a_failover() {
         let one = |n| format!("VNODE.WITH ID {token}{n} -- TAKE b{n} 2 {LONG}000");
         let is_final = |reply: &Reply| matches!(reply, Reply::Int(_)) || reply.is_error("LIMITED");
         let run = |n| {
-            eventually("a reply", || {
+            eventually("TAKE to succeed or return LIMITED", || {
                 Some(node.client().run(&one(n))).filter(is_final)
             })
         };

@@ -1,4 +1,5 @@
-//! Clients that take without giving: the node's memory stays bounded and everybody else is served.
+//! Misbehaving clients, such as those that never read: the node's memory stays bounded and other
+//! clients are served.
 
 use std::io::Write;
 use std::thread::JoinHandle;
@@ -11,26 +12,27 @@ const MIB: f64 = 1024.0 * 1024.0;
 
 fn resident(node: &Node) -> f64 {
     node.metric("vnode_resident_memory_bytes")
-        .expect("the metric")
+        .expect("the node exports the metric")
 }
 
-/// Asks for a value so many times, on a thread of its own because the node may stop reading.
+/// Sends `GET big` `times` times. Uses a separate thread, because the node may stop reading.
 fn ask_for_big(client: &Client, times: usize) -> JoinHandle<()> {
     let mut stream = client.stream().try_clone().unwrap();
     std::thread::spawn(move || {
-        // The node may drop the client, and the test closes the connection at its end.
+        // Ignore the error: the node may drop the client, and the test closes the connection when
+        // it finishes.
         drop(stream.write_all(&line("GET big").repeat(times)));
     })
 }
 
-/// Waits until the node has stopped answering: replies wait and nobody takes them.
+/// Waits until the node stops executing GETs because their replies are not being read.
 fn wait_until_it_stalls(node: &Node, other: &mut Client) {
     let answered = || {
         node.metric(r#"vnode_commands_total{service="kv",command="GET",outcome="ok"}"#)
-            .expect("the metric")
+            .expect("the node exports the metric")
     };
     let (mut last, mut same) = (-1.0, 0);
-    eventually("the node to stop", || {
+    eventually("the node to stop executing GETs", || {
         assert_eq!(other.run("PING"), Reply::Simple("PONG".into()));
         let now = answered();
         same = if now > 0.0 && now == last {
@@ -51,7 +53,7 @@ fn a_client_that_never_reads_does_not_fill_the_memory_and_others_are_served() {
     assert_eq!(other.call(&["SET", "big", &value]), Reply::ok());
     let before = resident(&node);
     let greedy = node.client();
-    // Answers to all of it would be 1.2 GiB.
+    // The replies would total 1.2 GiB.
     let asking = ask_for_big(&greedy, 10_000);
     wait_until_it_stalls(&node, &mut other);
     for turn in 0..50 {
@@ -59,7 +61,8 @@ fn a_client_that_never_reads_does_not_fill_the_memory_and_others_are_served() {
         assert_eq!(other.run("DBSIZE"), Reply::Int(turn + 2));
     }
     assert_eq!(node.get("/healthz").0, 200);
-    // The limit on waiting replies is 32 MiB; a buffer that doubles may have as much again in reserve.
+    // Pending replies are limited to 32 MiB, and a buffer that grows by doubling may have as much
+    // spare capacity.
     let grown = (resident(&node) - before) / MIB;
     greedy.stream().shutdown(std::net::Shutdown::Both).unwrap();
     asking.join().unwrap();
@@ -70,7 +73,7 @@ fn a_client_that_never_reads_does_not_fill_the_memory_and_others_are_served() {
 }
 
 #[test]
-fn many_small_replies_buy_no_room_for_large_ones() {
+fn earlier_small_replies_do_not_let_large_replies_exceed_the_memory_bound() {
     let node = Node::in_memory();
     let mut other = node.client();
     assert_eq!(
@@ -85,15 +88,15 @@ fn many_small_replies_buy_no_room_for_large_ones() {
     let asking = ask_for_big(&greedy, 1200);
     wait_until_it_stalls(&node, &mut other);
     let grown = (resident(&node) - before) / MIB;
-    // It may be gone already.
+    // The node may have closed the connection already.
     drop(greedy.stream().shutdown(std::net::Shutdown::Both));
     asking.join().unwrap();
-    // Four times the limit of 32 MiB, and as much again in the allocator's reserve.
-    assert!(grown < 256.0, "it grew the node by {grown:.0} MiB");
+    // The bound is four times the 32 MiB limit, doubled for memory that the allocator retains.
+    assert!(grown < 256.0, "the node's memory grew by {grown:.0} MiB");
 }
 
 #[test]
-fn a_client_that_reads_again_gets_every_reply() {
+fn a_client_that_resumes_reading_gets_every_reply() {
     let node = Node::in_memory();
     let mut other = node.client();
     let value = "v".repeat(64 * 1024);
@@ -107,10 +110,11 @@ fn a_client_that_reads_again_gets_every_reply() {
     asking.join().unwrap();
 }
 
-/// Room for the backlog of `stay_behind`.
-const ROOM: &[&str] = &["--storage", "memory", "--output-buffer-bytes-max", "256MiB"];
+/// Flags that allow the reply backlog of `stay_behind`.
+const LARGE_OUTPUT_BUFFER: &[&str] = &["--storage", "memory", "--output-buffer-bytes-max", "256MiB"];
 
-/// Reads replies of 64 KiB, but always has more of them under way (100 MiB) than the system's own buffers hold.
+/// Reads 64 KiB replies while keeping 100 MiB of them outstanding, more than the socket buffers
+/// hold.
 fn stay_behind(client: &mut Client, value: &str, mut enough: impl FnMut(usize) -> bool) {
     const BEHIND: usize = 1600;
     client.send(&line("GET big").repeat(BEHIND));
@@ -127,14 +131,14 @@ fn stay_behind(client: &mut Client, value: &str, mut enough: impl FnMut(usize) -
 
 #[test]
 #[ignore = "soak"]
-fn a_client_that_is_always_a_little_behind_costs_no_more_as_time_goes_by() {
-    let node = Starter::three(ROOM).start();
+fn a_constant_reply_backlog_does_not_grow_memory_over_time() {
+    let node = Starter::three(LARGE_OUTPUT_BUFFER).start();
     let value = "v".repeat(64 * 1024);
     let mut client = node.client();
     assert_eq!(client.call(&["SET", "big", &value]), Reply::ok());
     let before = resident(&node);
     let mut grown = 0.0;
-    // 1 GiB of replies goes through; never more than 100 MiB of it waits.
+    // 1 GiB of replies is sent in total, but at most 100 MiB is pending at a time.
     stay_behind(&mut client, &value, |read| {
         let enough = read == 16_000;
         if enough {
@@ -142,12 +146,12 @@ fn a_client_that_is_always_a_little_behind_costs_no_more_as_time_goes_by() {
         }
         enough
     });
-    assert!(grown < 400.0, "it grew the node by {grown:.0} MiB");
+    assert!(grown < 400.0, "the node's memory grew by {grown:.0} MiB");
 }
 
 #[test]
 fn a_client_that_reads_slowly_and_steadily_is_not_dropped() {
-    let node = Starter::three(&[ROOM, &["--request-read-timeout", "1s"]].concat()).start();
+    let node = Starter::three(&[LARGE_OUTPUT_BUFFER, &["--request-read-timeout", "1s"]].concat()).start();
     let value = "v".repeat(64 * 1024);
     let mut client = node.client();
     assert_eq!(client.call(&["SET", "big", &value]), Reply::ok());
@@ -158,13 +162,13 @@ fn a_client_that_reads_slowly_and_steadily_is_not_dropped() {
 }
 
 #[test]
-fn a_new_client_may_ask_for_much_at_once() {
+fn a_new_connection_can_pipeline_many_large_reads() {
     let node = Node::in_memory();
     let value = "v".repeat(1_000_000);
     let mut client = node.client();
     assert_eq!(client.call(&["SET", "big", &value]), Reply::ok());
     client.send(&line("GET big").repeat(200));
-    // It reads as soon as the node has done what it can.
+    // The client starts reading only once the node has stalled.
     wait_until_it_stalls(&node, &mut node.client());
     for turn in 0..200 {
         assert_eq!(client.try_reply(), Some(value.as_str().into()), "{turn}");
@@ -172,7 +176,7 @@ fn a_new_client_may_ask_for_much_at_once() {
 }
 
 #[test]
-fn a_client_that_takes_nothing_for_too_long_is_dropped() {
+fn a_client_that_reads_no_replies_for_too_long_is_dropped() {
     let flags = ["--storage", "memory", "--request-read-timeout", "300ms"];
     let node = Starter::three(&flags).start();
     let mut other = node.client();
@@ -187,7 +191,7 @@ fn a_client_that_takes_nothing_for_too_long_is_dropped() {
 }
 
 #[test]
-fn announced_bytes_that_never_come_cost_no_more_than_the_value_would() {
+fn an_unfinished_request_uses_no_more_memory_than_its_declared_size() {
     let node = Node::in_memory();
     let before = resident(&node);
     let clients: Vec<_> = (0..200)
@@ -197,20 +201,20 @@ fn announced_bytes_that_never_come_cost_no_more_than_the_value_would() {
             client
         })
         .collect();
-    eventually("the clients to be there", || {
+    eventually("all 200 clients to be connected", || {
         (node.metric("vnode_resp_connections")? >= 200.0).then_some(())
     });
     assert_eq!(node.client().run("PING"), Reply::Simple("PONG".into()));
     let grown = (resident(&node) - before) / MIB;
     assert!(
         grown < 300.0,
-        "200 announcements of 1 MiB grew the node by {grown:.0} MiB"
+        "200 unfinished 1 MiB requests grew the node's memory by {grown:.0} MiB"
     );
     drop(clients);
 }
 
 #[test]
-fn large_values_of_many_clients_are_not_kept_after_they_are_answered() {
+fn idle_connections_do_not_retain_large_buffers() {
     let node = Node::in_memory();
     let value = "v".repeat(1 << 20);
     let mut clients: Vec<_> = (0..40).map(|_| node.client()).collect();
@@ -222,44 +226,44 @@ fn large_values_of_many_clients_are_not_kept_after_they_are_answered() {
         assert_eq!(client.run("PING"), Reply::Simple("PONG".into()));
     }
     let grown = (resident(&node) - before) / MIB;
-    // The value that is under way and 64 KiB for each connection would be 44.
+    // The value in flight and a 64 KiB buffer for each connection would take 44 MiB.
     assert!(grown < 64.0, "40 idle clients keep {grown:.0} MiB");
 }
 
 #[test]
-fn connections_that_come_and_go_leave_nothing_behind() {
+fn short_lived_connections_are_all_released() {
     let node = Node::in_memory();
     for _ in 0..300 {
         let mut client = node.client();
         client.send(&encode(&["SET", "k", "v"]));
     }
-    eventually("the connections to be forgotten", || {
+    eventually("the connection count to drop to zero", || {
         (node.metric("vnode_resp_connections")? < 1.0).then_some(())
     });
     assert_eq!(node.client().run("CLIENT LIST").text().lines().count(), 1);
 }
 
 #[test]
-fn a_client_that_dies_while_vnodes_are_asked_for_it_is_forgotten() {
+fn a_client_that_disconnects_during_a_coverage_command_is_released() {
     let node = Node::in_memory();
     let mut client = node.client();
     let value = "v".repeat(1 << 20);
     assert_eq!(client.call(&["SET", "big", &value]), Reply::ok());
-    // More than the system's buffers take, so that replies wait for the client.
+    // The replies exceed the socket buffers, so they queue in the node.
     client.send(&[line("GET big").repeat(12), line("KEYS *").repeat(1000)].concat());
-    eventually("vnodes to be asked", || {
+    eventually("the first KEYS to be executed", || {
         let keys = r#"vnode_commands_total{service="kv",command="KEYS",outcome="ok"}"#;
         (node.metric(keys)? > 0.0).then_some(())
     });
-    // Because of what it has not read this resets the connection.
+    // Closing a socket with unread data resets the connection.
     drop(client);
-    eventually("the client to be forgotten", || {
+    eventually("the connection count to drop to zero", || {
         (node.metric("vnode_resp_connections")? < 1.0).then_some(())
     });
 }
 
 #[test]
-fn nothing_of_a_transaction_runs_in_a_causal_service() {
+fn a_transaction_on_a_causal_service_runs_none_of_its_commands() {
     let node = Node::in_memory();
     let mut client = node.client();
     client.send(b"MULTI\r\nSET k v\r\nINCR n\r\nEXEC\r\nGET k\r\n");

@@ -1,4 +1,5 @@
-//! What HTTP shows of a node: health, metrics, and the JSON that dashboards and the command line read.
+//! The node's HTTP endpoints: health checks, metrics, and the JSON API used by dashboards and the
+//! CLI.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -13,14 +14,14 @@ use tests::{Node, Starter, eventually};
 fn has(value: &Value, keys: &[&str]) {
     let object = value
         .as_object()
-        .unwrap_or_else(|| panic!("no object: {value}"));
+        .unwrap_or_else(|| panic!("not a JSON object: {value}"));
     for key in keys {
         assert!(object.contains_key(*key), "{key} is missing: {value}");
     }
 }
 
 #[test]
-fn a_ready_node_says_so() {
+fn a_ready_node_passes_healthz_and_readyz() {
     let node = Node::in_memory();
     assert_eq!(node.get("/healthz").0, 200);
     let (status, body) = node.get("/readyz");
@@ -44,7 +45,7 @@ fn status_has_a_verdict_and_no_problems() {
 }
 
 #[test]
-fn the_cluster_is_its_one_member() {
+fn a_single_node_is_listed_as_the_only_cluster_member() {
     let node = Node::in_memory();
     let cluster = node.json("/v1/cluster");
     has(
@@ -100,7 +101,7 @@ fn the_ring_names_an_owner_for_every_partition() {
 }
 
 #[test]
-fn a_preflist_is_consecutive_partitions_from_the_keys_own() {
+fn a_preflist_is_consecutive_partitions_starting_at_the_keys_partition() {
     let node = Node::in_memory();
     for key in ["user:42", "", "a%20b", "%C3%A4"] {
         let found = node.json(&format!("/v1/ring/preflist?key={key}"));
@@ -119,7 +120,7 @@ fn a_preflist_is_consecutive_partitions_from_the_keys_own() {
     assert_ne!(
         of("service=counter")["hash"],
         of("service=kv")["hash"],
-        "services hash apart"
+        "a key must hash differently in each service"
     );
 }
 
@@ -165,7 +166,7 @@ fn services_list_their_commands_and_count_their_calls() {
 }
 
 #[test]
-fn vnodes_are_listed_with_what_they_hold() {
+fn vnodes_are_listed_with_their_state_and_object_counts() {
     let node = Node::in_memory();
     let mut client = node.client();
     for n in 0..100 {
@@ -205,7 +206,7 @@ fn vnodes_are_listed_with_what_they_hold() {
 }
 
 #[test]
-fn nothing_moves_on_a_single_node() {
+fn a_single_node_lists_no_transfers() {
     let node = Node::in_memory();
     let transfers = node.json("/v1/transfers");
     has(&transfers, &["running", "transfers", "limits"]);
@@ -216,7 +217,7 @@ fn nothing_moves_on_a_single_node() {
 }
 
 #[test]
-fn the_dashboard_is_a_page() {
+fn the_root_path_serves_the_dashboard_as_html() {
     let node = Node::in_memory();
     let page = node.request("GET", "/", None);
     assert_eq!(page.status, 200);
@@ -229,7 +230,7 @@ fn the_dashboard_is_a_page() {
 }
 
 #[test]
-fn the_api_describes_every_route_of_its_own() {
+fn the_openapi_document_lists_the_main_routes() {
     let node = Node::in_memory();
     let api = node.json("/v1/openapi.json");
     assert!(
@@ -259,7 +260,7 @@ fn the_api_describes_every_route_of_its_own() {
 }
 
 #[test]
-fn each_second_is_kept_with_what_the_services_did() {
+fn stats_keep_per_second_samples_for_each_service() {
     let node = Node::in_memory();
     let mut client = node.client();
     for n in 0..10 {
@@ -277,7 +278,7 @@ fn each_second_is_kept_with_what_the_services_did() {
     has(sample, &["time", "clients", "services"]);
     let latency = ["failed", "latency_p50_us", "latency_p99_us"];
     has(&sample["services"]["kv"], &latency);
-    // Those that were seen are left out when the time of the last one is named.
+    // `since` leaves out the samples up to the given time.
     let last = last.as_str().unwrap();
     let later = node.json(&format!("/v1/stats?since={last}"));
     let later = later["samples"].as_array().unwrap();
@@ -290,7 +291,7 @@ fn each_second_is_kept_with_what_the_services_did() {
 }
 
 #[test]
-fn whatever_is_refused_is_a_problem_with_a_hint() {
+fn every_refused_request_returns_problem_json_with_a_hint() {
     let node = Node::in_memory();
     let table = [
         ("GET", "/v1/nope", 404),
@@ -330,7 +331,8 @@ fn whatever_is_refused_is_a_problem_with_a_hint() {
     }
 }
 
-/// The samples of a text in Prometheus' format, and the kind of each family. Fails on a line that does not fit.
+/// Parses Prometheus text into its samples and the type of each metric family. Panics on a
+/// malformed line.
 fn parse(text: &str) -> (BTreeMap<String, f64>, BTreeMap<String, String>) {
     let (mut samples, mut kinds) = (BTreeMap::new(), BTreeMap::new());
     for line in text.lines() {
@@ -360,14 +362,14 @@ fn parse(text: &str) -> (BTreeMap<String, f64>, BTreeMap<String, String>) {
         assert_eq!(
             samples.insert(name.to_owned(), value),
             None,
-            "twice: {line:?}"
+            "duplicate sample: {line:?}"
         );
     }
     (samples, kinds)
 }
 
 #[test]
-fn metrics_are_prometheus_text_and_count_what_happened() {
+fn metrics_are_valid_prometheus_text_and_count_commands() {
     let node = Node::in_memory();
     let mut client = node.client();
     for _ in 0..7 {
@@ -433,27 +435,28 @@ fn metrics_are_prometheus_text_and_count_what_happened() {
         .collect();
     assert!(
         buckets.len() > 5 && buckets.is_sorted(),
-        "buckets only grow: {buckets:?}"
+        "histogram buckets must be cumulative: {buckets:?}"
     );
     assert_eq!(client.run("PING"), Reply::Simple("PONG".into()));
 }
 
-/// What the node says to bytes on a connection of its HTTP door, until it closes it.
-fn heard(node: &Node, bytes: &str) -> String {
-    let mut socket = TcpStream::connect(node.http).expect("the door is open");
+/// Sends raw bytes to the HTTP listener, and returns the response once the node closes the
+/// connection.
+fn raw_request(node: &Node, bytes: &str) -> String {
+    let mut socket = TcpStream::connect(node.http).expect("the HTTP listener accepts connections");
     socket
         .set_read_timeout(Some(Duration::from_secs(60)))
         .expect("a timeout can be set");
-    socket.write_all(bytes.as_bytes()).expect("bytes go out");
-    let mut heard = String::new();
+    socket.write_all(bytes.as_bytes()).expect("the request is sent");
+    let mut response = String::new();
     socket
-        .read_to_string(&mut heard)
-        .expect("the node closes it");
-    heard
+        .read_to_string(&mut response)
+        .expect("the node closes the connection");
+    response
 }
 
 #[test]
-fn half_a_request_is_not_waited_for_without_end() {
+fn an_incomplete_http_request_times_out() {
     let flags = ["--storage", "memory", "--request-read-timeout", "300ms"];
     let node = Starter::three(&flags).start();
     for route in [
@@ -462,9 +465,9 @@ fn half_a_request_is_not_waited_for_without_end() {
         "services/kv/rollouts",
     ] {
         let head = format!("POST /v1/{route} HTTP/1.1\r\nHost: localhost\r\n");
-        assert_eq!(heard(&node, &head), "", "nothing is said to half a head");
+        assert_eq!(raw_request(&node, &head), "", "an incomplete request head must get no response");
         let body = "content-type: application/json\r\ncontent-length: 30\r\n\r\n{\"args\": [";
-        let answer = heard(&node, &format!("{head}{body}"));
+        let answer = raw_request(&node, &format!("{head}{body}"));
         assert!(answer.starts_with("HTTP/1.1 408 "), "{answer}");
         assert!(answer.contains("request_read_timeout"), "{answer}");
     }

@@ -1,4 +1,4 @@
-//! Commands of guests by HTTP: JSON in, JSON out, bytes either way.
+//! Guest commands over HTTP: JSON requests and replies, with base64 for binary data.
 
 use serde_json::{Value, json};
 use tests::resp::Reply;
@@ -10,7 +10,7 @@ fn post(node: &Node, target: &str, body: &str) -> Answer {
     node.request("POST", &path, Some(body))
 }
 
-/// The value of a command that is answered.
+/// Runs a command that must succeed, and returns its value.
 fn value(node: &Node, target: &str, args: &Value) -> Value {
     let answer = post(node, target, &json!({ "args": args }).to_string());
     assert_eq!(answer.status, 200, "{target} {args}: {}", answer.body);
@@ -19,7 +19,7 @@ fn value(node: &Node, target: &str, args: &Value) -> Value {
     body["value"].take()
 }
 
-/// The problem of one that is not.
+/// Runs a command that must fail, and returns its problem document.
 fn problem(node: &Node, target: &str, body: &str) -> Value {
     let answer = post(node, target, body);
     assert_eq!(
@@ -63,7 +63,7 @@ fn every_kind_of_reply_is_json() {
 }
 
 #[test]
-fn bytes_that_are_no_text_are_base64_both_ways() {
+fn binary_data_is_base64_in_requests_and_replies() {
     let node = Node::in_memory();
     let bytes = json!({ "base64": "/wABAg==" });
     assert_eq!(value(&node, "kv.set", &json!([bytes, bytes])), "OK");
@@ -83,7 +83,7 @@ fn bytes_that_are_no_text_are_base64_both_ways() {
 }
 
 #[test]
-fn the_body_of_a_command_may_have_all_that_the_contract_lists() {
+fn a_command_body_accepts_quorum_timeout_and_trace_options() {
     let node = Node::in_memory();
     let body =
         json!({ "args": ["k", "v"], "n": 3, "r": 2, "w": 2, "timeout_ms": 1000, "trace": true });
@@ -95,7 +95,7 @@ fn the_body_of_a_command_may_have_all_that_the_contract_lists() {
 }
 
 #[test]
-fn a_body_that_is_not_what_was_expected_is_refused_with_an_example() {
+fn a_malformed_body_is_refused_with_an_example() {
     let node = Node::in_memory();
     let bodies = [
         ("{bad", 400),
@@ -120,7 +120,7 @@ fn a_body_that_is_not_what_was_expected_is_refused_with_an_example() {
         not_base64["detail"].as_str().unwrap().contains("base64"),
         "{not_base64}"
     );
-    // JSON's own numbers may lose digits on their way to the node.
+    // Fractions and very large numbers are refused, because JSON parsing may alter their digits.
     for number in ["12345678901234567890123", "1.10", "1e2"] {
         let problem = problem(&node, "kv.set", &format!(r#"{{"args": [{number}, "v"]}}"#));
         assert_eq!(problem["status"], 400, "{number}: {problem}");
@@ -128,7 +128,7 @@ fn a_body_that_is_not_what_was_expected_is_refused_with_an_example() {
     let huge = json!({ "args": ["k", "v".repeat(4 << 20)] }).to_string();
     assert_eq!(problem(&node, "kv.set", &huge)["status"], 413);
     assert_eq!(value(&node, "kv.dbsize", &json!([])), 0);
-    // What takes no arguments needs no body.
+    // A command without arguments needs no body.
     assert_eq!(post(&node, "kv.dbsize", "").status, 200);
 }
 
@@ -149,7 +149,7 @@ fn every_refusal_has_a_hint() {
 }
 
 #[test]
-fn what_a_redis_client_would_hear_is_in_the_problem() {
+fn an_http_problem_carries_the_resp_error_code_and_message() {
     let node = Node::in_memory();
     let long = json!({ "args": ["k".repeat(4097), "v"] }).to_string();
     let large = json!({ "args": ["k", "v".repeat((1 << 20) + 1)] }).to_string();
@@ -199,7 +199,7 @@ fn what_a_redis_client_would_hear_is_in_the_problem() {
 }
 
 #[test]
-fn what_is_not_there_is_named_with_what_is() {
+fn unknown_services_and_commands_get_404_and_a_hint_lists_the_services() {
     let node = Node::in_memory();
     let service = problem(&node, "nope.get", r#"{"args": ["k"]}"#);
     assert_eq!(service["status"], 404);

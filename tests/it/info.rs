@@ -9,10 +9,10 @@ use tests::{Cluster, Node, Starter, eventually, signal, tool};
 use crate::expiry::{SERVICES, deploy_firm};
 
 const SMALL: &[&str] = &["--ring-size", "16"];
-/// Seconds that no test outlasts.
+/// A TTL in seconds that is longer than any test.
 const LONG: u64 = 100_000;
 
-/// Stores 100 keys in a service, 30 of them with a deadline.
+/// Stores 100 keys in a service, 30 of them with a TTL.
 fn fill(node: &Node, service: &str) {
     let set = |n| match n < 30 {
         true => line(&format!("{service}.SET k{n} v EX {LONG}")),
@@ -43,7 +43,7 @@ fn await_counts(node: &Node, keys: u64, expires: u64) {
 }
 
 #[test]
-fn the_keyspace_follows_every_write_and_survives_a_restart() {
+fn keyspace_counts_track_every_write_and_survive_a_restart() {
     let mut cluster = Cluster::apart(1, SMALL);
     let node = cluster.node(1);
     deploy_firm(node);
@@ -110,7 +110,7 @@ fn ranges_without_a_replica_are_reported_as_uncounted() {
         let info = node.client().run("INFO keyspace").text();
         value(&info, "service_kv").unwrap().to_owned()
     };
-    eventually("all keys", || {
+    eventually("INFO to count all 100 keys", || {
         (kv(cluster.node(1)) == "keys=100").then_some(())
     });
     cluster.kill(2);
@@ -121,7 +121,7 @@ fn ranges_without_a_replica_are_reported_as_uncounted() {
 }
 
 #[test]
-fn persistence_and_replication_follow_the_settings() {
+fn persistence_and_replication_sections_reflect_the_settings() {
     for (flags, lines) in [
         (["--storage", "memory"], ["aof_enabled:0", "storage:memory"]),
         (
@@ -177,7 +177,7 @@ fn redis_cli_stat_shows_the_keys() {
 }
 
 #[test]
-fn the_private_rows_of_a_large_collection_are_no_keys() {
+fn the_private_rows_of_a_large_collection_are_not_counted_as_keys() {
     let node = Starter::new(&[
         "--vnode",
         "redis",
@@ -194,7 +194,7 @@ fn the_private_rows_of_a_large_collection_are_no_keys() {
         Some(Reply::Int(1000))
     );
     assert_eq!(client.run(&format!("EXPIRE list {LONG}")).int(), 1);
-    eventually("one key", || {
+    eventually("INFO to count exactly one key", || {
         let info = client.run("INFO keyspace").text();
         value(&info, "db0")?
             .starts_with("keys=1,expires=1,")

@@ -1,11 +1,12 @@
-//! What clients and their libraries ask about the node, the connection and the commands.
+//! Introspection commands that clients and libraries use: about the node, the connection and the
+//! command table.
 
 use redis::Value;
 use tests::resp::{Client, Protocol, Reply, encode};
 use tests::{Node, eventually};
 
 #[test]
-fn hello_introduces_a_standalone_server_in_both_protocols() {
+fn hello_reports_a_standalone_server_in_both_protocols() {
     let node = Node::in_memory();
     let mut client = node.client();
     for (words, proto) in [("HELLO", 2), ("HELLO 3", 3), ("HELLO", 3), ("HELLO 2", 2)] {
@@ -85,14 +86,14 @@ fn the_built_in_commands_answer_as_in_redis() {
 }
 
 #[test]
-fn info_counts_the_bytes_of_clients() {
+fn info_counts_client_input_and_output_bytes() {
     let node = Node::in_memory();
     let mut client = node.client();
     let mut totals = || {
         let text = client.run("INFO stats").text();
         let total = |name: &str| -> usize {
             let line = text.lines().find_map(|line| line.strip_prefix(name));
-            line.expect("a total").parse().expect("a number")
+            line.expect("a total").parse().expect("the text is a number")
         };
         let totals = (
             total("total_net_input_bytes:"),
@@ -103,7 +104,7 @@ fn info_counts_the_bytes_of_clients() {
     let (reply, (read, written)) = totals();
     let (_, (read_then, written_then)) = totals();
     assert_eq!(read_then - read, encode(&["INFO", "stats"]).len());
-    // A bulk string has its length before it, and two line ends.
+    // A bulk string adds a length prefix and two CRLFs.
     let head = format!("${reply}\r\n\r\n").len();
     assert_eq!(written_then - written, reply + head);
 }
@@ -139,9 +140,9 @@ fn id_of(client: &mut Client) -> i64 {
 }
 
 #[test]
-fn clients_see_each_other_and_can_end_each_other() {
+fn client_list_shows_and_client_kill_closes_other_connections() {
     let node = Node::in_memory();
-    // More than there are executors, so that some are served by another thread.
+    // More clients than executors, so that some are served by another thread.
     let mut clients: Vec<_> = (0..5).map(|_| node.client()).collect();
     let ids: Vec<_> = clients.iter_mut().map(id_of).collect();
     for (client, id) in clients.iter_mut().zip(&ids) {
@@ -168,7 +169,7 @@ fn clients_see_each_other_and_can_end_each_other() {
         first.run("CLIENT KILL 127.0.0.1:1"),
         Reply::Error("ERR No such client".into())
     );
-    eventually("the killed ones to be gone", || {
+    eventually("the killed clients to leave CLIENT LIST", || {
         (first.run("CLIENT LIST").text().lines().count() == 3).then_some(())
     });
     assert_eq!(first.run("CLIENT KILL TYPE normal"), 2.into());
@@ -176,14 +177,14 @@ fn clients_see_each_other_and_can_end_each_other() {
     assert_eq!(
         first.run("PING"),
         Reply::Simple("PONG".into()),
-        "it spares itself"
+        "CLIENT KILL must skip the calling client by default"
     );
     assert_eq!(first.run("CLIENT KILL TYPE normal SKIPME no"), 1.into());
     assert_eq!(first.try_reply(), None);
 }
 
 #[test]
-fn a_client_hears_no_more_than_it_asks_for() {
+fn client_reply_off_and_skip_suppress_replies() {
     let node = Node::in_memory();
     let mut client = node.client();
     client.send(b"CLIENT REPLY OFF\r\nSET k 1\r\nNOPE\r\nMGET k\r\nDBSIZE\r\nPING\r\nCLIENT REPLY ON\r\nGET k\r\n");
@@ -274,7 +275,7 @@ fn a_redis_library_reads_the_documentation_of_guest_commands() {
 }
 
 #[test]
-fn a_redis_library_works_with_its_own_words() {
+fn the_redis_crates_typed_api_works() {
     use redis::Commands;
     let node = Node::in_memory();
     let mut redis = node.redis();
@@ -312,7 +313,7 @@ fn a_redis_library_works_with_its_own_words() {
 }
 
 #[test]
-fn our_own_commands_show_the_ring() {
+fn vnode_commands_show_the_ring_and_preflists() {
     let node = Node::in_memory();
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut client = node.client_in(protocol);

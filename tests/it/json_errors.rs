@@ -1,4 +1,4 @@
-//! With `--format json`, an error of the command line is one JSON object.
+//! With `--format json`, a CLI error is printed as one JSON object.
 
 use std::process::Output;
 
@@ -16,7 +16,8 @@ const FIELDS: [&str; 8] = [
     "exit_code",
 ];
 
-/// The error on standard output, which must be all that is there and agree with the exit code.
+/// Parses the error on standard output. Asserts that it is the only output there and that it
+/// matches the exit code.
 fn error(output: &Output, exit_code: i32) -> Value {
     assert_eq!(output.status.code(), Some(exit_code), "{}", text(output));
     let error: Value = serde_json::from_slice(&output.stdout).expect("one JSON document");
@@ -32,7 +33,7 @@ fn mentions(error: &Value, field: &str, words: &str) {
 }
 
 #[test]
-fn a_usage_error_is_json_wherever_the_flag_stands() {
+fn a_usage_error_is_json_wherever_the_format_flag_appears() {
     for line in [
         &["--format", "json", "statsu"][..],
         &["statsu", "--format", "json"],
@@ -44,7 +45,7 @@ fn a_usage_error_is_json_wherever_the_flag_stands() {
     }
     let missing = error(&run(&["--format", "json", "cluster", "join"]), 2);
     mentions(&missing, "detail", "required");
-    // Standard error has the help text here, and no error line.
+    // In this case standard error has the help text instead of an error line.
     let incomplete = run(&["--format", "json", "cluster"]);
     assert_eq!(incomplete.status.code(), Some(2));
     mentions(
@@ -56,14 +57,14 @@ fn a_usage_error_is_json_wherever_the_flag_stands() {
 }
 
 #[test]
-fn help_stays_text() {
+fn help_is_plain_text_even_with_format_json() {
     let output = run(&["--format", "json", "status", "--help"]);
     assert!(output.status.success());
     assert!(!text(&output).contains("exit_code"), "{}", text(&output));
 }
 
 #[test]
-fn a_node_that_cannot_start_says_why() {
+fn a_start_failure_is_reported_as_json() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("missing.toml");
     let file = file.to_str().unwrap();
@@ -74,7 +75,7 @@ fn a_node_that_cannot_start_says_why() {
 }
 
 #[test]
-fn a_wrong_endpoint_is_named() {
+fn a_json_error_names_the_endpoint_that_failed() {
     let node = Node::in_memory();
     let endpoint = format!("http://{}", node.resp);
     let error = error(&run(&["status", "--format", "json", "-e", &endpoint]), 1);
@@ -83,7 +84,7 @@ fn a_wrong_endpoint_is_named() {
 }
 
 #[test]
-fn a_refusal_keeps_every_field_of_the_nodes_problem() {
+fn a_json_error_keeps_every_field_of_the_http_problem() {
     let node = Node::in_memory();
     let error = error(&node.cli(&["cluster", "plan", "--format", "json"]), 5);
     let (status, body) = node.get("/v1/plan");
@@ -95,9 +96,9 @@ fn a_refusal_keeps_every_field_of_the_nodes_problem() {
 }
 
 #[test]
-fn an_error_after_a_result_leaves_the_result_alone() {
+fn an_error_after_a_printed_result_goes_to_stderr() {
     let node = Node::in_memory();
-    // No client sends a command, so the shadow prints its report and then fails.
+    // No client sends a command, so the shadow run prints its report and then fails.
     let output = node.cli(&[
         "guest",
         "shadow",

@@ -1,4 +1,4 @@
-//! The store's commands, one key at a time.
+//! The keyed commands of the `kv` service.
 
 use tests::Node;
 use tests::resp::{Client, Protocol, Reply, line};
@@ -6,7 +6,7 @@ use vnode_ring::{ClientContext, Dot};
 
 const BOTH: [Protocol; 2] = [Protocol::Resp2, Protocol::Resp3];
 
-/// Every command that has keys, and what it answers when the store is empty at first.
+/// A sequence of the keyed commands with their expected replies, starting from an empty store.
 fn script() -> Vec<(&'static str, Reply)> {
     let nil = Reply::Nil;
     let some_and_none = Reply::Array(vec!["1".into(), Reply::Nil, "2".into(), "1".into()]);
@@ -33,7 +33,7 @@ fn script() -> Vec<(&'static str, Reply)> {
 }
 
 #[test]
-fn every_command_of_a_key_answers_as_in_the_contract() {
+fn keyed_commands_return_the_specified_replies_in_both_protocols() {
     let node = Node::in_memory();
     for protocol in BOTH {
         let mut client = node.client_in(protocol);
@@ -44,11 +44,12 @@ fn every_command_of_a_key_answers_as_in_the_contract() {
 }
 
 #[test]
-fn a_pipeline_answers_what_the_same_commands_answer_one_by_one() {
+fn a_pipeline_gets_the_same_replies_as_sequential_commands() {
     let node = Node::in_memory();
     for protocol in BOTH {
         let mut client = node.client_in(protocol);
-        // Commands for one key stay in order and those with several wait, so nothing may differ.
+        // Commands on one key keep their order, and multi-key commands wait for earlier ones, so
+        // the replies must be the same.
         let commands: Vec<_> = script().iter().map(|(words, _)| line(words)).collect();
         let replies = client.pipeline(&commands);
         for (reply, (words, expected)) in replies.into_iter().zip(script()) {
@@ -58,7 +59,7 @@ fn a_pipeline_answers_what_the_same_commands_answer_one_by_one() {
 }
 
 #[test]
-fn nothing_is_a_null_of_the_protocol_that_the_client_speaks() {
+fn a_missing_key_is_the_null_of_the_negotiated_protocol() {
     let node = Node::in_memory();
     let two = node.talk(b"GET a\r\nQUIT\r\n", |_| false);
     assert_eq!(String::from_utf8_lossy(&two), "$-1\r\n+OK\r\n");
@@ -71,7 +72,7 @@ fn nothing_is_a_null_of_the_protocol_that_the_client_speaks() {
 }
 
 #[test]
-fn any_bytes_are_a_key_and_a_value() {
+fn keys_and_values_are_binary_safe() {
     let node = Node::in_memory();
     let mut client = node.client();
     let all: Vec<u8> = (0..=255).collect();
@@ -84,7 +85,7 @@ fn any_bytes_are_a_key_and_a_value() {
 }
 
 #[test]
-fn the_empty_key_is_a_key() {
+fn the_empty_string_is_a_valid_key() {
     let node = Node::in_memory();
     let mut client = node.client();
     assert_eq!(client.call(&["SET", "", "nobody"]), Reply::ok());
@@ -117,7 +118,7 @@ fn keys_and_values_up_to_their_limits_are_stored_and_longer_ones_refused() {
     assert_eq!(
         client.run("DBSIZE"),
         2.into(),
-        "what is refused is not stored"
+        "refused writes must not be stored"
     );
 }
 
@@ -134,7 +135,7 @@ fn reads_of_keys_over_the_limit_are_refused_as_writes_are() {
 }
 
 #[test]
-fn wrong_calls_are_refused_in_the_words_of_redis() {
+fn invalid_commands_get_the_same_errors_as_in_redis() {
     let node = Node::in_memory();
     let mut client = node.client();
     let arity = |name| format!("ERR wrong number of arguments for '{name}' command");
@@ -174,7 +175,7 @@ fn wrong_calls_are_refused_in_the_words_of_redis() {
     assert_eq!(client.run("DBSIZE"), 0.into());
 }
 
-/// Context and values of VGET.
+/// Runs `VGET` and returns its causal context and its sorted values.
 fn versions(client: &mut Client, key: &str) -> (String, Vec<String>) {
     let items = client.call(&["VGET", key]).items();
     let [context, values] = &items[..] else {
@@ -186,7 +187,7 @@ fn versions(client: &mut Client, key: &str) -> (String, Vec<String>) {
 }
 
 #[test]
-fn writes_that_did_not_know_of_each_other_stay_side_by_side() {
+fn concurrent_writes_are_kept_as_siblings() {
     for protocol in BOTH {
         let node = Node::in_memory();
         let mut client = node.client_in(protocol);
@@ -199,13 +200,14 @@ fn writes_that_did_not_know_of_each_other_stay_side_by_side() {
         client.call(&["VPUT", "cart", "bread", ""]);
         let (both, values) = versions(&mut client, "cart");
         assert_eq!(values, ["bread", "milk"]);
-        assert_eq!(client.run("GET cart"), "bread".into(), "the latest");
-        // It knew of milk only, so bread stays.
+        assert_eq!(client.run("GET cart"), "bread".into(), "GET must return the latest sibling");
+        // This context covers only "milk", so "bread" survives.
         client.call(&["VPUT", "cart", "eggs", &first]);
         assert_eq!(versions(&mut client, "cart").1, ["bread", "eggs"]);
         let merged = client.call(&["VPUT", "cart", "all", &both]).text();
         assert_eq!(versions(&mut client, "cart").1, ["all", "eggs"]);
-        // What it answered covers that value, and not eggs, which it had not seen.
+        // The context that `VPUT` returned covers its own value, but not "eggs", which the client
+        // had not seen.
         let more = client.call(&["VPUT", "cart", "more", &merged]).text();
         assert_eq!(versions(&mut client, "cart").1, ["eggs", "more"]);
         client.call(&["VPUT", "cart", "most", &more]);
@@ -218,7 +220,7 @@ fn writes_that_did_not_know_of_each_other_stay_side_by_side() {
 }
 
 #[test]
-fn the_context_that_vput_answers_is_good_for_the_next_vput() {
+fn the_context_returned_by_vput_is_valid_for_the_next_vput() {
     let node = Node::in_memory();
     let mut client = node.client();
     let mut context = String::new();
@@ -230,7 +232,7 @@ fn the_context_that_vput_answers_is_good_for_the_next_vput() {
 }
 
 #[test]
-fn a_context_that_nobody_gave_is_refused_and_nothing_is_stored() {
+fn a_malformed_context_is_refused_and_nothing_is_stored() {
     let node = Node::in_memory();
     let mut client = node.client();
     for context in ["no hex", "0", "00ff", "ffffffff", &"ff".repeat(2000)] {
@@ -240,12 +242,12 @@ fn a_context_that_nobody_gave_is_refused_and_nothing_is_stored() {
     assert_eq!(client.run("EXISTS k"), 0.into());
 }
 
-/// It would cover values that nobody has seen.
+/// Another key's context could overwrite values that the client has never seen.
 #[test]
 fn a_context_of_another_key_is_refused() {
     let node = Node::in_memory();
     let mut client = node.client();
-    // One partition, so that both keys count with the same numbers.
+    // The tag puts both keys in one partition, so they share an actor and its sequence numbers.
     for key in ["{tag}a", "{tag}b"] {
         assert_eq!(client.call(&["SET", key, "v"]), Reply::ok());
     }
@@ -255,9 +257,9 @@ fn a_context_of_another_key_is_refused() {
     assert_eq!(versions(&mut client, "{tag}a").1, ["v"]);
 }
 
-/// Such a context would cover every write to come, so that each of them would be lost to the next writer.
+/// Such a context would cover all future writes, so each of them could be overwritten unseen.
 #[test]
-fn a_context_of_the_future_is_refused() {
+fn a_context_that_covers_future_writes_is_refused() {
     let node = Node::in_memory();
     let mut client = node.client();
     assert_eq!(client.run("SET k v"), Reply::ok());

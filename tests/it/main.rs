@@ -1,4 +1,5 @@
-//! One node as its users meet it: Redis clients, HTTP, the command line, and whoever pulls the plug.
+//! Integration tests that run real node processes, and exercise them through RESP, HTTP, the CLI,
+//! signals and crashes.
 
 #![allow(
     clippy::unwrap_used,

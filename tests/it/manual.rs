@@ -15,23 +15,23 @@ use tests::{arg, host, root, tool};
 use shell::Shell;
 use transcript::Step;
 
-/// The repository. Cargo runs a test in the folder of its package.
+/// The repository root. Cargo runs tests in their package's folder, one level below it.
 fn repository() -> PathBuf {
     Path::new("..").canonicalize().expect("the repository")
 }
 
 fn steps_of(page: &str) -> Vec<Step> {
-    let markdown = fs::read_to_string(repository().join(page)).expect("the page");
+    let markdown = fs::read_to_string(repository().join(page)).expect("the file is readable");
     let steps = transcript::steps(&markdown);
     assert!(!steps.is_empty(), "{page} has no commands");
     steps
 }
 
-/// A shell in a folder that has the binary where `make run` and `make build` leave it.
+/// Starts a shell in `folder`, with the binary linked where `make run` and `make build` put it.
 fn shell_in(folder: &Path) -> Shell {
     for built in ["target/debug", "target/release"].map(|built| folder.join(built)) {
-        fs::create_dir_all(&built).expect("a folder");
-        std::os::unix::fs::symlink(host(), built.join("host")).expect("a link");
+        fs::create_dir_all(&built).expect("the directory can be created");
+        std::os::unix::fs::symlink(host(), built.join("host")).expect("the symlink can be created");
     }
     Shell::start(folder)
 }
@@ -41,14 +41,14 @@ fn the_readme_works_when_pasted() {
     if tool("redis-cli").is_none() || tool("curl").is_none() {
         return;
     }
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let mut shell = shell_in(folder.path());
-    // The node that `make run` starts in the reader's first terminal.
+    // Start the node that `make run` starts in the reader's first terminal.
     shell.run("target/debug/host --vnode kv --vnode ping --vnode counter > node.log 2>&1 &");
     shell.run("target/debug/host cluster wait --for ready --timeout 3m");
 
-    // With the target folder, profile and lock file of tests/guests, the dependencies are compiled
-    // already.
+    // Reuse the target folder, profile and lock file of tests/guests, whose dependencies are
+    // already compiled.
     let target = root().join("target/test-guests");
     shell.run(&format!("export CARGO_TARGET_DIR='{}'", arg(&target)));
     shell.run("export CARGO_PROFILE_RELEASE_STRIP=true CARGO_PROFILE_RELEASE_OPT_LEVEL=1");
@@ -59,7 +59,7 @@ fn the_readme_works_when_pasted() {
         shell.check(&step);
         if step.command.starts_with("host new ") {
             let lock = repository().join("tests/guests/Cargo.lock");
-            fs::copy(lock, folder.path().join("hits/Cargo.lock")).expect("a lock file");
+            fs::copy(lock, folder.path().join("hits/Cargo.lock")).expect("the file can be copied");
         }
     }
 }
@@ -69,7 +69,7 @@ fn paste(setup: &[&str], page: &str) {
     if tool("redis-cli").is_none() {
         return;
     }
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let mut shell = shell_in(folder.path());
     for command in setup {
         shell.run(command);

@@ -1,4 +1,4 @@
-//! A memory store that reaches `--memory-max`.
+//! Behaviour of a memory store that reaches `--memory-max`.
 
 use tests::resp::{Client, Reply, line};
 use tests::{Cluster, Node, Starter, eventually};
@@ -14,12 +14,12 @@ fn set(client: &mut Client, key: usize) -> Reply {
     client.run(&format!("SET {key} {}", value(key)))
 }
 
-/// Writes keys from 0 on until one is refused with OOM, and returns that one.
+/// Writes keys 0, 1, … until a write is refused with OOM, and returns the refused key.
 fn fill(client: &mut Client) -> usize {
     let mut replies = (0..200).map(|key| (key, set(client, key)));
     let (key, reply) = replies
         .find(|(_, reply)| *reply != Reply::ok())
-        .expect("a refusal");
+        .expect("a write is refused");
     assert!(reply.is_error("OOM"), "{reply:?}");
     key
 }
@@ -70,7 +70,7 @@ fn a_full_store_refuses_writes_until_keys_are_deleted() {
 }
 
 #[test]
-fn a_full_store_takes_commands_that_set_deadlines_or_shrink_on_balance() {
+fn a_full_store_accepts_commands_that_set_a_ttl_or_shrink_the_data() {
     let node = Starter::new(&[MEMORY, LIMIT, &["--vnode", "redis"]].concat()).start();
     let mut client = node.client();
     let members: Vec<_> = (0..1000).map(|member| format!("m{member}")).collect();
@@ -105,7 +105,7 @@ fn a_full_cluster_refuses_cleanly_and_keeps_what_it_acknowledged() {
 }
 
 #[test]
-fn a_handoff_to_a_full_node_waits_visibly_and_resumes() {
+fn a_handoff_to_a_full_node_reports_why_it_waits_and_resumes() {
     const KEYS: usize = 600;
     const KEPT: usize = 20;
     let mut cluster = Cluster::apart(1, &[MEMORY, &["--n", "1"]].concat());
@@ -119,7 +119,7 @@ fn a_handoff_to_a_full_node_waits_visibly_and_resumes() {
     large.must(&["cluster", "plan"]);
     large.must(&["cluster", "commit"]);
     for path in ["/v1/transfers", "/v1/status"] {
-        eventually("the reason to be shown", || {
+        eventually("the sender to report memory_max as the reason", || {
             large.get(path).1.contains("memory_max").then_some(())
         });
     }
@@ -132,7 +132,7 @@ fn a_handoff_to_a_full_node_waits_visibly_and_resumes() {
 }
 
 #[test]
-fn a_replica_that_is_too_small_hides_no_key_and_recovers_after_deletes() {
+fn a_full_replica_hides_no_key_and_recovers_after_deletes() {
     let mut cluster = Cluster::of(2, MEMORY);
     let small = cluster.add(LIMIT);
     cluster.join(small);

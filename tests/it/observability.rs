@@ -1,4 +1,4 @@
-//! What operators see of a running cluster: metrics, logs, slow commands and hot keys.
+//! Observability of a running cluster: metrics, logs, slow commands and hot keys.
 
 mod commands;
 mod logs;
@@ -8,7 +8,7 @@ mod shipped;
 use serde_json::Value;
 use tests::{Node, eventually};
 
-/// A small ring in memory.
+/// Flags for a small in-memory ring.
 const SMALL: &[&str] = &["--storage", "memory", "--ring-size", "8"];
 
 /// The sum of the series of a metric whose labels contain `labels`.
@@ -27,5 +27,5 @@ fn await_above_zero(node: &Node, metric: &str, labels: &str) {
 }
 
 fn items(list: &Value) -> &[Value] {
-    list.as_array().expect("an array")
+    list.as_array().expect("the JSON field is an array")
 }

@@ -1,4 +1,4 @@
-//! The ping service of the second tutorial: it says where it runs.
+//! The ping service of the second tutorial, which reports the partition and node that ran it.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use tests::Node;
 use tests::resp::{Protocol, Reply};
 
 #[test]
-fn ping_says_its_partition_and_node() {
+fn ping_returns_its_partition_and_node() {
     let node = Node::in_memory();
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut client = node.client_in(protocol);
@@ -19,7 +19,7 @@ fn ping_says_its_partition_and_node() {
 }
 
 #[test]
-fn a_number_is_counted_on_by_the_vnode_that_its_hash_names() {
+fn ping_increments_a_number_on_the_vnode_that_it_hashes_to() {
     let node = Node::in_memory();
     let ring = node.json("/v1/ring");
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
@@ -43,20 +43,20 @@ fn a_number_is_counted_on_by_the_vnode_that_its_hash_names() {
             assert_eq!(
                 client.run(&format!("PING.PING {number}")).items(),
                 items,
-                "always there"
+                "the same number must always reach the same vnode"
             );
             indexes.insert(index.to_owned());
         }
         assert!(
             indexes.len() > 20,
-            "numbers spread over the ring: {}",
+            "the numbers reached only {} partitions",
             indexes.len()
         );
     }
 }
 
 #[test]
-fn pings_without_a_number_go_anywhere() {
+fn pings_without_a_number_are_spread_over_the_ring() {
     let node = Node::in_memory();
     let mut client = node.client();
     let partitions: BTreeSet<_> = (0..300)
@@ -70,7 +70,7 @@ fn pings_without_a_number_go_anywhere() {
 }
 
 #[test]
-fn the_short_name_ping_stays_that_of_redis() {
+fn unqualified_ping_is_still_the_redis_command() {
     let node = Node::in_memory();
     let mut client = node.client();
     assert_eq!(client.run("PING"), Reply::Simple("PONG".into()));
@@ -79,7 +79,7 @@ fn the_short_name_ping_stays_that_of_redis() {
 }
 
 #[test]
-fn what_is_no_number_is_refused() {
+fn invalid_ping_arguments_are_refused() {
     let node = Node::in_memory();
     let mut client = node.client();
     let table = [

@@ -1,4 +1,5 @@
-//! Many commands on one connection: answered in order, each key's in turn, however the bytes are cut.
+//! Pipelining: replies keep request order and commands on one key run in order, however the bytes
+//! are split.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -24,9 +25,9 @@ fn each_read_of_a_key_sees_the_write_before_it() {
     }
 }
 
-/// Commands that come together run in few calls of the guest, in which writes to one key replace each other.
+/// Pipelined commands share guest calls, in which later writes to a key replace earlier ones.
 #[test]
-fn commands_on_few_keys_answer_as_if_they_came_one_by_one() {
+fn pipelined_commands_on_few_keys_behave_as_if_sent_one_by_one() {
     for n in ["1", "3"] {
         let node = Starter::three(&["--storage", "memory", "--ring-size", "8", "--n", n]).start();
         let mut client = node.client();
@@ -66,7 +67,7 @@ fn commands_on_few_keys_answer_as_if_they_came_one_by_one() {
 }
 
 #[test]
-fn a_reply_is_in_the_protocol_of_its_request() {
+fn a_pipelined_hello_changes_the_protocol_only_for_later_commands() {
     let node = Node::in_memory();
     let client = node.client();
     let mut stream = client.stream();
@@ -85,7 +86,7 @@ fn a_reply_is_in_the_protocol_of_its_request() {
 }
 
 #[test]
-fn what_comes_after_a_goodbye_takes_no_reply_away() {
+fn input_after_quit_does_not_drop_earlier_replies() {
     let node = Node::in_memory();
     let mut client = node.client();
     let value = "v".repeat(1 << 20);
@@ -100,7 +101,7 @@ fn what_comes_after_a_goodbye_takes_no_reply_away() {
 }
 
 #[test]
-fn commands_of_every_kind_answer_in_the_order_in_which_they_came() {
+fn mixed_commands_are_answered_in_request_order() {
     let node = Node::in_memory();
     let mut client = node.client();
     let mut commands = Vec::new();
@@ -140,13 +141,13 @@ fn commands_of_every_kind_answer_in_the_order_in_which_they_came() {
 }
 
 #[test]
-fn a_hundred_thousand_commands_in_one_go_are_all_answered() {
+fn a_pipeline_of_a_hundred_thousand_commands_is_fully_answered() {
     const COMMANDS: i64 = 100_000;
     let node = Node::in_memory();
     let client = node.client();
     let mut writer = client.stream().try_clone().unwrap();
     let mut client = client;
-    // The node does not read for ever without being read from, so both happen at once.
+    // Send from another thread: the node stops reading when its replies are not read.
     let sender = std::thread::spawn(move || {
         let all = line("INCR n").repeat(usize::try_from(COMMANDS).unwrap());
         writer.write_all(&all).unwrap();
@@ -158,7 +159,7 @@ fn a_hundred_thousand_commands_in_one_go_are_all_answered() {
 }
 
 #[test]
-fn commands_come_byte_by_byte_and_mean_the_same() {
+fn commands_sent_byte_by_byte_are_parsed_correctly() {
     let node = Node::in_memory();
     let mut client = node.client();
     let all = [
@@ -186,9 +187,10 @@ fn commands_come_byte_by_byte_and_mean_the_same() {
 }
 
 #[test]
-fn a_client_that_has_said_all_and_half_closes_still_gets_its_answers() {
+fn a_client_that_half_closes_still_gets_all_its_replies() {
     let node = Node::in_memory();
-    // As `printf … | nc` does it. Many times, because the end could lose the race with the answers.
+    // Half-close as `printf … | nc` does. Repeat many times, because the close races with the
+    // replies.
     for turn in 0..300 {
         let mut client = node.client();
         let commands: Vec<_> = (0..50).map(|n| line(&format!("SET k{n} {turn}"))).collect();
@@ -206,7 +208,7 @@ fn a_client_that_has_said_all_and_half_closes_still_gets_its_answers() {
 }
 
 #[test]
-fn more_commands_than_may_be_under_way_wait_and_none_is_lost() {
+fn commands_beyond_the_pipeline_limit_wait_and_are_not_lost() {
     let node = Starter::three(&["--storage", "memory", "--pipeline-commands-max", "3"]).start();
     let mut client = node.client();
     let commands: Vec<_> = (0..300).map(|n| line(&format!("SET k{n} v"))).collect();
@@ -214,7 +216,7 @@ fn more_commands_than_may_be_under_way_wait_and_none_is_lost() {
     assert_eq!(client.run("DBSIZE"), 300.into());
 }
 
-/// One command with a reply that depends on nothing but the commands before it.
+/// Generates a command whose reply depends only on the commands before it.
 fn command() -> impl Strategy<Value = Vec<u8>> {
     let key = || {
         prop_oneof![
@@ -248,8 +250,8 @@ fn command() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// All that the node answers to these pieces, sent one after another.
-fn heard(node: &Node, pieces: &[&[u8]]) -> Vec<Reply> {
+/// Sends `pieces` one at a time on a new connection, and returns all the replies.
+fn replies_to(node: &Node, pieces: &[&[u8]]) -> Vec<Reply> {
     let mut other = node.client();
     assert_eq!(other.run("CLEAR"), Reply::ok());
     let mut client: Client = node.client();
@@ -258,14 +260,14 @@ fn heard(node: &Node, pieces: &[&[u8]]) -> Vec<Reply> {
         scope.spawn(move || {
             for piece in pieces {
                 writer.write_all(piece).unwrap();
-                // By the time this is answered the node has most likely looked at the piece.
+                // Once this PING is answered, the node has most likely read the piece.
                 assert_eq!(other.run("PING"), Reply::Simple("PONG".into()));
             }
             writer.write_all(b"ECHO end-of-this-run\r\n").unwrap();
         });
         let mut replies = Vec::new();
         loop {
-            // The only thing that differs from connection to connection.
+            // Reduce `HELLO` replies to the server name, because they contain the connection's id.
             let reply = match client.reply() {
                 map @ Reply::Map(_) => Reply::Simple(map.at("server").unwrap().text()),
                 Reply::Array(items) if items.first() == Some(&"server".into()) => items[1].clone(),
@@ -280,7 +282,7 @@ fn heard(node: &Node, pieces: &[&[u8]]) -> Vec<Reply> {
 }
 
 #[test]
-fn replies_are_the_same_wherever_the_bytes_are_cut() {
+fn replies_are_the_same_however_the_request_bytes_are_split() {
     let node = Node::in_memory();
     let sequences = (
         proptest::collection::vec(command(), 1..40),
@@ -297,7 +299,7 @@ fn replies_are_the_same_wherever_the_bytes_are_cut() {
         cuts.extend([0, bytes.len()]);
         cuts.sort_unstable();
         let pieces: Vec<&[u8]> = cuts.windows(2).map(|cut| &bytes[cut[0]..cut[1]]).collect();
-        let (whole, cut) = (heard(&node, &[&bytes]), heard(&node, &pieces));
+        let (whole, cut) = (replies_to(&node, &[&bytes]), replies_to(&node, &pieces));
         prop_assert_eq!(whole, cut);
         Ok(())
     });

@@ -1,29 +1,31 @@
-//! What is malformed or too big: refused clearly, at no cost to anybody else.
+//! Malformed and oversized requests are refused with a clear error, and do not affect other
+//! clients.
 
 use std::io::{Read, Write};
 
 use tests::resp::{Reply, encode, line};
 use tests::{Node, Starter, eventually};
 
-/// Sends it after a good command and expects the good answer, the error, and the end.
+/// Sends a valid command and then `bytes`. Asserts that the node answers the command, sends one
+/// error and closes the connection. Returns the error.
 fn refused(node: &Node, bytes: &[u8]) -> String {
     let shown = String::from_utf8_lossy(bytes.get(..40).unwrap_or(bytes)).into_owned();
-    let heard = node.talk(&[&line("ECHO before"), bytes].concat(), |_| false);
-    let heard = String::from_utf8(heard).unwrap();
-    let error = heard.strip_prefix("$6\r\nbefore\r\n");
-    let error = error.unwrap_or_else(|| panic!("{shown:?}: {heard:?}"));
+    let received = node.talk(&[&line("ECHO before"), bytes].concat(), |_| false);
+    let received = String::from_utf8(received).unwrap();
+    let error = received.strip_prefix("$6\r\nbefore\r\n");
+    let error = error.unwrap_or_else(|| panic!("{shown:?}: {received:?}"));
     let error = error
         .strip_suffix("\r\n")
-        .unwrap_or_else(|| panic!("{shown:?}: {heard:?}"));
+        .unwrap_or_else(|| panic!("{shown:?}: {received:?}"));
     assert!(
         !error.contains('\n'),
-        "{shown:?}: one error and nothing more: {heard:?}"
+        "{shown:?}: expected exactly one error: {received:?}"
     );
     error.to_owned()
 }
 
 #[test]
-fn malformed_requests_are_refused_and_only_their_connection_ends() {
+fn a_malformed_request_closes_only_its_own_connection() {
     let node = Node::in_memory();
     let mut neighbour = node.client();
     let multibulk = "-ERR Protocol error: invalid multibulk length";
@@ -86,31 +88,32 @@ fn malformed_requests_are_refused_and_only_their_connection_ends() {
 fn deep_nesting_is_refused_at_its_first_level() {
     let node = Node::in_memory();
     let nested = b"*1\r\n".repeat(100_000);
-    let heard = node.talk(&nested, |_| false);
-    // The rest may still be on its way when the node hangs up, which can eat the error but never the node.
-    assert!(heard.is_empty() || heard.starts_with(b"-ERR Protocol error"));
+    let received = node.talk(&nested, |_| false);
+    // The node may close the connection while input is still arriving. That can lose the error
+    // reply, but the node must survive.
+    assert!(received.is_empty() || received.starts_with(b"-ERR Protocol error"));
     assert_eq!(node.client().run("PING"), Reply::Simple("PONG".into()));
 }
 
 #[test]
-fn counts_below_one_are_requests_of_nothing_as_in_redis() {
+fn arrays_with_a_length_below_one_are_ignored_as_in_redis() {
     let node = Node::in_memory();
-    let heard = node.talk(b"*-2\r\n*0\r\n*-1\r\n\r\n\n   \r\nPING\r\nQUIT\r\n", |_| {
+    let received = node.talk(b"*-2\r\n*0\r\n*-1\r\n\r\n\n   \r\nPING\r\nQUIT\r\n", |_| {
         false
     });
-    assert_eq!(String::from_utf8_lossy(&heard), "+PONG\r\n+OK\r\n");
+    assert_eq!(String::from_utf8_lossy(&received), "+PONG\r\n+OK\r\n");
 }
 
 #[test]
-fn an_endless_line_is_refused() {
+fn an_oversized_inline_request_is_refused() {
     let node = Node::in_memory();
-    let heard = node.talk(&vec![b'a'; 65 * 1024 + 2], |_| false);
-    let heard = String::from_utf8_lossy(&heard);
-    assert_eq!(heard, "-ERR Protocol error: too big inline request\r\n");
+    let received = node.talk(&vec![b'a'; 65 * 1024 + 2], |_| false);
+    let received = String::from_utf8_lossy(&received);
+    assert_eq!(received, "-ERR Protocol error: too big inline request\r\n");
 }
 
 #[test]
-fn zero_bytes_are_bytes_like_any_other() {
+fn nul_bytes_are_treated_like_any_other_byte() {
     let node = Node::in_memory();
     let mut client = node.client();
     client.send(b"\0\r\n*1\r\n$1\r\n\0\r\nPING\r\n");
@@ -128,7 +131,7 @@ fn zero_bytes_are_bytes_like_any_other() {
 }
 
 #[test]
-fn a_line_break_in_a_name_does_not_break_the_error_about_it() {
+fn line_breaks_in_an_unknown_command_do_not_split_the_error_reply() {
     let node = Node::in_memory();
     let mut client = node.client();
     let reply = client.call(&["NO\r\n+OK", "\r\n-ERR"]);
@@ -140,13 +143,13 @@ fn a_line_break_in_a_name_does_not_break_the_error_about_it() {
 }
 
 #[test]
-fn a_value_over_the_limit_is_refused_with_both_numbers_after_it_was_sent_whole() {
+fn an_oversized_value_is_read_fully_then_refused_with_its_size_and_the_limit() {
     let node = Node::in_memory();
     let mut neighbour = node.client();
     for size in [(1 << 20) + 1, 3 << 20] {
         let mut client = node.client();
         let request = encode(&[b"SET", &b"k"[..], &vec![b'v'; size]]);
-        // What clients do: they send the whole request and only then look for the reply.
+        // Like real clients, send the whole request before reading the reply.
         let sent = client.stream().write_all(&request);
         let reply = client.try_reply();
         let Some(Reply::Error(text)) = &reply else {
@@ -162,7 +165,7 @@ fn a_value_over_the_limit_is_refused_with_both_numbers_after_it_was_sent_whole()
 }
 
 #[test]
-fn what_is_too_big_fails_alone_and_the_commands_around_it_are_answered() {
+fn an_oversized_command_does_not_affect_the_rest_of_its_pipeline() {
     let node = Node::in_memory();
     let too_long = encode(&[b"SET", &b"k"[..], &vec![b'v'; (1 << 20) + 1]]);
     let too_many = encode(&vec!["DEL"; 1025]);
@@ -189,7 +192,7 @@ fn what_is_too_big_fails_alone_and_the_commands_around_it_are_answered() {
 }
 
 #[test]
-fn more_arguments_than_the_limit_are_refused_with_both_numbers() {
+fn too_many_arguments_are_refused_with_their_count_and_the_limit() {
     let node = Node::in_memory();
     let most: Vec<_> = std::iter::once("DEL")
         .chain((1..1024).map(|_| "k"))
@@ -201,40 +204,40 @@ fn more_arguments_than_the_limit_are_refused_with_both_numbers() {
         .collect();
     client.send(&encode(&more));
     let Some(Reply::Error(text)) = client.try_reply() else {
-        panic!("no answer")
+        panic!("expected an error reply")
     };
     assert!(text.starts_with("TOOBIG "), "{text}");
     assert!(text.contains("1025") && text.contains("1024"), "{text}");
 }
 
 #[test]
-fn half_a_command_and_then_nothing_is_forgotten() {
+fn a_partial_command_is_discarded_when_its_client_disconnects() {
     let node = Node::in_memory();
     let whole = line("SET half value");
     for length in 1..whole.len() {
         let mut client = node.client();
         client.send(&whole[..length]);
     }
-    eventually("the connections to be forgotten", || {
+    eventually("the connection count to drop to zero", || {
         (node.metric("vnode_resp_connections")? < 1.0).then_some(())
     });
     assert_eq!(node.client().run("EXISTS half"), 0.into());
 }
 
 #[test]
-fn a_request_that_never_becomes_whole_ends_its_connection_and_others_live_on() {
+fn the_read_timeout_closes_stalled_requests_but_not_idle_connections() {
     let node = Starter::three(&["--storage", "memory", "--request-read-timeout", "200ms"]).start();
     let mut idle = node.client();
     assert_eq!(idle.run("PING"), Reply::Simple("PONG".into()));
     let mut stuck = node.client();
     stuck.send(b"*2\r\n$3\r\nGET\r\n$1");
-    assert_eq!(stuck.try_reply(), None, "it is closed without a word");
-    // Silence between requests is no fault, however long.
+    assert_eq!(stuck.try_reply(), None, "the connection must close without a reply");
+    // The read timeout does not apply to a connection that is idle between requests.
     assert_eq!(idle.run("PING"), Reply::Simple("PONG".into()));
 }
 
 #[test]
-fn clients_beyond_the_limit_are_told_so_and_can_come_when_others_left() {
+fn connections_over_the_limit_are_refused_until_another_closes() {
     let node = Starter::three(&["--storage", "memory", "--connections-max", "3"]).start();
     let mut clients: Vec<_> = (0..3).map(|_| node.client()).collect();
     for client in &mut clients {
@@ -245,7 +248,7 @@ fn clients_beyond_the_limit_are_told_so_and_can_come_when_others_left() {
     assert_eq!(text, "ERR max number of clients reached");
     assert_eq!(fourth.try_reply(), None);
     clients.pop();
-    let mut fourth = eventually("room for one more", || {
+    let mut fourth = eventually("a new connection to be accepted", || {
         let mut client = node.client();
         client.stream().set_nonblocking(false).ok()?;
         (client.run("PING") == Reply::Simple("PONG".into())).then_some(client)
@@ -254,7 +257,7 @@ fn clients_beyond_the_limit_are_told_so_and_can_come_when_others_left() {
 }
 
 #[test]
-fn the_limits_are_settings() {
+fn key_value_and_argument_limits_are_configurable() {
     let flags = [
         "--key-bytes-max",
         "8",
@@ -275,9 +278,9 @@ fn the_limits_are_settings() {
     assert!(node.client().run("DEL 1 2 3 4").is_error("TOOBIG"));
 }
 
-/// A web page may have a browser post to this port: what stands in the body must not run.
+/// A web page can make a browser send requests to the RESP port. Commands in the body must not run.
 #[test]
-fn a_browser_is_shown_the_door() {
+fn http_requests_to_the_resp_port_are_refused_and_their_body_is_not_run() {
     let node = Node::in_memory();
     for request in [
         "POST / HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\nSET hacked yes\r\n",

@@ -9,7 +9,7 @@ use crate::strong::{await_in_sync, retry};
 
 /// Enough queues that every node is the primary of some.
 const QUEUES: usize = 12;
-/// A time in milliseconds that no test reaches.
+/// A delay in milliseconds that is longer than any test.
 const NEVER: u32 = 3_600_000;
 
 fn job(id: i64, payload: &str, attempt: i64) -> Reply {
@@ -33,7 +33,8 @@ fn jobs_and_timers_survive_a_kill(cluster: &mut Cluster) {
     let mut client = cluster.node(1).client();
     for queue in &queues {
         assert_eq!(client.run(&format!("PUSH {queue} taken")), 1.into());
-        // Timers that are pending at the kill, unless the machine is very slow.
+        // These commands set timers that are still pending at the kill, unless the machine is very
+        // slow.
         let taken = client.run(&format!("POP {queue} 0 2000"));
         assert_eq!(taken, job(1, "taken", 1));
         assert_eq!(client.run(&format!("PUSH {queue} delayed 2000")), 2.into());
@@ -57,7 +58,7 @@ fn jobs_and_timers_survive_a_kill(cluster: &mut Cluster) {
 }
 
 #[test]
-fn a_queue_in_python_delays_and_retries_jobs_through_a_kill() {
+fn the_python_queue_delays_and_retries_jobs_across_a_node_kill() {
     let file = tests::root().join("target/guests/queue.wasm");
     if !file.exists() {
         return tests::skip("guests/queue could not be built");

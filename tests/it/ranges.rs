@@ -9,7 +9,7 @@ use tests::{Cluster, Node, arg, eventually, guest};
 const SMALL: &[&str] = &["--ring-size", "16"];
 const MODES: [&str; 2] = ["causal", "strong"];
 
-/// Deploys the shelf once in each mode, under the mode's name.
+/// Deploys the `shelf` guest once in each consistency mode, using the mode as the service name.
 fn deploy(node: &Node) {
     let shelf = guest("shelf");
     for mode in MODES {
@@ -84,7 +84,7 @@ fn reads_and_deletes_agree_with_a_sorted_set_across_restarts() {
 }
 
 #[test]
-fn a_range_continues_over_full_pages_and_past_deleted_and_expired_rows() {
+fn a_range_read_continues_across_pages_and_skips_deleted_and_expired_rows() {
     let node = Node::in_memory();
     deploy(&node);
     let mut client = node.client();
@@ -127,7 +127,7 @@ fn a_prefix_must_contain_a_tag_that_the_command_may_touch() {
     }
 }
 
-/// Calls, rows and examined rows.
+/// The range metrics of an operation: calls, result rows and examined rows.
 fn totals(node: &Node, service: &str, operation: &str) -> [Option<f64>; 3] {
     let labels = format!("{{service=\"{service}\",operation=\"{operation}\"}}");
     let total = |name| node.metric(&format!("vnode_range_{name}_total{labels}"));
@@ -135,7 +135,7 @@ fn totals(node: &Node, service: &str, operation: &str) -> [Option<f64>; 3] {
 }
 
 #[test]
-fn metrics_count_calls_rows_and_the_tombstones_that_a_read_passes() {
+fn range_metrics_count_calls_rows_and_skipped_tombstones() {
     let node = Node::in_memory();
     deploy(&node);
     let mut client = node.client();
@@ -173,7 +173,8 @@ fn anti_entropy_repairs_rows_on_any_page_of_a_large_tag() {
             Reply::ok()
         );
     }
-    // A coverage read compares the replicas first, which saves the wait for the next round.
+    // A coverage read first synchronizes the replicas, so the test need not wait for the next
+    // anti-entropy round.
     assert_eq!(client.run("DBSIZE").int(), 20_000);
     for key in missed {
         for replica in client.run(&format!("VNODE.REPLICAS {key}")).items() {
@@ -182,7 +183,7 @@ fn anti_entropy_repairs_rows_on_any_page_of_a_large_tag() {
     }
 }
 
-/// The nth 500 keys of the tag `t`, each with a value.
+/// The `MSET` arguments for the nth group of 500 keys with the tag `t`.
 fn pairs(nth: usize) -> String {
     let pair = |number| format!("{{t}}{number:05} old");
     Vec::from_iter((nth * 500..(nth + 1) * 500).map(pair)).join(" ")

@@ -12,12 +12,12 @@ use tests::resp::{Client, Reply};
 
 use crate::strong::{await_in_sync, in_memory};
 
-/// So many nodes in memory whose `redis` has all keys in one range.
+/// Starts an in-memory cluster whose `redis` service has all keys in one range.
 fn single(nodes: usize) -> Cluster {
     serving(Cluster::of_redis(nodes, "single", &in_memory()))
 }
 
-/// The same with the default placement.
+/// Starts an in-memory cluster whose `redis` service has the default, sharded placement.
 fn sharded(nodes: usize) -> Cluster {
     serving(Cluster::of_redis(nodes, "sharded", &in_memory()))
 }
@@ -36,7 +36,7 @@ fn primary(cluster: &Cluster, key: &str) -> usize {
     cluster.nodes().position(is_first).unwrap() + 1
 }
 
-/// A reply on one line: arrays in brackets, and errors by their first word.
+/// Formats a reply on one line: arrays in brackets, and errors as their error code.
 pub(crate) fn shown(reply: Reply) -> String {
     match reply {
         Reply::Nil => "nil".into(),
@@ -50,7 +50,7 @@ pub(crate) fn shown(reply: Reply) -> String {
     }
 }
 
-/// Sends commands that are separated by `; `, and returns the last reply [`shown`].
+/// Sends commands separated by `; `, and returns the last reply, formatted by [`shown`].
 pub(crate) fn run(client: &mut Client, commands: &str) -> String {
     let commands: Vec<_> = commands.split("; ").map(tests::resp::line).collect();
     shown(client.pipeline(&commands).pop().unwrap())

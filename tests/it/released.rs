@@ -1,5 +1,5 @@
-//! What the released hosts wrote opens whole, and their guests run. tests/upgrade/record-data.sh
-//! recorded it.
+//! Data written by released versions opens without loss, and their guests still run.
+//! tests/upgrade/record-data.sh recorded the data.
 
 use std::fs;
 use std::path::Path;
@@ -53,14 +53,14 @@ fn assert_rows(client: &mut Client) {
         assert_replicas_hold(client, &format!("{layer}:siblings"), &["left", "right"]);
         assert!(
             context_of(client, &format!("{layer}:0")).len() > no_history,
-            "a tombstone is gone"
+            "a tombstone was lost"
         );
     }
     assert_eq!(client.run("DBSIZE").int(), 81);
     assert_eq!(client.run("COUNT hits").int(), 42);
 }
 
-/// The files of a release, and its `host cluster status`.
+/// Unpacks the recorded files of a release. Returns them with the recorded `host cluster status`.
 fn unpack(version: &str) -> (TempDir, Value) {
     let folder = tempfile::tempdir().unwrap();
     let archive = root().join(format!("tests/upgrade/data-{version}.tar.gz"));
@@ -74,7 +74,7 @@ fn unpack(version: &str) -> (TempDir, Value) {
 }
 
 #[test]
-fn a_data_directory_of_the_first_release_opens_whole() {
+fn a_data_directory_of_0_1_0_opens_with_all_its_data() {
     let (folder, recorded) = unpack("0.1.0");
     let read = |file: &str| fs::read_to_string(folder.path().join(file)).unwrap();
     let data = folder.path().join("data");
@@ -87,9 +87,10 @@ fn a_data_directory_of_the_first_release_opens_whole() {
     });
     assert_eq!(view["cluster"], recorded["cluster"]);
     assert_eq!(view["members"].as_array().unwrap().len(), 1);
-    // Every logged event, plan ids included, has had the effect that it had in the released host.
-    // The two new ones are its address and the adoption of its services.
-    eventually("the adoption", || {
+    // Replaying the Raft log must give the epoch that the released version reached, so every event,
+    // including plan ids, had the same effect. Two events are new: the node's address and the
+    // adoption of its services.
+    eventually("the services to be adopted into the cluster map", || {
         node.json("/v1/services")["services"][0]["id"].as_u64()
     });
     let epoch = node.json("/v1/cluster")["epoch"].take();
@@ -117,7 +118,7 @@ fn a_data_directory_of_the_first_release_opens_whole() {
     assert_eq!(client.run("INCR hits").int(), 43);
 }
 
-/// Checks the strong services that `write_services` of the recording script leaves.
+/// Checks the strong services that `write_services` in the recording script created.
 fn assert_services(node: &Node) {
     let run = |command| crate::strong::retry(node, command);
     assert_eq!(run("store.HGET hash field").text(), "value");
@@ -125,10 +126,10 @@ fn assert_services(node: &Node) {
     assert_eq!(run("store.ZSCORE ranks member").text(), "1.5");
     assert_eq!(run("store.EXPIRETIME expiring").int(), 4_102_444_800);
     assert_eq!(run("store.GET orders").text(), "1");
-    // The repeating timer goes on, and its messages continue their sequence.
+    // The repeating timer still fires, and its messages continue their sequence.
     let received = || run("STATE receiver").items()[3].int();
     let before = received();
-    eventually("the timer's messages", || {
+    eventually("the repeating timer to send more messages", || {
         (received() > before + 1).then_some(())
     });
     assert_eq!(
@@ -139,7 +140,7 @@ fn assert_services(node: &Node) {
 }
 
 #[test]
-fn a_data_directory_of_the_second_release_opens_whole() {
+fn a_data_directory_of_0_1_1_opens_with_all_its_data() {
     let (folder, recorded) = unpack("0.1.1");
     let node = start(&folder.path().join("data"), &recorded);
     assert!(node.client().run("DBSIZE").is_error("NOAUTH"));
@@ -161,7 +162,7 @@ fn a_data_directory_of_the_second_release_opens_whole() {
 }
 
 #[test]
-fn a_backup_and_an_export_of_the_second_release_are_read() {
+fn a_backup_and_an_export_of_0_1_1_can_be_loaded() {
     let (folder, _) = unpack("0.1.1");
     let node = Starter::new(&["--vnode", "kv", "--ring-size", "8"]).start();
     node.must(&["import", arg(&folder.path().join("export.jsonl"))]);

@@ -1,5 +1,5 @@
-//! Several replicas of each key: what clients may ask of them, what becomes of the data when nodes die, and how replicas become
-//! equal again. Read next: `nemesis.rs`, which does all of it at once.
+//! Replication in causal services: quorums, data safety when nodes die, and replica convergence.
+//! `nemesis.rs` tests all of these together.
 
 use serde_json::Value;
 use tests::resp::{Client, Reply};
@@ -26,40 +26,41 @@ mod upgrade;
 
 const MEMORY: &[&str] = &["--storage", "memory"];
 
-/// What was acknowledged is there also when its node is killed at once. Without this a node that is cut off, and is then the
-/// fallback of all the others, may acknowledge alone what it has not on disk.
+/// Makes acknowledged writes survive an immediate kill. Otherwise an isolated node, which hosts the
+/// fallbacks for all the others, could be the only one to acknowledge a write that is not yet on
+/// its disk.
 const ALWAYS: &[&str] = &["--sync", "always"];
 
-/// What one replica holds under a key.
+/// One replica's values for a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Held {
+struct ReplicaValues {
     node: String,
     partition: u32,
     kind: String,
-    /// Sorted; empty also when the replica did not answer.
+    /// Sorted. Also empty if the replica did not answer.
     values: Vec<Vec<u8>>,
-    /// The first word of the error in place of values.
+    /// The error code, if the replica returned an error instead of values.
     error: Option<String>,
 }
 
-impl Held {
-    fn of(replica: Reply) -> Held {
+impl ReplicaValues {
+    fn of(replica: Reply) -> ReplicaValues {
         let parts = replica.items();
         let (mut values, mut error) = (Vec::new(), None);
         match &parts[3] {
             Reply::Array(items) => {
                 let bytes = |item: &Reply| match item {
                     Reply::Bulk(bytes) => bytes.clone(),
-                    other => panic!("no value: {other:?}"),
+                    other => panic!("expected a bulk string: {other:?}"),
                 };
                 values = items.iter().map(bytes).collect();
                 values.sort();
             }
             other => error = Some(other.text()),
         }
-        Held {
+        ReplicaValues {
             node: parts[0].text(),
-            partition: u32::try_from(parts[1].int()).expect("a partition"),
+            partition: u32::try_from(parts[1].int()).expect("the number is in range"),
             kind: parts[2].text(),
             values,
             error,
@@ -67,68 +68,70 @@ impl Held {
     }
 }
 
-/// What each replica of a key holds, in the order of the preference list.
-fn replicas(client: &mut Client, key: &str, service: &str) -> Vec<Held> {
+/// Each replica's values for a key, in preference list order.
+fn replicas(client: &mut Client, key: &str, service: &str) -> Vec<ReplicaValues> {
     let reply = client.call(&["VNODE.REPLICAS", key, "SERVICE", service]);
-    reply.items().into_iter().map(Held::of).collect()
+    reply.items().into_iter().map(ReplicaValues::of).collect()
 }
 
-/// Whether all of them are primaries that hold the same.
-fn equal(held: &[Held]) -> bool {
+/// Whether all replicas are owners, not fallbacks, and hold the same values.
+fn equal(held: &[ReplicaValues]) -> bool {
     let same =
-        |one: &Held| one.kind == "primary" && one.error.is_none() && one.values == held[0].values;
+        |one: &ReplicaValues| one.kind == "primary" && one.error.is_none() && one.values == held[0].values;
     held.iter().all(same)
 }
 
-/// What a node holds for others, as it says.
+/// The hinted handoffs that a node reports as still to be sent.
 fn hints(node: &Node) -> Vec<Value> {
     let view = node.json("/v1/transfers");
-    let all = view["transfers"].as_array().expect("transfers").iter();
+    let all = view["transfers"].as_array().expect("the JSON field is an array").iter();
     all.filter(|one| one["kind"] == "hinted" && one["from"] == node.name.as_str())
         .cloned()
         .collect()
 }
 
-/// Waits until no node holds anything for another one.
-fn hints_gone(cluster: &Cluster) {
-    eventually("the hints to go home", || {
+/// Waits until no running node has hints left.
+fn await_no_hints(cluster: &Cluster) {
+    eventually("all hints to be handed off to their owners", || {
         let gone = |node: &Node| hints(node).is_empty();
         cluster.alive().all(gone).then_some(())
     });
 }
 
-/// Rows that a node gave to others because of what was noticed so.
+/// The number of rows that a node sent to repair other replicas. `noticed` is the metric label for
+/// how the difference was found.
 fn healed(node: &Node, noticed: &str) -> u64 {
     let name = format!("vnode_healed_rows_total{{noticed=\"{noticed}\"}}");
-    let count = node.metric(&name).expect("a metric");
+    let count = node.metric(&name).expect("the node exports the metric");
     #[allow(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
-        reason = "far fewer rows than a f64 counts exactly"
+        reason = "the count is small enough for an f64 to hold exactly"
     )]
     let count = count as u64;
     count
 }
 
-/// Waits until all nodes that run see that these are not up.
+/// Waits until all running nodes see the nodes in `gone` as down.
 fn seen_down(cluster: &Cluster, gone: &[usize]) {
     let gone = |name: &&str| {
         let named = |number: &usize| *name == format!("node{number}@test");
         gone.iter().any(named)
     };
-    eventually("the others to miss it", || {
+    eventually("the other nodes to see the node as down", || {
         let seen = |node: &Node| {
-            // One that was stopped does not say what it sees.
+            // Do not query a node in `gone`: it may be stalled by SIGSTOP.
             gone(&node.name.as_str()) || !up(&node.json("/v1/cluster")).iter().any(gone)
         };
         cluster.alive().all(seen).then_some(())
     });
 }
 
-/// What a command replies that hears and writes all three replicas. A node that was away may not be reached in the first moment.
+/// Runs a command with `R 3 W 3`. Retries quorum failures, because a node that just returned may
+/// not be reachable yet.
 fn with_all(client: &mut Client, command: &[&str]) -> Reply {
     let all = [&["VNODE.WITH", "R", "3", "W", "3", "--"], command].concat();
-    eventually("all three to answer", || {
+    eventually("all three replicas to answer", || {
         let reply = client.call(&all);
         let lacks = matches!(&reply, Reply::Error(why) if why.starts_with("NOREPLICAS") || why.starts_with("TIMEOUT wanted"));
         (!lacks).then_some(reply)
@@ -136,13 +139,14 @@ fn with_all(client: &mut Client, command: &[&str]) -> Reply {
 }
 
 /// Sets a key on all of its replicas.
-fn settle(client: &mut Client, key: &str, value: &str) {
+fn set_on_all_replicas(client: &mut Client, key: &str, value: &str) {
     let reply = with_all(client, &["SET", key, value]);
     assert_eq!(reply, Reply::ok(), "{key}");
 }
 
-/// Asserts that each node has `v0` under the first of so many keys, `v1` under the second and on.
-fn through_all(cluster: &Cluster, prefix: &str, count: usize) {
+/// Asserts that every running node returns `v{n}` for the key `{prefix}{n}`, for each n below
+/// `count`.
+fn assert_values_everywhere(cluster: &Cluster, prefix: &str, count: usize) {
     for node in cluster.alive() {
         let mut client = node.client();
         for n in 0..count {
@@ -157,11 +161,11 @@ fn through_all(cluster: &Cluster, prefix: &str, count: usize) {
     }
 }
 
-/// The steps of a trace of a guest that comes with the host: node, partition, kind and outcome.
+/// Parses the trace of a built-in guest into steps of node, partition, kind and outcome.
 fn steps(trace: Reply) -> Vec<(String, i64, String, String)> {
     let step = |step: Reply| {
         let parts = step.items();
-        assert!(parts[4].int() >= 0, "microseconds");
+        assert!(parts[4].int() >= 0, "a step's duration must not be negative");
         let text = |nth: usize| parts[nth].text();
         if text(3) == "ok" {
             assert_eq!(text(5), env!("CARGO_PKG_VERSION"), "{parts:?}");
@@ -171,7 +175,8 @@ fn steps(trace: Reply) -> Vec<(String, i64, String, String)> {
     trace.items().into_iter().map(step).collect()
 }
 
-/// Waits until all replicas of the first of so many keys are primaries that hold the same.
+/// Waits until, for each of the first `count` keys, all replicas are owners and hold the same
+/// values.
 fn all_equal(cluster: &Cluster, prefix: &str, count: usize) {
     let mut client = cluster.node(1).client();
     for n in 0..count {
@@ -182,7 +187,7 @@ fn all_equal(cluster: &Cluster, prefix: &str, count: usize) {
     }
 }
 
-/// Rows that all nodes together gave to others because of what was noticed so.
+/// The sum of [`healed`] over all running nodes.
 fn healed_by_all(cluster: &Cluster, noticed: &str) -> u64 {
     cluster.alive().map(|node| healed(node, noticed)).sum()
 }

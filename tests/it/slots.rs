@@ -1,4 +1,4 @@
-//! A ring with hash slots tells clients of Redis Cluster where each key runs.
+//! A ring with hash slots reports each key's node to Redis Cluster clients.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -15,7 +15,7 @@ const FLAGS: &[&str] = &[
     "memory",
 ];
 
-/// The RESP address of each slot, by `CLUSTER SLOTS`.
+/// The RESP address for each slot, according to `CLUSTER SLOTS`.
 fn addresses(node: &Node) -> Vec<String> {
     let mut all = Vec::new();
     for run in node.client().run("CLUSTER SLOTS").items() {
@@ -30,7 +30,7 @@ fn addresses(node: &Node) -> Vec<String> {
     all
 }
 
-/// Whether the slots name the first replica of each key.
+/// Whether each key's slot points to the node of its first replica.
 fn leads_to_the_first_replica(cluster: &Cluster, node: &Node, service: &str) -> bool {
     let (addresses, mut client) = (addresses(node), node.client());
     (0..200).all(|key| {
@@ -45,7 +45,7 @@ fn leads_to_the_first_replica(cluster: &Cluster, node: &Node, service: &str) -> 
 }
 
 #[test]
-fn the_slots_follow_coordinators_and_primaries_also_when_a_node_is_down() {
+fn slots_point_to_coordinating_replicas_and_primaries_even_with_a_node_down() {
     let kinds = [
         ("kv", Cluster::of as fn(usize, &[&str]) -> Cluster),
         ("redis", |nodes, flags| {
@@ -60,7 +60,7 @@ fn the_slots_follow_coordinators_and_primaries_also_when_a_node_is_down() {
         cluster.seated();
         crate::strong::await_in_sync(&cluster);
         for round in 0..2 {
-            eventually("the slots to lead to the first replicas", || {
+            eventually("the slots to point to the first replicas", || {
                 let mut alive = cluster.alive();
                 alive
                     .all(|node| leads_to_the_first_replica(&cluster, node, service))
@@ -77,7 +77,7 @@ fn the_slots_follow_coordinators_and_primaries_also_when_a_node_is_down() {
 }
 
 #[test]
-fn the_tools_of_redis_take_it_for_a_cluster() {
+fn redis_cli_and_redis_benchmark_work_in_cluster_mode() {
     if tool("redis-cli").is_none() || tool("redis-benchmark").is_none() {
         return;
     }
@@ -116,7 +116,8 @@ fn the_tools_of_redis_take_it_for_a_cluster() {
     );
 }
 
-/// Three nodes that wait briefly for a primary, of which one is dead, and a key that it had a copy of.
+/// Starts three nodes with a short request timeout and kills one. Returns the cluster and a key
+/// whose range is now unavailable.
 fn with_unavailable_ranges() -> (Cluster, String) {
     let flags = [
         FLAGS,
@@ -138,7 +139,7 @@ fn with_unavailable_ranges() -> (Cluster, String) {
     };
     let key = keys.find(is_on_third).unwrap();
     cluster.kill(3);
-    eventually("the range to pause", || {
+    eventually("the range to become unavailable", || {
         client
             .call(&["GET", &key])
             .is_error("CLUSTERDOWN")
@@ -148,7 +149,7 @@ fn with_unavailable_ranges() -> (Cluster, String) {
 }
 
 #[test]
-fn only_cluster_clients_hear_tryagain_for_an_unavailable_range() {
+fn only_cluster_clients_get_tryagain_for_an_unavailable_range() {
     let (cluster, key) = with_unavailable_ranges();
     for (greeting, word) in [
         ("PING", "CLUSTERDOWN"),
@@ -165,14 +166,14 @@ fn only_cluster_clients_hear_tryagain_for_an_unavailable_range() {
 }
 
 #[test]
-fn a_client_that_knows_the_slots_is_redirected_and_sees_each_key_on_one_node() {
+fn a_cluster_aware_client_is_redirected_and_sees_each_key_on_one_node() {
     let cluster = Cluster::of_redis(3, "sharded", FLAGS);
     let mut plain = cluster.node(1).client();
     let addresses = addresses(cluster.node(1));
     assert_eq!(
         BTreeSet::from_iter(&addresses).len(),
         3,
-        "after commit --wait"
+        "all three nodes must have slots after commit --wait"
     );
     for key in 0..60 {
         crate::strong::retry(cluster.node(1), &format!("SET {key} v"));
@@ -197,7 +198,7 @@ fn a_client_that_knows_the_slots_is_redirected_and_sees_each_key_on_one_node() {
     for (node, client) in cluster.nodes().zip(&mut aware) {
         match node.resp.to_string() == addresses[slot] {
             true => assert_eq!(client.run("GET 0"), "v".into()),
-            false => eventually("a redirection", || {
+            false => eventually("a MOVED redirection", || {
                 (client.run("GET 0") == moved).then_some(())
             }),
         }
@@ -206,7 +207,7 @@ fn a_client_that_knows_the_slots_is_redirected_and_sees_each_key_on_one_node() {
     }
 }
 
-/// Runs a script of `tests/libraries` against a node. `redis_py` selects another release than the
+/// Runs a script from `tests/libraries` against a node. `redis_py` selects a release other than the
 /// pinned one.
 fn run_script(script: &str, redis_py: Option<&str>, node: &Node) {
     let (scripts, installed) = (

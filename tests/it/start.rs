@@ -1,4 +1,4 @@
-//! What refuses a start: one clear error, and nothing left behind.
+//! Starting a node. A refused start prints one clear error and leaves no files behind.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -6,12 +6,13 @@ use std::process::Output;
 
 use tests::{Node, Starter, arg, command, eventually, finish, root, text, tree};
 
-/// Runs the program in this folder until it ends.
+/// Runs the program in `folder` until it exits.
 fn run_in(folder: &Path, args: &[&str]) -> Output {
     finish(command().current_dir(folder).args(args))
 }
 
-/// The refusal: one error in the style of three lines, the exit code, and a folder that is as it was.
+/// Asserts that a start fails with exit code `code` and exactly one error, and leaves `folder`
+/// unchanged. Returns the output.
 fn refused(folder: &Path, args: &[&str], code: i32) -> String {
     let before = tree(folder);
     let output = run_in(folder, args);
@@ -21,14 +22,14 @@ fn refused(folder: &Path, args: &[&str], code: i32) -> String {
         .lines()
         .filter(|line| line.starts_with("error: "))
         .count();
-    assert_eq!(errors, 1, "{args:?}: one error: {said}");
+    assert_eq!(errors, 1, "{args:?}: expected exactly one error: {said}");
     assert!(
         !said.contains("panicked") && !said.contains("ready  "),
         "{args:?}: {said}"
     );
     assert!(
         tree(folder) == before,
-        "{args:?} left something behind: {said}"
+        "{args:?} changed the folder: {said}"
     );
     said
 }
@@ -65,7 +66,7 @@ fn components_that_cannot_be_served_are_refused() {
 }
 
 #[test]
-fn a_service_is_served_by_one_guest() {
+fn two_guests_with_the_same_service_name_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     let said = refused(
         folder.path(),
@@ -112,12 +113,12 @@ fn wrong_settings_are_refused_and_the_error_names_the_setting() {
         let named = flags
             .iter()
             .any(|flag| said.contains(&format!("\n  in: {flag}\n")));
-        assert!(named, "{flags:?}: where it was set: {said}");
+        assert!(named, "{flags:?}: the error must name the flag: {said}");
     }
 }
 
 #[test]
-fn what_is_no_flag_or_command_is_a_matter_of_usage() {
+fn unknown_flags_and_a_missing_guest_are_usage_errors() {
     let folder = tempfile::tempdir().unwrap();
     let table: [(&[&str], &str); 5] = [
         (&[], "no guest"),
@@ -151,7 +152,7 @@ fn a_port_in_use_is_refused_and_named() {
 }
 
 #[test]
-fn a_directory_of_somebody_else_is_left_alone() {
+fn a_data_path_with_foreign_content_is_refused_and_left_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let start = [
@@ -168,7 +169,7 @@ fn a_directory_of_somebody_else_is_left_alone() {
 }
 
 #[test]
-fn a_directory_of_another_name_is_refused_with_the_right_name() {
+fn another_nodes_data_directory_is_refused_and_both_names_are_shown() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     Starter::three(&[]).data(&data).once();
@@ -180,7 +181,7 @@ fn a_directory_of_another_name_is_refused_with_the_right_name() {
 }
 
 #[test]
-fn an_identity_that_is_damaged_or_from_the_future_is_refused_and_kept() {
+fn a_damaged_or_newer_format_node_toml_is_refused_and_left_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     Starter::three(&[]).data(&data).once();
@@ -204,7 +205,7 @@ fn an_identity_that_is_damaged_or_from_the_future_is_refused_and_kept() {
 }
 
 #[test]
-fn the_first_start_makes_a_directory_and_the_second_finds_it() {
+fn the_first_start_creates_the_data_directory_and_the_second_reuses_it() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("deep/down/data");
     let first = Starter::three(&[]).fresh().data(&data).start();
@@ -225,16 +226,17 @@ fn the_first_start_makes_a_directory_and_the_second_finds_it() {
 }
 
 #[test]
-fn a_node_needs_nothing_but_a_guest() {
+fn a_node_starts_with_only_a_guest_and_defaults() {
     let folder = tempfile::tempdir().unwrap();
-    // The default ports may be taken on this machine, so here they are not asked for; nothing else is given.
+    // Use `--port 0`, because the default ports may be taken on this machine. All other settings
+    // are defaults.
     let mut node = command()
         .current_dir(folder.path())
         .args(["run", "--vnode", "ping", "--port", "0"])
         .stdout(std::process::Stdio::null())
         .spawn()
         .unwrap();
-    let made = eventually("the data directory", || {
+    let made = eventually("the data directory to be created", || {
         let mut found = std::fs::read_dir(folder.path().join("data")).ok()?;
         let name = found.next()?.ok()?.file_name().into_string().ok()?;
         folder
@@ -282,7 +284,7 @@ fn the_banner_names_the_node_its_guests_and_its_addresses() {
 }
 
 #[test]
-fn one_number_gives_neighbouring_ports() {
+fn the_http_and_peer_ports_follow_the_resp_port() {
     let node = Node::in_memory();
     assert_eq!(node.http.port(), node.resp.port() + 1);
     let peer = node.json("/v1/cluster")["members"][0]["addresses"]["peer"]
@@ -307,7 +309,7 @@ fn a_component_from_a_file_is_the_same_service_as_the_built_in_one() {
 }
 
 #[test]
-fn port_0_leaves_the_choice_to_the_system() {
+fn port_0_lets_the_operating_system_choose_the_ports() {
     let flags = ["--port", "0", "--storage", "memory"];
     let node = Starter::three(&flags).own_ports().start();
     assert_eq!(node.get("/healthz").0, 200);

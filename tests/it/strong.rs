@@ -1,4 +1,4 @@
-//! Strong services on real nodes: commands on one tag are linearizable whatever fails.
+//! Strong services on real nodes: commands on one tag stay linearizable under any fault.
 
 mod causal;
 mod conversion;
@@ -25,7 +25,7 @@ use tests::resp::{Client, Reply};
 use tests::workload::vaults::{Calls, VaultClient};
 use tests::{Cluster, Node, eventually};
 
-/// A small ring, and rollouts that do not depend on how busy the machine is.
+/// Flags for a small ring, with rollout thresholds that machine load cannot trigger.
 pub(crate) const SMALL: &[&str] = &[
     "--ring-size",
     "16",
@@ -34,7 +34,7 @@ pub(crate) const SMALL: &[&str] = &[
     "--rollout-time-percent",
     "1000000",
 ];
-/// Longer than the request timeout of test nodes.
+/// The client read timeout, longer than the request timeout of test nodes.
 const REPLY_WITHIN: Duration = Duration::from_secs(30);
 /// Pause between the commands of a client, so that clients leave the nodes some CPU time.
 pub(crate) const PACE: Duration = Duration::from_millis(2);
@@ -45,13 +45,13 @@ pub(crate) fn deploy(node: &Node, guest: &str, flags: &[&str]) -> String {
     node.must(&[&["service", "deploy", tests::arg(&file)], flags].concat())
 }
 
-/// Deploys the vault as a strong service, and waits until all its copies are in sync.
+/// Deploys the `vault` guest as a strong service, and waits until all its copies are in sync.
 fn deploy_vault(cluster: &Cluster) {
     deploy(cluster.node(1), "vault", &["--consistency", "strong"]);
     await_in_sync(cluster);
 }
 
-/// So many nodes that serve the vault as a strong service.
+/// Starts a cluster that runs `vault` as a strong service.
 fn vaults(nodes: usize) -> Cluster {
     vaults_with(nodes, SMALL)
 }
@@ -68,14 +68,14 @@ pub(crate) fn in_memory() -> Vec<&'static str> {
     [SMALL, &["--storage", "memory"]].concat()
 }
 
-/// Repeats a command until it is not interrupted by a failover.
+/// Runs a command, and retries while it fails with a failover error.
 pub(crate) fn retry(node: &Node, command: &str) -> Reply {
     let mut client = node.client();
     let is_final = |reply: &Reply| {
         let interrupted = ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN"];
         !interrupted.iter().any(|code| reply.is_error(code))
     };
-    eventually("a reply", || Some(client.run(command)).filter(is_final))
+    eventually("a reply other than a failover error", || Some(client.run(command)).filter(is_final))
 }
 
 /// Waits until no node reports a range that lacks a copy.
@@ -89,14 +89,15 @@ pub(crate) fn await_in_sync(cluster: &Cluster) {
     });
 }
 
-/// Deploys the vault and puts it under load. The result checks the history.
+/// Deploys `vault` and starts clients. The returned closure stops them and checks the history.
 pub(crate) fn load_vaults(cluster: &Cluster) -> impl FnOnce() + use<> {
     deploy_vault(cluster);
     let mut load = Load::start(cluster.nodes(), true);
     move || load.verdict().require()
 }
 
-/// Clients that use the vaults in the background. Every other one retries with tokens if asked to.
+/// Background clients of the `vault` service. If `retries` is set, every second client retries with
+/// idempotency tokens.
 struct Load {
     calls: Arc<Calls>,
     stop: Arc<AtomicBool>,
@@ -143,7 +144,7 @@ impl Load {
         verdict
     }
 
-    /// Requires a linearizable history in which no command failed.
+    /// Asserts that the history is linearizable and that no command failed.
     fn require_no_failure(mut self) {
         self.verdict().require();
         assert_eq!(self.calls.failures(), []);
@@ -174,7 +175,7 @@ fn work(
         Ok(reply)
     };
     while !stop.load(Ordering::Relaxed) {
-        // `send` blocks, so a turn is over after one poll.
+        // `send` blocks, so one poll completes the turn.
         let turn = pin!(client.turn(calls, &mut send));
         assert!(
             turn.poll(&mut Context::from_waker(Waker::noop()))

@@ -1,4 +1,5 @@
-//! Another version of a guest on a cluster that serves: nothing fails, nothing is lost, and a bad version goes back by itself.
+//! Guest upgrades on a serving cluster: no command fails, no write is lost, and a bad version is
+//! rolled back automatically.
 
 mod bad;
 mod crashes;
@@ -22,37 +23,38 @@ use serde_json::Value;
 use tests::resp::{Client, Reply};
 use tests::{Cluster, Node, eventually};
 
-/// Accounts of one teller.
+/// The number of accounts per load client.
 const ACCOUNTS: usize = 20;
 
-const AT_ANY_PACE: &[&str] = &[
+const NO_LATENCY_GATES: &[&str] = &[
     "--rollout-p99-percent",
     "1000000",
     "--rollout-time-percent",
     "1000000",
 ];
 
-fn guest(make: &str) -> String {
-    tests::guest(make).display().to_string()
+fn guest(variant: &str) -> String {
+    tests::guest(variant).display().to_string()
 }
 
-/// The logic of kv in other bytes: a custom section more.
+/// Writes a copy of the `kv` guest with an extra custom section: the same code, but a new version.
 fn another_kv(folder: &Path) -> String {
     let file = folder.join("kv.wasm");
-    let mut bytes = fs::read(guest("kv")).expect("a component");
+    let mut bytes = fs::read(guest("kv")).expect("the file is readable");
     bytes.extend_from_slice(b"\0\x05\x04demo");
-    fs::write(&file, bytes).expect("it can be written");
+    fs::write(&file, bytes).expect("the component is written");
     file.display().to_string()
 }
 
-/// So many nodes that serve the first version of the clerk, with these flags too.
+/// Starts `count` nodes that serve the first version of the `clerk` guest, with extra `flags`.
 fn cluster(count: usize, flags: &[&str]) -> Cluster {
     let one = guest("clerk");
-    // How busy the machine is decides nothing, unless a test is about that.
-    let own_pace =
+    // Disable the latency gates, which machine load could trigger, unless the test sets them
+    // itself.
+    let sets_latency_gates =
         flags.contains(&"--rollout-p99-percent") || flags.contains(&"--rollout-time-percent");
-    let pace = if own_pace { &[][..] } else { AT_ANY_PACE };
-    let flags = [&["--vnode", &one], pace, flags].concat();
+    let gate_flags = if sets_latency_gates { &[][..] } else { NO_LATENCY_GATES };
+    let flags = [&["--vnode", &one], gate_flags, flags].concat();
     if count == 1 {
         return Cluster::apart(1, &flags);
     }
@@ -61,12 +63,12 @@ fn cluster(count: usize, flags: &[&str]) -> Cluster {
     cluster
 }
 
-/// What `GET …/rollouts/current` says.
+/// The `clerk` service's current rollout.
 fn rollout(node: &Node) -> Value {
     node.json("/v1/services/clerk/rollouts/current")
 }
 
-/// Waits until a rollout is done, which must not go back.
+/// Waits until the rollout is done, and fails if it is rolled back.
 fn done(node: &Node) {
     eventually("the rollout to be done", || {
         let rollout = rollout(node);
@@ -75,35 +77,35 @@ fn done(node: &Node) {
     });
 }
 
-/// How many partitions are to run each version, as a node sees it.
+/// The number of partitions assigned to each guest version, according to one node.
 fn running(node: &Node) -> BTreeMap<String, u64> {
     let services = node.json("/v1/services");
-    let mut services = services["services"].as_array().expect("services").iter();
+    let mut services = services["services"].as_array().expect("the JSON field is an array").iter();
     let clerk = services.find(|service| service["name"] == "clerk");
-    let running = clerk.expect("the clerk")["versions"]["running"].clone();
+    let running = clerk.expect("the clerk service is listed")["versions"]["running"].clone();
     serde_json::from_value(running).expect("counts")
 }
 
-/// Has every partition run a version at once, watched for so long. Returns what was shown.
-fn replace_at_once(node: &Node, make: &str, soak: &str) -> String {
-    let file = guest(make);
+/// Upgrades all partitions to `variant` at once, with soak time `soak`. Returns the CLI's output.
+fn replace_at_once(node: &Node, variant: &str, soak: &str) -> String {
+    let file = guest(variant);
     let how = ["--all-at-once", "--soak", soak, "--wait"];
     node.must(&[&["guest", "upgrade", &file][..], &how].concat())
 }
 
-/// Rolls the second version out. `WHO` is declared to differ, so that version answers it.
-fn replace_who(node: &Node) -> String {
+/// Rolls out the second version. `WHO` is declared to diverge, so the new version answers it.
+fn upgrade_to_second_version(node: &Node) -> String {
     let how = ["--expect-divergence=WHO", "--soak", "0s", "--wait"];
     node.must(&[&["guest", "upgrade", &guest("clerk-two")][..], &how].concat())
 }
 
-/// Waits until every vnode of these nodes really runs that version.
-fn all_run<'a>(nodes: impl Iterator<Item = &'a Node>, version: &str) {
-    all_of_run(nodes, "clerk", version);
+/// Waits until every `clerk` vnode on these nodes runs `version`.
+fn await_version<'a>(nodes: impl Iterator<Item = &'a Node>, version: &str) {
+    await_service_version(nodes, "clerk", version);
 }
 
-/// The same of another service than the clerk.
-fn all_of_run<'a>(nodes: impl Iterator<Item = &'a Node>, service: &str, version: &str) {
+/// Waits until every vnode of `service` on these nodes runs `version`.
+fn await_service_version<'a>(nodes: impl Iterator<Item = &'a Node>, service: &str, version: &str) {
     for node in nodes {
         eventually(&format!("{} to run {version}", node.name), || {
             let vnodes = node.json("/v1/vnodes");
@@ -116,23 +118,23 @@ fn all_of_run<'a>(nodes: impl Iterator<Item = &'a Node>, service: &str, version:
     }
 }
 
-/// A client that counts on accounts that nobody else touches, and looks whether each answer is what it has to be.
-struct Teller {
+/// A background client that increments its own accounts and verifies every reply.
+struct LoadClient {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
     thread: JoinHandle<Vec<i64>>,
 }
 
-impl Teller {
-    /// One at that node, whose accounts have this name.
-    fn at(address: SocketAddr, name: String) -> Teller {
+impl LoadClient {
+    /// Starts a client of the node at `address`, with accounts prefixed by `name`.
+    fn at(address: SocketAddr, name: String) -> LoadClient {
         let (stop, done) = (
             Arc::new(AtomicBool::new(false)),
             Arc::new(AtomicU64::new(0)),
         );
         let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&done));
         let thread = std::thread::spawn(move || {
-            let stream = std::net::TcpStream::connect(address).expect("the node takes clients");
+            let stream = std::net::TcpStream::connect(address).expect("the node accepts connections");
             let mut client = Client::new(stream);
             let mut accounts = vec![0_i64; ACCOUNTS];
             while !stopped.load(Ordering::Relaxed) {
@@ -147,41 +149,41 @@ impl Teller {
             }
             accounts
         });
-        Teller { stop, done, thread }
+        LoadClient { stop, done, thread }
     }
 
     fn count(&self) -> u64 {
         self.done.load(Ordering::Relaxed)
     }
 
-    /// Waits until it has done so many commands more.
-    fn does(&self, more: u64) {
+    /// Waits until the client has completed `more` further commands.
+    fn await_progress(&self, more: u64) {
         let wanted = self.count() + more;
-        eventually("a teller to go on", || {
+        eventually("a load client to complete more commands", || {
             (self.count() >= wanted).then_some(())
         });
     }
 
-    /// Ends it: what it has counted on all accounts.
-    fn end(self) -> i64 {
+    /// Stops the client and returns the sum of its accounts.
+    fn finish(self) -> i64 {
         self.stop.store(true, Ordering::Relaxed);
-        let accounts = self.thread.join().expect("every answer was right");
+        let accounts = self.thread.join().expect("the load client got only correct replies");
         accounts.iter().sum()
     }
 }
 
-/// Tellers, so many at each node.
-fn tellers(cluster: &Cluster, each: usize) -> Vec<Teller> {
+/// Starts `each` load clients on every node.
+fn load_clients(cluster: &Cluster, each: usize) -> Vec<LoadClient> {
     let nodes = cluster.nodes();
     let at =
         nodes.flat_map(|node| (0..each).map(move |n| (node.resp, format!("{}-{n}", node.name))));
-    at.map(|(address, name)| Teller::at(address, name))
+    at.map(|(address, name)| LoadClient::at(address, name))
         .collect()
 }
 
-/// Ends them all, and asserts that the cluster has counted what they have.
-fn settle(cluster: &Cluster, tellers: Vec<Teller>) {
-    let counted: i64 = tellers.into_iter().map(Teller::end).sum();
+/// Stops the clients, and asserts that every node's `TOTAL` equals the sum of their accounts.
+fn assert_total(cluster: &Cluster, load_clients: Vec<LoadClient>) {
+    let counted: i64 = load_clients.into_iter().map(LoadClient::finish).sum();
     for node in cluster.alive() {
         assert_eq!(
             node.client().run("TOTAL"),

@@ -18,7 +18,7 @@ use tests::{Node, PATIENCE, Starter, arg, eventually, finish, run, text, tool};
 
 const KV: &[&str] = &["--vnode", "kv", "--storage", "memory", "--ring-size", "8"];
 
-/// A directory that `host tls dev` has filled.
+/// A directory of certificates created by `host tls dev`.
 struct Certificates(TempDir);
 
 impl Certificates {
@@ -42,7 +42,7 @@ impl Certificates {
         self.0.path().join(name)
     }
 
-    /// A node that uses them for clients.
+    /// Configures a node that uses these certificates for client connections.
     fn starter(&self, flags: &[&str]) -> Starter {
         Starter::new(&[KV, &["--client-tls-dir", self.dir()], flags].concat())
     }
@@ -51,7 +51,7 @@ impl Certificates {
         Client::connect(address, &self.file("ca.pem"))
     }
 
-    /// The command line against a node, over HTTPS.
+    /// Runs the CLI against a node over HTTPS.
     fn cli(&self, node: &Node, args: &[&str]) -> Output {
         let (endpoint, ca) = (format!("https://{}", node.http), self.file("ca.pem"));
         run(&[&["-e", &endpoint, "--ca-cert", arg(&ca)], args].concat())
@@ -100,7 +100,7 @@ impl Client {
         self.reply()
     }
 
-    /// The whole response to a GET.
+    /// Sends a GET request and returns the whole response.
     fn get(mut self, path: &str, headers: &str) -> String {
         self.send(format!("GET {path} HTTP/1.0\r\n{headers}\r\n").as_bytes());
         std::io::read_to_string(self.0).unwrap()
@@ -173,25 +173,25 @@ fn bench_and_import_follow_an_https_endpoint() {
 }
 
 #[test]
-fn large_replies_wait_for_a_tls_client_and_the_end_is_announced() {
+fn large_replies_reach_a_tls_client_and_the_connection_closes_cleanly() {
     let certificates = Certificates::new(&[]);
     let node = certificates.starter(&[]).start();
     let mut client = certificates.connect(node.resp);
     let value: String = (0..100_000).map(|n| format!("{n},")).collect();
     client.send(&resp::encode(&["SET", "k", &value]));
     assert_eq!(client.reply(), Reply::ok());
-    // More than the socket buffers hold.
+    // The replies exceed the socket buffers.
     client.send(&resp::line("GET k").repeat(40));
     for _ in 0..40 {
         assert!(client.reply().text() == value);
     }
     assert_eq!(client.run("QUIT"), Reply::ok());
-    // Without close_notify this would be an error.
+    // This read would fail if the node had not sent a TLS close_notify.
     assert!(client.0.fill_buf().unwrap().is_empty());
 }
 
 #[test]
-fn clients_without_tls_are_told_so_and_only_probes_are_served() {
+fn plaintext_clients_get_a_tls_required_error_except_for_health_probes() {
     let certificates = Certificates::new(&[]);
     let node = certificates.starter(&[]).start();
     let refusal = node.client().run("SET k v").text();
@@ -199,11 +199,11 @@ fn clients_without_tls_are_told_so_and_only_probes_are_served() {
     node.refuses(&["status"], &["this port requires TLS", "use https://"]);
     assert_eq!(node.get("/metrics").0, 400);
     assert_eq!(node.get("/healthz").0, 200);
-    eventually("readiness", || (node.get("/readyz").0 == 200).then_some(()));
+    eventually("the node to be ready", || (node.get("/readyz").0 == 200).then_some(()));
 }
 
 #[test]
-fn optional_tls_serves_both_kinds_of_client() {
+fn optional_tls_serves_both_tls_and_plaintext_clients() {
     let certificates = Certificates::new(&[]);
     let node = certificates.starter(&["--client-tls-optional"]).start();
     assert_eq!(node.client().run("SET k v"), Reply::ok());
@@ -240,7 +240,7 @@ fn the_cli_explains_a_failed_handshake() {
         "{said}"
     );
 
-    // TLS between nodes alone leaves clients as they were.
+    // With `--tls-dir` alone, only peers use TLS and clients stay in plain text.
     let plain = Starter::new(&[KV, &["--tls-dir", certificates.dir()]].concat()).start();
     assert_eq!(plain.client().run("SET k v"), Reply::ok());
     let said = text(&certificates.cli(&plain, &["status"]));
@@ -248,7 +248,7 @@ fn the_cli_explains_a_failed_handshake() {
 }
 
 #[test]
-fn a_silent_or_broken_handshake_is_closed_and_a_full_node_says_so() {
+fn bad_handshakes_are_closed_and_the_client_limit_is_reported_over_tls() {
     let certificates = Certificates::new(&[]);
     let node = certificates
         .starter(&["--request-read-timeout", "200ms"])
@@ -282,7 +282,7 @@ fn a_connection_from_before_the_join_is_served_afterwards() {
     let first = first.own_ports().start();
     joining.await_ready();
     certificates.must(&first, &["cluster", "wait", "--timeout", "3m"]);
-    eventually("a write", || {
+    eventually("a write to succeed on the early connection", || {
         (client.run("SET k v") == Reply::ok()).then_some(())
     });
     assert_eq!(certificates.connect(first.resp).run("GET k").text(), "v");

@@ -1,10 +1,10 @@
-//! Redis' own programs against a node.
+//! The Redis command-line tools work against a node.
 
 use std::process::Command;
 
 use tests::{Node, finish, text, tool};
 
-/// `redis-cli` or the like, pointed at the node.
+/// Builds a command for a Redis tool such as `redis-cli`, connected to the node.
 fn at(node: &Node, name: &str) -> Option<Command> {
     let mut command = tool(name)?;
     command.args(["-h", "127.0.0.1", "-p", &node.resp.port().to_string()]);

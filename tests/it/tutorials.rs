@@ -1,15 +1,16 @@
-//! The two tutorials that this descends from, command by command, with our words.
+//! Replays, with this project's commands, the two riak_core tutorials that it is based on.
 //!
-//! The first (Basho's `rc_example`): three nodes join, a ping is answered by another node from time to time; coverage commands;
-//! a node leaves, and a node dies and comes back. The second (the Elixir `Rkv`): joins are staged, planned and committed; the
-//! member table; the ring in letters; keys are found through every node; what quorums say of each replica.
+//! - Basho's `rc_example`: three nodes join and take turns answering pings; coverage commands; a
+//!   node leaves; a node dies and returns.
+//! - The Elixir `Rkv`: joins are staged, planned and committed; the member table; the ring as
+//!   letters; keys are read, with traces, through every node.
 
 use std::collections::BTreeSet;
 
 use tests::resp::{Client, Reply};
 use tests::{Cluster, eventually, up};
 
-/// Lines of a text between two that begin like this.
+/// The lines of `text`, without trailing whitespace.
 fn lines(text: &str) -> Vec<&str> {
     text.lines().map(str::trim_end).collect()
 }
@@ -18,7 +19,7 @@ fn lines(text: &str) -> Vec<&str> {
 fn rc_example_pings_until_each_of_three_nodes_has_answered() {
     let mut cluster = Cluster::apart(1, &["--storage", "memory"]);
     let first = cluster.node(1).http.to_string();
-    // Its `join` commits by itself.
+    // The tutorial's `join` commits automatically.
     for number in 2..=3 {
         assert_eq!(cluster.add(&["--join", &first, "--auto-commit"]), number);
         cluster.agree();
@@ -105,7 +106,8 @@ fn rkv_joins_plans_commits_and_finds_its_keys_through_every_node() {
     assert_eq!(cluster.node(3).client().run("GET k10"), Reply::Nil);
 }
 
-/// What each vnode says of a coverage command that has anything to say: its node, and its part of the reply.
+/// Runs a traced coverage command. Returns the node and the items of each vnode whose part is not
+/// empty.
 fn parts(client: &mut Client, command: &str) -> Vec<(String, Vec<String>)> {
     let traced = client.run(&format!("VNODE.TRACE {command}")).items();
     let parts = traced[1].clone().items().into_iter().map(|part| {
@@ -118,11 +120,11 @@ fn parts(client: &mut Client, command: &str) -> Vec<(String, Vec<String>)> {
         .collect()
 }
 
-/// The only node that has any keys, and they are these.
+/// Asserts that a single vnode holds exactly `keys`, and returns its node.
 fn holder(client: &mut Client, keys: &[&str]) -> String {
     let parts = parts(client, "KEYS");
     let [(node, held)] = parts.as_slice() else {
-        panic!("not one vnode: {parts:?}");
+        panic!("expected keys in exactly one vnode: {parts:?}");
     };
     assert_eq!(held, keys);
     node.clone()
@@ -150,9 +152,9 @@ fn rc_example_gathers_keys_and_values_from_all_vnodes_and_clears_them() {
         assert_eq!(all, expected);
         let parts = parts(&mut second, command);
         let nodes: BTreeSet<&str> = parts.iter().map(|(node, _)| node.as_str()).collect();
-        assert_eq!(nodes.len(), 3, "all nodes have some: {parts:?}");
+        assert_eq!(nodes.len(), 3, "every node should hold some keys: {parts:?}");
         let items = parts.iter().map(|(_, items)| items.len()).sum::<usize>();
-        assert_eq!(items, 100, "each is told of by one vnode");
+        assert_eq!(items, 100, "each item must come from exactly one vnode");
     }
     assert_eq!(first.run("CLEAR"), Reply::ok());
     assert_eq!(second.run("KEYS"), nothing);
@@ -163,7 +165,7 @@ fn rc_example_gathers_keys_and_values_from_all_vnodes_and_clears_them() {
 const SINGLE: &[&str] = &["--n", "1", "--sync", "always"];
 
 #[test]
-fn rc_example_lets_the_owner_of_a_key_leave_and_finds_the_key_at_another() {
+fn rc_example_finds_a_key_on_another_node_after_its_owner_leaves() {
     let mut cluster = Cluster::of(3, SINGLE);
     let mut client = cluster.node(1).client();
     assert_eq!(client.run("PUT k1 hello"), Reply::ok());
@@ -176,7 +178,7 @@ fn rc_example_lets_the_owner_of_a_key_leave_and_finds_the_key_at_another() {
     assert!(cluster.take(number).ended().status.success());
     let left = (1..=3)
         .find(|other| *other != number)
-        .expect("two are left");
+        .expect("two nodes remain");
     cluster
         .node(left)
         .must(&["cluster", "wait", "--timeout", "60s"]);
@@ -188,7 +190,7 @@ fn rc_example_lets_the_owner_of_a_key_leave_and_finds_the_key_at_another() {
 }
 
 #[test]
-fn rc_example_writes_while_the_owner_is_dead_and_hands_it_over_when_it_is_back() {
+fn rc_example_writes_to_a_fallback_and_hands_off_when_the_owner_returns() {
     let mut cluster = Cluster::of(3, SINGLE);
     cluster.seated();
     let mut client = cluster.node(1).client();
@@ -204,11 +206,11 @@ fn rc_example_writes_while_the_owner_is_dead_and_hands_it_over_when_it_is_back()
     let key = key.expect("the second node owns some key");
     assert_eq!(client.run(&format!("PUT {key} hello")), Reply::ok());
     cluster.kill(2);
-    eventually("the second node to be missed", || {
+    eventually("node2 to be seen as down", || {
         let view = cluster.node(1).json("/v1/cluster");
         (!up(&view).contains(&"node2@test")).then_some(())
     });
-    // There is one copy, and it is gone for now.
+    // The key's only copy is unavailable while its node is down.
     let mut client = cluster.node(1).client();
     assert_eq!(client.run(&format!("GET {key}")), Reply::Nil);
     assert_eq!(client.run(&format!("PUT {key} newvalue")), Reply::ok());
@@ -216,17 +218,18 @@ fn rc_example_writes_while_the_owner_is_dead_and_hands_it_over_when_it_is_back()
     let traced = client.run(&format!("VNODE.TRACE GET {key}")).items();
     let replica = traced[1].clone().items()[0].clone().items();
     assert_ne!(replica[0].text(), "node2@test");
-    // No replica of some ranges is up, and nobody says that this was all.
+    // Some ranges have no replica up, so KEYS must fail instead of returning a partial result.
     let all = client.run("KEYS");
     assert!(
         matches!(&all, Reply::Error(why) if why.starts_with("CLUSTERDOWN coverage incomplete")),
         "{all:?}"
     );
     cluster.restart(2);
-    eventually("the hint to go home", || {
+    eventually("the hint to be handed off to node2", || {
         let value = client.run(&format!("GET {key}"));
         let at_home = parts(&mut client, "KEYS") == [("node2@test".to_owned(), vec![key.clone()])];
-        // Nobody knew of the old value when the new one was written, so both are there, and the later one is read.
+        // The new write had not seen the old value, so the two are siblings. GET returns the later
+        // one.
         (value == "newvalue".into() && at_home).then_some(())
     });
 }

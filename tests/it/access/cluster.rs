@@ -1,4 +1,4 @@
-//! Users in a cluster of several nodes: joining it, and what guests see.
+//! Access control in a multi-node cluster: joining it, and the caller identity that guests see.
 
 use tests::resp::Reply;
 use tests::{Cluster, Node, Starter, arg, guest, text};
@@ -6,7 +6,7 @@ use tests::{Cluster, Node, Starter, arg, guest, text};
 use super::User;
 
 #[test]
-fn only_an_admin_lets_a_node_join() {
+fn joining_a_cluster_requires_admin_credentials() {
     let first = Starter::new(&["--vnode", "kv"]).start();
     let admin = User::first(&first);
     let deployer = admin.add(&first, "ci", "--role deploy");
@@ -17,7 +17,7 @@ fn only_an_admin_lets_a_node_join() {
 
     let second = Starter::new(&["--vnode", "kv"]).named("b@test").start();
     let join = format!("cluster join {seed}");
-    User::NOBODY.refused(&second, &join, "no credentials were given");
+    User::ANONYMOUS.refused(&second, &join, "no credentials were given");
     deployer.refused(&second, &join, "has the deploy role");
     admin.refused(
         &first,
@@ -37,7 +37,7 @@ fn only_an_admin_lets_a_node_join() {
     let third = joining("c@test").env("VNODE_TOKEN", &admin.token).start();
     assert_eq!(members(), 3);
     assert!(third.client().run("GET k").is_error("NOAUTH"));
-    tests::eventually("the users to arrive", || {
+    tests::eventually("the joined node to require credentials", || {
         (second.get("/v1/status").0 == 401).then_some(())
     });
     let printed = third.terminate().printed;

@@ -6,7 +6,7 @@ use tests::{Node, arg, guest};
 use super::User;
 
 #[test]
-fn a_limited_user_reaches_its_keys_and_channels_and_no_others() {
+fn a_limited_user_can_access_only_its_own_keys_and_channels() {
     let node = Node::in_memory();
     let admin = User::first(&node);
     admin.must(&node, &format!("service deploy {}", arg(&guest("badge"))));
@@ -90,7 +90,7 @@ fn a_limited_user_reaches_its_keys_and_channels_and_no_others() {
 }
 
 #[test]
-fn a_deployer_changes_its_own_services_and_others_do_not_see_their_secrets() {
+fn a_deployer_changes_only_its_own_services_and_readers_cannot_see_secrets() {
     let node = Node::in_memory();
     let admin = User::first(&node);
     let ci = admin.add(&node, "ci", "--role deploy --service badge");
@@ -124,7 +124,7 @@ fn a_deployer_changes_its_own_services_and_others_do_not_see_their_secrets() {
 #[test]
 fn a_cluster_keeps_an_admin_until_access_control_is_turned_off() {
     let node = Node::in_memory();
-    User::NOBODY.refused(
+    User::ANONYMOUS.refused(
         &node,
         "user add app --role write --password-stdin",
         "must be an admin",

@@ -1,4 +1,4 @@
-//! Logging in, failing to, and being logged out.
+//! Logins, failed logins and revocation.
 
 use tests::resp::Reply;
 use tests::{Node, Starter, arg, eventually, guest};
@@ -6,7 +6,7 @@ use tests::{Node, Starter, arg, eventually, guest};
 use super::{Exchange, User};
 
 #[test]
-fn passwords_and_tokens_work_in_every_form_and_reach_no_log() {
+fn every_login_form_works_and_no_secret_is_logged() {
     let node = Starter::three(&["--storage", "memory", "--log", "debug"]).start();
     let admin = User::first(&node);
     let default = admin.add(&node, "default", "--role read");
@@ -21,7 +21,7 @@ fn passwords_and_tokens_work_in_every_form_and_reach_no_log() {
         (format!("AUTH {}", default.password), "default"),
     ] {
         let mut client = node.client();
-        // Pipelined, as libraries send it.
+        // The login is pipelined with other commands, as client libraries do.
         let replies =
             client.pipeline(&[&login, "CLIENT INFO", "RESET", "PING"].map(tests::resp::line));
         assert!(
@@ -39,7 +39,7 @@ fn passwords_and_tokens_work_in_every_form_and_reach_no_log() {
         assert!(client.run(&wrong).is_error("WRONGPASS"), "{wrong}");
         assert!(
             client.run("SET k v").is_error("NOPERM"),
-            "the login stays as it was"
+            "a failed login must not change the connection's user"
         );
     }
     assert!(admin.resp(&node).run("CLIENT KILL USER default").int() >= 1);
@@ -87,18 +87,18 @@ fn failed_logins_are_throttled_across_listeners() {
         client.run("AUTH app wrong").is_error("BUSY").then_some(())
     });
     eventually("dashboard logins to be throttled", || {
-        let mut login = User::NOBODY.http(&node, "POST /v1/session", r#"{"user": "app"}"#);
+        let mut login = User::ANONYMOUS.http(&node, "POST /v1/session", r#"{"user": "app"}"#);
         (login.status() == 429).then_some(())
     });
     assert_eq!(
         app.http(&node, "GET /v1/status", "").status(),
         200,
-        "tokens pass"
+        "token logins must not be throttled"
     );
     assert_eq!(
         admin.resp(&node).run("SET k v"),
         Reply::ok(),
-        "so do other users"
+        "other users must not be throttled"
     );
     let metrics = app.http(&node, "GET /metrics", "").rest();
     assert!(
@@ -108,7 +108,7 @@ fn failed_logins_are_throttled_across_listeners() {
 }
 
 #[test]
-fn revocation_ends_what_is_open() {
+fn revocation_closes_open_connections_and_streams() {
     let node = Node::in_memory();
     let mut anonymous = node.client();
     anonymous.run("SUBSCRIBE news");
@@ -135,9 +135,9 @@ fn revocation_ends_what_is_open() {
     assert_eq!(waiting.status(), 401);
     assert!(
         !stream.rest().ends_with("0\r\n\r\n"),
-        "it does not look complete"
+        "a revoked stream must not look like a complete response"
     );
-    assert_eq!(idle.run("SET k v"), Reply::ok(), "the password still holds");
+    assert_eq!(idle.run("SET k v"), Reply::ok(), "revoking tokens must not affect password logins");
 
     admin.must(&node, "user set app --role read");
     assert!(waiter.try_reply().is_none_or(|reply| reply.is_error("ERR")));
@@ -154,7 +154,7 @@ fn a_dashboard_session_lasts_until_logout_or_revocation() {
     let app = admin.add(&node, "app", "--role read");
     let log_in = || {
         let body = format!(r#"{{"user": "app", "password": "{}"}}"#, app.password);
-        let response = User::NOBODY.http(&node, "POST /v1/session", &body).rest();
+        let response = User::ANONYMOUS.http(&node, "POST /v1/session", &body).rest();
         assert!(
             response.contains("; HttpOnly; SameSite=Strict"),
             "{response}"
@@ -192,14 +192,14 @@ fn users_survive_a_kill_and_a_lost_password_can_be_replaced() {
     node.kill();
     let node = start(&[]);
     assert!(node.client().run("GET k").is_error("NOAUTH"));
-    User::NOBODY.refused(&node, "user set root --password-stdin", "NOAUTH");
+    User::ANONYMOUS.refused(&node, "user set root --password-stdin", "NOAUTH");
     admin.resp(&node);
     node.terminate();
 
     let node = start(&["--recover-users"]);
     assert_eq!(node.get("/v1/status").0, 401);
     admin.password = "another".into();
-    let changed = User::NOBODY.cli(&node, "user set root --password-stdin", &admin.password);
+    let changed = User::ANONYMOUS.cli(&node, "user set root --password-stdin", &admin.password);
     assert!(tests::text(&changed).contains("restart the node without --recover-users"));
     admin.resp(&node);
 }

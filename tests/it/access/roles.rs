@@ -1,18 +1,19 @@
-//! Every route and every command against every role. The node lists them, so a new one is covered.
+//! Checks every route and command against every role. Both lists come from the node, so new routes
+//! and commands are covered automatically.
 
 use tests::Node;
 use tests::resp::{Protocol, Reply};
 
 use super::User;
 
-/// Each is allowed what the ones before it are.
+/// In ascending order: each role includes the permissions of the roles before it.
 const ROLES: [&str; 5] = ["nobody", "read", "write", "deploy", "admin"];
 
 fn one_of_each_role(node: &Node) -> [User; 5] {
     let admin = User::first(node);
     let [read, write, deploy] =
         ["read", "write", "deploy"].map(|role| admin.add(node, role, &format!("--role {role}")));
-    [User::NOBODY, read, write, deploy, admin]
+    [User::ANONYMOUS, read, write, deploy, admin]
 }
 
 fn rank(role: &str) -> usize {

@@ -1,4 +1,4 @@
-//! What a backup holds when clients write, messages travel and nodes fail while it is taken.
+//! Consistency of backups taken during client writes, message delivery and node failures.
 
 use std::collections::BTreeSet;
 
@@ -10,16 +10,16 @@ use super::{fill, json, kv_node, manifest, rows, under_load};
 use crate::strong::{SMALL, await_in_sync, deploy, in_memory, retry};
 
 const WALLETS: usize = 24;
-const EACH: i64 = 1_000;
+const INITIAL_BALANCE: i64 = 1_000;
 
-fn seated(nodes: usize, flags: &[&str]) -> Cluster {
+fn settled_cluster(nodes: usize, flags: &[&str]) -> Cluster {
     let cluster = Cluster::of(nodes, flags);
     cluster.seated();
     cluster
 }
 
 fn await_alone(node: &Node) {
-    eventually("the others to be down", || {
+    eventually("the other nodes to be marked down", || {
         (tests::up(&node.json("/v1/cluster")).len() == 1).then_some(())
     });
 }
@@ -30,18 +30,19 @@ fn balance(node: &Node, wallet: &str) -> i64 {
 
 /// Waits until the messages that were restored have arrived, and returns the total of all wallets.
 fn settled_total(node: &Node) -> i64 {
-    // Once a range has sent something, the metric counts all its messages.
+    // The pending-tasks metric includes all of a range's messages only after the range has sent
+    // one.
     let names = Vec::from_iter((0..WALLETS).map(|nth| format!("w{nth}")));
     let before = balance(node, "sink");
     for name in &names {
         retry(node, &format!("DEPOSIT {name} 1"));
         retry(node, &format!("TRANSFER {name} 1 sink"));
     }
-    eventually("the transfers", || {
+    eventually("the transfers to reach the sink wallet", || {
         (balance(node, "sink") >= before + WALLETS as i64).then_some(())
     });
     let pending = r#"vnode_tasks_pending{service="wallet",kind="message"}"#;
-    eventually("no messages", || {
+    eventually("all pending messages to be delivered", || {
         (node.metric(pending) == Some(0.0)).then_some(())
     });
     let dead = node.json("/v1/services/wallet/dead-letters");
@@ -50,8 +51,8 @@ fn settled_total(node: &Node) -> i64 {
 }
 
 #[test]
-fn a_backup_with_a_node_down_restores_every_acknowledged_write_into_another_cluster() {
-    let (mut old, folder) = (seated(3, SMALL), tempfile::tempdir().unwrap());
+fn backup_taken_with_a_node_down_restores_all_acknowledged_writes_elsewhere() {
+    let (mut old, folder) = (settled_cluster(3, SMALL), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap().to_owned();
     deploy(old.node(1), "courier", &["--set", "motto=onward"]);
     await_in_sync(&old);
@@ -83,7 +84,7 @@ fn a_backup_with_a_node_down_restores_every_acknowledged_write_into_another_clus
     );
     drop(old);
 
-    let new = seated(2, &["--ring-size", "8"]);
+    let new = settled_cluster(2, &["--ring-size", "8"]);
     new.node(1).refuses(
         &["backup", "restore", &at],
         &["deletes these services", "--yes"],
@@ -114,7 +115,7 @@ fn a_backup_with_a_node_down_restores_every_acknowledged_write_into_another_clus
             .contains("motto")
     );
     let timers = r#"vnode_tasks_pending{service="courier",kind="timer"}"#;
-    eventually("the timer", || {
+    eventually("the restored timer to be pending", || {
         (new.nodes()
             .filter_map(|node| node.metric(timers))
             .sum::<f64>()
@@ -124,18 +125,19 @@ fn a_backup_with_a_node_down_restores_every_acknowledged_write_into_another_clus
 }
 
 #[test]
-fn the_total_of_all_wallets_is_exact_in_a_backup_with_messages_in_flight() {
-    let (old, folder) = (seated(3, &in_memory()), tempfile::tempdir().unwrap());
+fn backup_with_messages_in_flight_preserves_the_total_of_all_wallets() {
+    let (old, folder) = (settled_cluster(3, &in_memory()), tempfile::tempdir().unwrap());
     let (node, at) = (old.node(1), folder.path().to_str().unwrap());
-    // Messages name their sender's generation, which will differ in the new cluster.
+    // Messages carry their sender's service generation. Redeploy, so that it differs in the new
+    // cluster.
     deploy(node, "wallet", &[]);
     node.must(&["service", "remove", "wallet", "--purge", "--yes"]);
     deploy(node, "wallet", &[]);
     await_in_sync(&old);
-    // Reading these takes time between any sender and receiver.
+    // Filler rows make the backup take time between reading any sender and its receiver.
     fill(node, "wallet", ("filler", 500, 400));
     for nth in 0..WALLETS {
-        retry(node, &format!("DEPOSIT w{nth} {EACH}"));
+        retry(node, &format!("DEPOSIT w{nth} {INITIAL_BALANCE}"));
     }
     let (mut dice, mut client) = (Dice::new(1), node.client());
     let transfer = |_| {
@@ -151,24 +153,24 @@ fn the_total_of_all_wallets_is_exact_in_a_backup_with_messages_in_flight() {
     for backup in ids {
         let id = backup["id"].as_str().unwrap();
         node.must(&["backup", "restore", at, "--id", id, "--yes"]);
-        assert_eq!(settled_total(&node), WALLETS as i64 * EACH);
+        assert_eq!(settled_total(&node), WALLETS as i64 * INITIAL_BALANCE);
     }
 }
 
 #[test]
-fn held_messages_wait_through_a_failover_and_fail_no_command() {
-    let mut cluster = seated(3, &in_memory());
+fn messages_held_for_a_backup_survive_a_failover_and_fail_no_command() {
+    let mut cluster = settled_cluster(3, &in_memory());
     deploy(cluster.node(1), "wallet", &[]);
     await_in_sync(&cluster);
     let hold = |node: &Node, id: u64, action: &str| {
         let body = format!(r#"{{"id": {id}, "action": "{action}", "services": ["wallet"]}}"#);
-        eventually("an answer", || {
+        eventually("the hold request to return a status other than 503", || {
             Some(node.post("/v1/backups/holds", &body).0).filter(|status| *status != 503)
         })
     };
     retry(cluster.node(1), "DEPOSIT ann 5000");
     assert_eq!(hold(cluster.node(1), 7, "begin"), 200);
-    // More than a queue takes at other times.
+    // Send more messages than a queue accepts when it is not held.
     let mut client = cluster.node(1).client();
     for _ in 0..11 {
         let replies = client.pipeline(&vec![line("TRANSFER ann 1 bob"); 100]);
@@ -192,13 +194,13 @@ fn held_messages_wait_through_a_failover_and_fail_no_command() {
     assert_eq!(hold(node, 8, "renew"), 409);
     assert_eq!(balance(node, "bob"), 0);
     assert_eq!(hold(node, 7, "end"), 200);
-    eventually("the messages", || (balance(node, "bob") > 10).then_some(()));
+    eventually("the messages to be delivered", || (balance(node, "bob") > 10).then_some(()));
     assert_eq!(hold(node, 7, "renew"), 409);
 }
 
 #[test]
-fn a_tag_of_many_pages_is_atomic_while_it_is_written() {
-    let (old, folder) = (seated(2, &in_memory()), tempfile::tempdir().unwrap());
+fn backup_of_a_multi_page_tag_is_atomic_under_concurrent_writes() {
+    let (old, folder) = (settled_cluster(2, &in_memory()), tempfile::tempdir().unwrap());
     let (node, at) = (old.node(1), folder.path().to_str().unwrap());
     let services = [
         ("strong", ["--consistency", "strong"]),
@@ -207,7 +209,7 @@ fn a_tag_of_many_pages_is_atomic_while_it_is_written() {
     ];
     for (name, flags) in services {
         deploy(node, "wallet", &[&["--as", name], &flags[..]].concat());
-        // They sort between a wallet's statement and the number of its entries.
+        // The filler keys sort between a wallet's statement rows and its entry count.
         fill(node, name, ("{big}a", 300, 1000));
     }
     let deposit = |_| {
@@ -216,7 +218,7 @@ fn a_tag_of_many_pages_is_atomic_while_it_is_written() {
         }
     };
     under_load(deposit, |_| {
-        eventually("writes behind the cursor", || {
+        eventually("a backup that records writes made behind its scan cursor", || {
             let backup = json(node, &["backup", "create", at, "--rate", "1MiB"]);
             let manifest = manifest(folder.path(), &backup["id"]);
             let all = manifest["services"].as_array().unwrap().iter();
@@ -239,8 +241,8 @@ fn a_tag_of_many_pages_is_atomic_while_it_is_written() {
 }
 
 #[test]
-fn writes_that_only_a_node_which_is_down_has_accepted_make_a_backup_incomplete() {
-    let (mut cluster, folder) = (seated(3, SMALL), tempfile::tempdir().unwrap());
+fn backup_is_incomplete_if_a_down_node_may_have_the_only_copy_of_a_write() {
+    let (mut cluster, folder) = (settled_cluster(3, SMALL), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();
     cluster.kill(2);
     cluster.kill(3);
@@ -264,7 +266,7 @@ fn writes_that_only_a_node_which_is_down_has_accepted_make_a_backup_incomplete()
 
 #[test]
 fn a_restore_of_a_strong_service_deletes_nothing_while_a_member_is_down() {
-    let (mut cluster, folder) = (seated(3, &in_memory()), tempfile::tempdir().unwrap());
+    let (mut cluster, folder) = (settled_cluster(3, &in_memory()), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();
     deploy(cluster.node(1), "wallet", &[]);
     await_in_sync(&cluster);
@@ -281,7 +283,7 @@ fn a_restore_of_a_strong_service_deletes_nothing_while_a_member_is_down() {
 }
 
 #[test]
-fn a_sender_that_is_deployed_after_a_restore_does_not_meet_the_receipts_of_a_purged_one() {
+fn sender_deployed_after_a_restore_is_not_deduplicated_against_a_purged_one() {
     let (old, folder) = (kv_node(), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();
     let send_three = |node: &Node, total: i64| {
@@ -289,7 +291,7 @@ fn a_sender_that_is_deployed_after_a_restore_does_not_meet_the_receipts_of_a_pur
         for _ in 0..3 {
             assert_eq!(retry(node, "TELL k wallet DEPOSIT w 1"), Reply::ok());
         }
-        eventually("the messages", || {
+        eventually("the messages to be delivered", || {
             (balance(node, "w") == total).then_some(())
         });
     };

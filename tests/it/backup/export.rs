@@ -18,7 +18,7 @@ fn run_all(node: &Node, commands: &[&str]) -> Vec<Reply> {
 }
 
 #[test]
-fn an_export_brings_binary_keys_and_deadlines_into_a_service_of_another_name_and_mode() {
+fn export_moves_binary_keys_and_ttls_to_a_service_of_another_name_and_mode() {
     let node = kv_node();
     let (key, value) = (&b"\xfe\0key"[..], &b"\xff\n\"value"[..]);
     assert_eq!(node.client().call(&[b"SET", key, value]), Reply::ok());
@@ -75,7 +75,7 @@ fn a_bad_file_imports_nothing() {
 }
 
 #[test]
-fn redis_collections_survive_an_export_and_fit_only_their_own_service() {
+fn redis_collections_survive_an_export_and_import_only_into_the_same_service() {
     let cluster = Cluster::of_redis(1, "single", &in_memory());
     let node = cluster.node(1);
     let members = Vec::from_iter((0..500).map(|nth| format!("{nth} m{nth}"))).join(" ");

@@ -1,4 +1,4 @@
-//! A restore or an import destroys nothing before its replacement is whole, and excludes other
+//! A restore or import deletes nothing until the replacement data is complete, and blocks other
 //! operations on its services.
 
 use tests::resp::Reply;
@@ -16,27 +16,27 @@ fn staged(node: &Node) -> Vec<String> {
     staged.map(name).collect()
 }
 
-/// A restore that has begun, and would need hours.
-fn crawl(node: &Node, at: &str) -> Running {
+/// Starts a restore that is throttled so much that it would take hours.
+fn start_slow_restore(node: &Node, at: &str) -> Running {
     let running = Running::start(node, &["backup", "restore", at, "--yes", "--rate", "100B"]);
-    eventually("its start", || staged(node).pop());
+    eventually("the restore to start", || staged(node).pop());
     running
 }
 
 #[test]
-fn the_old_service_serves_beside_a_restore_and_a_killed_one_blocks_nothing() {
+fn old_service_serves_during_a_restore_and_a_killed_restore_blocks_nothing() {
     let (node, folder) = (kv_node(), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();
     fill(&node, "kv", ("k", 300, 1_000));
     let wanted = export(&node, "kv");
     node.must(&["backup", "create", at]);
 
-    let crawling = crawl(&node, at);
+    let slow_restore = start_slow_restore(&node, at);
     assert_eq!(node.client().run("SET later 1"), Reply::ok());
     assert_eq!(node.json("/v1/services")["removed"], serde_json::json!([]));
     let purge = ["service", "remove", "kv", "--purge", "--yes"];
     node.refuses(&purge, &["restore of kv has not finished"]);
-    drop(crawling);
+    drop(slow_restore);
     assert_eq!(node.client().run("DBSIZE"), Reply::Int(301));
 
     node.must(&["backup", "restore", at, "--yes"]);
@@ -45,7 +45,7 @@ fn the_old_service_serves_beside_a_restore_and_a_killed_one_blocks_nothing() {
 }
 
 #[test]
-fn a_restore_that_does_not_fit_gives_its_memory_back() {
+fn a_restore_that_runs_out_of_memory_frees_what_it_loaded() {
     let (source, folder) = (kv_node(), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();
     fill(&source, "kv", ("k", 100, 100_000));
@@ -61,7 +61,7 @@ fn a_restore_that_does_not_fit_gives_its_memory_back() {
 }
 
 #[test]
-fn a_node_that_restarts_during_a_restore_keeps_its_rows_and_later_the_restored_ones() {
+fn restart_keeps_the_old_rows_during_a_restore_and_the_restored_rows_after_it() {
     let mut cluster = Cluster::of(1, SMALL);
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path().to_str().unwrap();
@@ -75,14 +75,14 @@ fn a_node_that_restarts_during_a_restore_keeps_its_rows_and_later_the_restored_o
     cluster.node(1).must(&["backup", "create", at]);
     retry(cluster.node(1), "KV.SET k later");
 
-    drop(crawl(cluster.node(1), at));
+    drop(start_slow_restore(cluster.node(1), at));
     assert_eq!(restart_and_get(&mut cluster).text(), "later");
     cluster.node(1).must(&["backup", "restore", at, "--yes"]);
     assert_eq!(restart_and_get(&mut cluster).text(), "backed-up");
 }
 
 #[test]
-fn an_import_overwrites_nothing_if_a_late_row_is_too_large() {
+fn an_import_overwrites_nothing_if_its_last_row_is_too_large() {
     let (node, file) = (kv_node(), tempfile::NamedTempFile::new().unwrap());
     node.client().run("SET k0 old");
     let line = |(nth, bytes)| {

@@ -75,7 +75,7 @@ impl Seaweed {
             endpoint: format!("http://127.0.0.1:{}", ports[6]),
             _folder: folder,
         };
-        eventually("S3", || {
+        eventually("the S3 server to accept connections", || {
             std::net::TcpStream::connect(("127.0.0.1", ports[6])).ok()
         });
         let mut shell = shell.spawn().unwrap();
@@ -132,7 +132,7 @@ fn serve_flaky_bucket(listener: &TcpListener) -> Vec<String> {
 }
 
 #[test]
-fn a_put_has_a_checksum_and_is_retried_and_a_wrong_address_is_reported() {
+fn s3_puts_have_checksums_and_are_retried_and_a_dead_endpoint_is_reported() {
     let (node, listener) = (kv_node(), TcpListener::bind("127.0.0.1:0").unwrap());
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
     let settings = [

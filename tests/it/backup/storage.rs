@@ -1,4 +1,4 @@
-//! Backups as files: increments, damage, and commands that are interrupted.
+//! Backup files: incremental backups, corruption and interrupted commands.
 
 use std::path::Path;
 
@@ -15,14 +15,14 @@ fn size_of(folder: &Path) -> u64 {
 }
 
 #[test]
-fn a_later_backup_stores_only_the_changes_and_each_restores_its_own_state() {
+fn incremental_backup_stores_only_changes_and_each_backup_restores_its_own_state() {
     let (node, folder) = (kv_node(), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();
     fill(&node, "kv", ("k", 3_000, 1_000));
     let (first, before) = (json(&node, &["backup", "create", at]), export(&node, "kv"));
     assert_eq!(first["services"][0]["rows"], 3_000);
     let full = size_of(folder.path());
-    assert!(full < 2_400_000, "one compressed copy of 3 MB: {full}");
+    assert!(full < 2_400_000, "expected one compressed copy of 3 MB, found {full} bytes");
     assert_eq!(json(&node, &["backup", "create", at])["written_bytes"], 0);
 
     fill(&node, "kv", ("k", 30, 1_000));
@@ -61,7 +61,7 @@ fn a_damaged_backup_is_refused_before_anything_changes() {
     node.client().run("SET later 1");
     let files = tests::tree(folder.path()).into_iter();
     let files = Vec::from_iter(files.filter_map(|(path, bytes)| Some((path, bytes?))));
-    assert_eq!(files.len(), 3, "a manifest, a component and rows");
+    assert_eq!(files.len(), 3, "expected a manifest, a component and a chunk of rows");
     for (path, bytes) in &files {
         let (mut flipped, middle) = (bytes.clone(), bytes.len() / 2);
         flipped[middle] ^= 0x55;
@@ -82,7 +82,7 @@ fn a_damaged_backup_is_refused_before_anything_changes() {
     std::fs::remove_file(folder.path().join(format!("chunks/{digest:.2}/{digest}"))).unwrap();
     node.refuses(&["backup", "restore", at, "--yes"], &["missing", digest]);
     assert_eq!(node.client().run("GET later").text(), "1");
-    // The next backup does not build on what is damaged.
+    // The next backup does not reuse the damaged files.
     node.must(&["backup", "create", at]);
     node.must(&["backup", "verify", at]);
 }
@@ -92,13 +92,13 @@ fn an_interrupted_backup_is_refused() {
     let (node, folder) = (kv_node(), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();
     fill(&node, "kv", ("k", 1_500, 1_000));
-    let crawling = Running::start(&node, &["backup", "create", at, "--rate", "1KiB"]);
-    let listed = eventually("its start", || {
+    let slow_backup = Running::start(&node, &["backup", "create", at, "--rate", "1KiB"]);
+    let listed = eventually("the backup to be listed", || {
         json(&node, &["backup", "list", at])["backups"]
             .get(0)
             .cloned()
     });
-    drop(crawling);
+    drop(slow_backup);
     assert_eq!(listed["state"], "unfinished");
     node.refuses(&["backup", "restore", at, "--yes"], &["only unfinished"]);
     node.must(&["backup", "create", at]);
@@ -110,7 +110,7 @@ fn an_interrupted_backup_is_refused() {
 }
 
 #[test]
-fn a_ring_with_another_hash_is_refused() {
+fn restore_into_a_ring_with_a_different_hash_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path().to_str().unwrap();
     kv_node().must(&["backup", "create", at]);

@@ -1,4 +1,4 @@
-//! Idle clients take no file descriptor that the node needs.
+//! Idle clients cannot use up the file descriptors that the node needs.
 
 use std::net::TcpStream;
 
@@ -12,7 +12,7 @@ fn start_under(ulimit: &str) -> Node {
 }
 
 #[test]
-fn a_low_soft_limit_is_raised() {
+fn a_low_soft_limit_on_open_files_is_raised() {
     let node = start_under("-Sn 128");
     let mut clients: Vec<_> = (0..150).map(|_| node.client()).collect();
     for client in &mut clients {
@@ -21,7 +21,7 @@ fn a_low_soft_limit_is_raised() {
 }
 
 #[test]
-fn idle_clients_on_both_ports_leave_room_for_the_journal_peers_and_health_checks() {
+fn idle_clients_leave_file_descriptors_for_the_journal_peers_and_health_checks() {
     let node = start_under("-n 256");
     let mut writer = node.client();
     let ports = [node.resp, node.http].repeat(270).into_iter();
@@ -42,19 +42,19 @@ fn idle_clients_on_both_ports_leave_room_for_the_journal_peers_and_health_checks
     assert_eq!(node.get("/readyz").0, 200);
     let joiner = Starter::three(&["--join", &node.peer.to_string()]);
     let _joiner = joiner.named("b@test").start();
-    eventually("the peer to be seen", || {
+    eventually("the joining node to appear in the cluster", || {
         node.get("/v1/cluster").1.contains("b@test").then_some(())
     });
 
     let command = || node.post(&super::kv_route("exists"), r#"{"args":["k"]}"#).0;
     assert_eq!(command(), 503);
     drop(idle);
-    eventually("room for commands", || (command() == 200).then_some(()));
+    eventually("HTTP commands to be accepted again", || (command() == 200).then_some(()));
 }
 
 #[test]
 #[cfg(target_os = "linux")]
-fn idle_connections_are_probed() {
+fn idle_connections_have_tcp_keepalive() {
     const KEEPALIVE_TIMER: &str = "02:";
     let node = Node::in_memory();
     for address in [node.resp, node.http] {

@@ -1,6 +1,6 @@
-//! Limits apply before memory is taken. The cap is on the kernel's record of peak resident memory,
-//! so a short spike fails a test too. The nodes store on disk: with memory storage they use huge
-//! pages, which blur that figure by tens of megabytes.
+//! Size limits are enforced before memory is allocated. The tests check the kernel's peak resident
+//! memory figure, so even a short spike fails them. The nodes use disk storage, because memory
+//! storage uses huge pages, which blur that figure by tens of megabytes.
 #![cfg(target_os = "linux")]
 
 use serde_json::json;
@@ -31,22 +31,22 @@ fn capped(cluster: &Cluster, what: &str, cap_mib: usize, work: impl FnOnce()) {
     }
 }
 
-/// Allowance for what a node allocates whatever the size of the values.
+/// Allowance for allocations that do not depend on the size of the values.
 const SLACK_MIB: usize = 16;
-/// The quick tests divide values, limits and caps by this.
+/// The quick tests divide value sizes, limits and memory caps by this factor.
 const SMALL: usize = 8;
 
-/// A cluster with a large value on its last node, and a client of the first.
-struct Scene {
+/// A cluster with a large value on its last node, and a client of its first node.
+struct Fixture {
     cluster: Cluster,
     client: Client,
     key: String,
     value: String,
 }
 
-impl Scene {
-    /// With a value of 1 MB and the default limits, all divided by `scale`.
-    fn new(nodes: usize, scale: usize) -> Scene {
+impl Fixture {
+    /// Sets up a 1 MB value and the default limits, all divided by `scale`.
+    fn new(nodes: usize, scale: usize) -> Fixture {
         let [value, output, joined] = [1, 32, 256].map(|mib| mib * 1024 / scale);
         let flags = format!(
             "--n 1 --r 1 --w 1 --ring-size 8 --value-bytes-max {value}KiB \
@@ -61,7 +61,7 @@ impl Scene {
         let key = key_on(&mut client, "kv", |owners| owners == [nodes]);
         let value = "v".repeat(1_000_000 / scale);
         assert_eq!(client.call(&["SET", &key, &value]), Reply::ok());
-        Scene {
+        Fixture {
             cluster,
             client,
             key,
@@ -71,7 +71,7 @@ impl Scene {
 }
 
 #[test]
-fn a_json_body_takes_little_more_than_its_size() {
+fn parsing_a_json_body_uses_little_more_memory_than_its_size() {
     let cluster = Cluster::apart(1, &[]);
     let ones = "1,".repeat(7 << 20);
     for (route, start, end, status) in [
@@ -88,13 +88,13 @@ fn a_json_body_takes_little_more_than_its_size() {
 }
 
 fn unread_replies(nodes: usize, scale: usize) {
-    let Scene {
+    let Fixture {
         cluster,
         mut client,
         key,
         value,
-    } = Scene::new(nodes, scale);
-    // Small replies first, so that the connection's own history misleads.
+    } = Fixture::new(nodes, scale);
+    // Send small replies first, so that the connection underestimates the size of later replies.
     client.pipeline(&vec![line("GET missing"); 1000]);
     capped(&cluster, "unread replies", 80 / scale + SLACK_MIB, || {
         client.send(&line(&format!("GET {key}")).repeat(400));
@@ -112,12 +112,12 @@ fn unread_replies(nodes: usize, scale: usize) {
 }
 
 fn oversized_mget(nodes: usize, scale: usize) {
-    let Scene {
+    let Fixture {
         cluster,
         mut client,
         key,
         ..
-    } = Scene::new(nodes, scale);
+    } = Fixture::new(nodes, scale);
     let keys = [key.as_str(); 1000];
     capped(&cluster, "oversized MGET", 128 / scale + SLACK_MIB, || {
         let reply = client.call(&[&["MGET"][..], &keys].concat());
@@ -128,12 +128,12 @@ fn oversized_mget(nodes: usize, scale: usize) {
 }
 
 fn long_reply(scale: usize) {
-    let Scene {
+    let Fixture {
         cluster,
         mut client,
         key,
         value,
-    } = Scene::new(1, scale);
+    } = Fixture::new(1, scale);
     capped(&cluster, "MGET of 200", 320 / scale + SLACK_MIB, || {
         let reply = client.call(&[vec!["MGET"], vec![&key; 200]].concat());
         assert!(reply == [value.as_str(); 200].into());
@@ -147,7 +147,7 @@ fn a_client_that_stops_reading_is_paused_at_its_limit_and_loses_no_reply() {
 }
 
 #[test]
-fn an_oversized_mget_is_refused_without_being_gathered() {
+fn an_oversized_mget_is_refused_without_buffering_its_values() {
     oversized_mget(1, SMALL);
     oversized_mget(2, SMALL);
 }

@@ -1,4 +1,4 @@
-//! Whatever a write accepts can be read back.
+//! Every value that a write accepts can be read back.
 
 use serde_json::{Value, json};
 use tests::resp::{Protocol, Reply, line};
@@ -7,7 +7,7 @@ use tests::{Cluster, Node, Starter};
 use super::{MEMORY, key_on, kv_route};
 
 #[test]
-fn the_largest_value_passes_peers_http_and_the_smallest_output_buffer() {
+fn the_largest_value_is_readable_via_peers_http_and_the_smallest_output_buffer() {
     let sizes = ["--value-bytes-max", "8MiB", "--reply-bytes-max", "9MiB"];
     let buffer = ["--output-buffer-bytes-max", "16KiB"];
     let cluster = Cluster::of(2, &[MEMORY, &sizes, &buffer].concat());
@@ -53,7 +53,7 @@ fn a_json_body_may_start_with_a_byte_order_mark() {
 }
 
 #[test]
-fn siblings_are_accepted_only_while_they_can_be_read() {
+fn a_sibling_is_refused_if_the_key_would_become_too_large_to_read() {
     let node = Starter::three(&[]).start();
     let mut client = node.client();
     let mut put =

@@ -7,7 +7,7 @@ use tests::{Cluster, Starter, arg, eventually};
 
 use super::{MEMORY, key_on, kv_route, led_by, send_signal, take_down};
 
-/// Sends a pipeline, and up to three more times while its first reply is an error that is retried.
+/// Sends a pipeline, and resends it up to three times while its first reply is a retryable error.
 fn like_go_redis(client: &mut Client, commands: &[String]) -> Vec<Reply> {
     let commands: Vec<_> = commands.iter().map(|command| line(command)).collect();
     let retried = ["NOREPLICAS", "CLUSTERDOWN", "TRYAGAIN", "LOADING"];
@@ -20,7 +20,8 @@ fn like_go_redis(client: &mut Client, commands: &[String]) -> Vec<Reply> {
     replies
 }
 
-/// Two nodes that demand two owners, one of them down, with a key that is refused and one that works.
+/// Starts two nodes with `pr = pw = 2` and kills one. Returns the cluster, a key whose commands are
+/// refused and a key that is still served.
 fn degraded(service: &str) -> (Cluster, String, String) {
     let config = NamedTempFile::new().unwrap();
     std::fs::write(&config, format!("[service.{service}]\npr = 2\npw = 2\n")).unwrap();
@@ -34,26 +35,26 @@ fn degraded(service: &str) -> (Cluster, String, String) {
 }
 
 #[test]
-fn a_write_that_misses_its_quorum_times_out_and_counts_once() {
+fn a_write_that_misses_its_quorum_times_out_and_is_applied_at_most_once() {
     let cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     let key = key_on(&mut client, "counter", led_by(2));
     send_signal("STOP", cluster.node(3));
     let write = format!("VNODE.WITH PW 3 TIMEOUT 300 -- INCR {key}");
     let reply = like_go_redis(&mut client, &[write]).remove(0);
-    let count = eventually("a read without node3", || {
+    let count = eventually("a read to succeed without node3", || {
         match client.run(&format!("COUNT {key}")) {
             Reply::Error(_) => None,
             count => Some(count.int()),
         }
     });
-    // On a slow machine node3 may be known to be down already, and then nothing runs.
+    // On a slow machine node3 may already be marked down, in which case the write never runs.
     let applied_max = i64::from(reply.is_error("TIMEOUT"));
     assert!(count <= applied_max, "counted {count} after {reply:?}");
 }
 
 #[test]
-fn a_pipeline_is_resent_only_if_none_of_it_wrote() {
+fn a_pipeline_gets_a_retryable_error_only_if_none_of_its_commands_wrote() {
     let (cluster, refused, served) = degraded("counter");
     let mut client = cluster.node(1).client();
     let (refusal, write) = (format!("INCR {refused}"), format!("INCR {served}"));
@@ -77,7 +78,7 @@ fn a_pipeline_is_resent_only_if_none_of_it_wrote() {
 }
 
 #[test]
-fn a_command_that_wrote_some_of_its_keys_times_out() {
+fn a_partially_applied_multi_key_write_returns_timeout() {
     let (cluster, refused, served) = degraded("kv");
     let node = cluster.node(1);
     let mut client = node.client();
@@ -100,7 +101,7 @@ fn a_command_that_wrote_some_of_its_keys_times_out() {
 }
 
 #[test]
-fn outcomes_are_counted_as_clients_see_them() {
+fn command_outcome_metrics_match_the_replies_to_clients() {
     let (cluster, refused, served) = degraded("kv");
     let node = cluster.node(1);
     let mut client = node.client();
@@ -124,7 +125,7 @@ fn outcomes_are_counted_as_clients_see_them() {
 }
 
 #[test]
-fn a_request_may_take_longer_than_the_node_would_wait() {
+fn a_request_timeout_option_may_exceed_the_nodes_default() {
     let short = ["--request-timeout", "1ms", "--coverage-timeout", "1ms"];
     let node = Starter::three(&short).start();
     let mut client = node.client();

@@ -7,8 +7,8 @@ use tests::{Cluster, Node, eventually};
 
 use super::{MEMORY, key_on, led_by, send_signal, take_down};
 
-/// Asserts that `WAIT 2` times out with one replica. That one may need more than one attempt to
-/// answer in time, or to count as up again.
+/// Asserts that `WAIT 2` times out with a count of one. Retries, because the replica may be slow to
+/// answer or not yet be seen as up.
 fn assert_only_one_replica(client: &mut Client) {
     let count = eventually("a replica to be counted", || {
         Some(client.run("WAIT 2 100").int()).filter(|count| *count > 0)
@@ -37,7 +37,7 @@ fn wait_blocks_until_stopped_replicas_have_the_write() {
     client.send(&line("WAIT 2 0"));
     send_signal("CONT", cluster.node(3));
     assert_eq!(client.reply(), Reply::Int(2));
-    let replicas = eventually("all three primaries to answer", || {
+    let replicas = eventually("all three owners to answer", || {
         let replicas = client.call(&["VNODE.REPLICAS", &key]).items();
         let has_answered = |replica: &Reply| {
             let fields = replica.clone().items();
@@ -51,7 +51,7 @@ fn wait_blocks_until_stopped_replicas_have_the_write() {
 }
 
 #[test]
-fn wait_finds_a_write_whose_coordinator_is_gone() {
+fn wait_counts_replicas_after_the_coordinating_replica_dies() {
     let mut cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     let key = key_on(&mut client, "kv", led_by(3));
@@ -69,7 +69,7 @@ fn wait_finds_a_write_whose_coordinator_is_gone() {
 }
 
 #[test]
-fn wait_ends_while_others_keep_writing_the_same_key() {
+fn wait_returns_while_other_clients_keep_writing_the_same_key() {
     let cluster = Cluster::of(3, MEMORY);
     let (mut client, mut other) = (cluster.node(1).client(), cluster.node(2).client());
     let key = key_on(&mut client, "kv", led_by(3));

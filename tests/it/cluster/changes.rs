@@ -1,4 +1,4 @@
-//! Changes of the cluster: who joins, leaves or replaces another, and what is refused.
+//! Membership changes: joining, leaving, replacing a node, and changes that are refused.
 
 use tests::{Cluster, eventually, text};
 
@@ -44,7 +44,7 @@ fn three_nodes_join_and_each_answers_for_every_key() {
 }
 
 #[test]
-fn five_nodes_join_at_once_and_one_of_them_twice() {
+fn five_nodes_join_concurrently_and_a_duplicate_join_is_refused() {
     let cluster = Cluster::apart(6, MEMORY);
     let first = cluster.node(1).http.to_string();
     let twice: Vec<_> = std::thread::scope(|scope| {
@@ -55,15 +55,15 @@ fn five_nodes_join_at_once_and_one_of_them_twice() {
         let others = [2, 3, 5, 6].map(ask);
         let twice = [4, 4].map(ask);
         for asked in others {
-            let output = asked.join().expect("it does not panic");
+            let output = asked.join().expect("the join thread does not panic");
             assert!(output.status.success(), "{}", text(&output));
         }
-        let asked = twice.map(|asked| asked.join().expect("it does not panic"));
+        let asked = twice.map(|asked| asked.join().expect("the join thread does not panic"));
         asked.into()
     });
     let refused: Vec<_> = twice.iter().filter(|one| !one.status.success()).collect();
     let [refused] = refused[..] else {
-        panic!("one of the two, not {refused:?}");
+        panic!("expected exactly one refused join, got {refused:?}");
     };
     let said = text(refused);
     let already = [
@@ -83,7 +83,7 @@ fn five_nodes_join_at_once_and_one_of_them_twice() {
 }
 
 #[test]
-fn a_node_that_leaves_hands_over_and_ends_by_itself() {
+fn a_leaving_node_hands_off_its_partitions_and_exits() {
     let mut cluster = Cluster::of(4, MEMORY);
     cluster.node(2).must(&["cluster", "leave", "node4@test"]);
     cluster.commit_on(2);
@@ -95,7 +95,7 @@ fn a_node_that_leaves_hands_over_and_ends_by_itself() {
 }
 
 #[test]
-fn the_claimant_may_leave_as_well() {
+fn the_claimant_can_leave_the_cluster() {
     let mut cluster = Cluster::of(3, MEMORY);
     let number = cluster.claimant();
     let claimant = cluster.node(number);
@@ -106,14 +106,14 @@ fn the_claimant_may_leave_as_well() {
     let ended = cluster.take(number).ended();
     assert_eq!(ended.status.code(), Some(0), "{}", ended.printed);
     cluster.agree();
-    let other = cluster.nodes().next().expect("two are left");
+    let other = cluster.nodes().next().expect("two nodes remain");
     let view = other.json("/v1/cluster");
     assert_eq!(shares(&view).len(), 2);
     assert_ne!(view["claimant"].as_str(), Some(name.as_str()));
 }
 
 #[test]
-fn one_that_joins_replaces_another_in_order_or_by_force() {
+fn a_joining_node_can_replace_or_force_replace_a_member() {
     let mut cluster = Cluster::of(3, MEMORY);
     cluster.add(&[]);
     cluster.join(4);
@@ -122,7 +122,7 @@ fn one_that_joins_replaces_another_in_order_or_by_force() {
     cluster.commit_on(1);
     assert_eq!(cluster.take(2).ended().status.code(), Some(0));
     cluster.agree();
-    // The next one is dead, and its data is given up.
+    // Force-replace a dead node, which abandons its data.
     cluster.kill(3);
     cluster.add(&[]);
     cluster.join(5);
@@ -130,8 +130,8 @@ fn one_that_joins_replaces_another_in_order_or_by_force() {
     first.must(&["cluster", "force-replace", "node3@test", "node5@test"]);
     let plan = cluster.commit_on(1);
     assert!(plan.contains('!'), "{plan}");
-    // It settled where it was committed; the others hear of it a little later.
-    eventually("another node to know who is left", || {
+    // The change has settled on the node that committed it. Other nodes learn of it a little later.
+    eventually("node4 to list the remaining members", || {
         let view = cluster.node(4).json("/v1/cluster");
         let names: Vec<String> = shares(&view).into_iter().map(|(name, _)| name).collect();
         (names == ["node1@test", "node4@test", "node5@test"]).then_some(())
@@ -139,23 +139,23 @@ fn one_that_joins_replaces_another_in_order_or_by_force() {
 }
 
 #[test]
-fn what_cannot_join_is_told_why() {
+fn a_refused_join_reports_the_reason() {
     let mut cluster = Cluster::apart(2, MEMORY);
     let first = cluster.node(1).http.to_string();
     let join = ["cluster", "join", &first];
     cluster.node(1).refuses(&join, &["own address"]);
-    let nobody = ["cluster", "join", "127.0.0.1:1"];
-    cluster.node(2).refuses(&nobody, &["127.0.0.1:1"]);
+    let join_closed_port = ["cluster", "join", "127.0.0.1:1"];
+    cluster.node(2).refuses(&join_closed_port, &["127.0.0.1:1"]);
     cluster.join(2);
     cluster.commit();
-    // A ring of another size takes in no rows of this one.
+    // A node with a different ring size cannot join.
     let other = Cluster::apart(3, &["--storage", "memory", "--ring-size", "16"]);
     let sizes = ["64 partitions", "has 16", "new data directory"];
     other.node(3).refuses(&join, &sizes);
-    // A member is in one cluster.
+    // A member of one cluster cannot join another.
     let elsewhere = ["cluster", "join", &other.node(3).http.to_string()];
     cluster.node(2).refuses(&elsewhere, &["let it leave first"]);
-    // Nor is there room for two of one name.
+    // Two members cannot have the same name.
     other
         .node(2)
         .refuses(&join, &["another node named node2@test"]);
@@ -169,21 +169,21 @@ fn what_cannot_join_is_told_why() {
 }
 
 #[test]
-fn a_plan_that_one_node_has_shown_is_committed_by_another() {
+fn a_plan_shown_by_one_node_can_be_committed_on_another() {
     let cluster = Cluster::of(3, MEMORY);
     for round in 1..=5 {
         let rack = format!("rack-{round}");
         let first = cluster.node(1);
         first.must(&["cluster", "location", "node3@test", &rack]);
         let plan = first.json("/v1/plan");
-        let id = plan["id"].as_str().expect("it has a name");
+        let id = plan["id"].as_str().expect("the plan has an id");
         cluster.node(2).must(&["cluster", "commit", id]);
     }
     cluster.agree();
 }
 
 #[test]
-fn a_stale_plan_is_refused_and_staged_changes_can_be_given_up() {
+fn a_stale_plan_is_refused_and_staged_changes_can_be_cleared() {
     let cluster = Cluster::apart(3, MEMORY);
     let first = cluster.node(1);
     first.refuses(&["cluster", "plan"], &["nothing is staged"]);
@@ -196,9 +196,9 @@ fn a_stale_plan_is_refused_and_staged_changes_can_be_given_up() {
     assert_eq!(shares(&first.json("/v1/cluster")).len(), 1);
 }
 
-/// What it would take in nobody else would ever hear of.
+/// A write accepted by a removed node would never reach the cluster.
 #[test]
-fn a_node_that_was_removed_while_it_was_away_takes_no_write() {
+fn a_node_removed_while_down_refuses_writes_after_restart() {
     let mut cluster = Cluster::of(3, DISK);
     cluster.kill(3);
     let first = cluster.node(1);

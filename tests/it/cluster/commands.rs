@@ -1,4 +1,4 @@
-//! Commands: every node answers for every key, whoever owns it.
+//! Every node serves commands for every key, regardless of which node owns the key.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use tests::resp::{Reply, line};
 
 use super::{MEMORY, get_everywhere, set_and_get_everywhere};
 
-/// What each node serves: kv, ping and counter.
+/// The number of services on each node: kv, ping and counter.
 const SERVICES: usize = 3;
 
 #[test]
@@ -27,17 +27,17 @@ fn pings_are_answered_by_every_node_of_the_cluster() {
 }
 
 #[test]
-fn info_shows_the_cluster_as_it_is() {
+fn info_reports_the_current_epoch_members_and_partitions() {
     let mut cluster = Cluster::of(3, MEMORY);
     let number = |text: &str, name: &str| -> u64 {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
         let number = line.and_then(|line| line.strip_prefix(':'));
-        number.expect(name).parse().expect("a number")
+        number.expect(name).parse().expect("the text is a number")
     };
     let mut owned = 0;
     for node in cluster.nodes() {
         let text = node.client().run("INFO cluster").text();
-        let epoch = node.json("/v1/status")["epoch"].as_u64().expect("an epoch");
+        let epoch = node.json("/v1/status")["epoch"].as_u64().expect("the JSON field is a number");
         assert_eq!(number(&text, "ring_epoch"), epoch);
         assert_eq!(number(&text, "members_valid"), 3);
         assert_eq!(number(&text, "members_up"), 3);
@@ -48,7 +48,7 @@ fn info_shows_the_cluster_as_it_is() {
     }
     assert_eq!(owned, 64);
     cluster.kill(3);
-    tests::eventually("the dead node to be missed", || {
+    tests::eventually("INFO to count the killed node as down", || {
         let text = cluster.node(1).client().run("INFO cluster").text();
         (number(&text, "members_up") == 2).then_some(())
     });
@@ -64,13 +64,13 @@ fn pipelines_over_several_nodes_keep_the_order_of_their_replies() {
         .collect();
     let replies = client.pipeline(&commands);
     for (n, pair) in replies.chunks(2).enumerate() {
-        let expected = Reply::Int((n / 50 + 1).try_into().expect("a small number"));
+        let expected = Reply::Int((n / 50 + 1).try_into().expect("the number is in range"));
         assert_eq!(pair, [expected.clone(), expected], "{n}");
     }
 }
 
 #[test]
-fn what_holds_data_stays_where_it_is_and_is_served_on() {
+fn keys_stay_readable_while_partitions_move_to_a_new_node() {
     let cluster = Cluster::apart(2, MEMORY);
     let mut first = cluster.node(1).client();
     assert_eq!(first.run("SET k0 v0"), Reply::ok());
@@ -97,7 +97,7 @@ fn a_trace_names_the_node_and_the_partition_of_each_step() {
             let traced = client.run(&format!("VNODE.TRACE GET k{n}")).items();
             assert_eq!(traced[0], format!("v{n}").as_str().into());
             let step = traced[1].clone().items()[0].clone().items();
-            let partition = usize::try_from(step[1].int()).expect("a partition");
+            let partition = usize::try_from(step[1].int()).expect("the number is in range");
             assert_eq!(
                 ring["owners"][partition].as_str(),
                 Some(step[0].text().as_str())
@@ -112,21 +112,21 @@ fn a_trace_names_the_node_and_the_partition_of_each_step() {
         let in_parts = |part: &Reply| part.clone().items()[2].clone().items().len();
         assert_eq!(parts.iter().map(in_parts).sum::<usize>(), 40);
     }
-    let told = cluster.node(1).must(&["call", "--trace", "get", "k1"]);
+    let output = cluster.node(1).must(&["call", "--trace", "get", "k1"]);
     assert!(
-        told.starts_with("v1\n") && told.contains("primary") && told.contains("@test"),
-        "{told}"
+        output.starts_with("v1\n") && output.contains("primary") && output.contains("@test"),
+        "{output}"
     );
     let mut client = cluster.node(1).client();
     let counted = client.run("VNODE.TRACE EXISTS k1 k2 nokey").items();
     assert_eq!(counted[0], Reply::Int(2));
-    // Three keys, and the three replicas of each.
+    // Three keys with three replicas each.
     assert_eq!(counted[1].clone().items().len(), 9);
     assert!(client.run("VNODE.TRACE PING").is_error("ERR"));
 }
 
 #[test]
-fn every_node_tells_of_the_vnodes_of_all_and_who_gave_each_part() {
+fn any_node_lists_the_vnodes_of_all_nodes_and_the_source_of_each_coverage_part() {
     let cluster = Cluster::of(3, MEMORY);
     set_and_get_everywhere(&cluster, "k", 40);
     let owners = cluster.node(1).json("/v1/ring")["owners"].clone();
@@ -134,9 +134,9 @@ fn every_node_tells_of_the_vnodes_of_all_and_who_gave_each_part() {
     for asked in cluster.nodes() {
         for other in cluster.nodes() {
             let found = asked.json(&format!("/v1/vnodes?node={}", other.name));
-            let vnodes = found["vnodes"].as_array().expect("a list");
+            let vnodes = found["vnodes"].as_array().expect("the JSON field is an array");
             let owned = vnodes.iter().filter(|vnode| vnode["kind"] == "primary");
-            let partitions = owners.as_array().expect("a list").iter();
+            let partitions = owners.as_array().expect("the JSON field is an array").iter();
             let partitions = partitions.filter(|owner| **owner == *other.name).count();
             assert_eq!(owned.count(), partitions * SERVICES, "{}", other.name);
             assert!(
@@ -148,9 +148,9 @@ fn every_node_tells_of_the_vnodes_of_all_and_who_gave_each_part() {
         let path = "/v1/services/kv/commands/keys";
         let answer = asked.request("POST", path, Some(r#"{"stream": true}"#));
         for line in answer.body.lines() {
-            let part: serde_json::Value = serde_json::from_str(line).expect("JSON");
-            let partition = part["partition"].as_u64().expect("a number");
-            let partition = usize::try_from(partition).expect("a partition");
+            let part: serde_json::Value = serde_json::from_str(line).expect("the text is valid JSON");
+            let partition = part["partition"].as_u64().expect("the JSON field is a number");
+            let partition = usize::try_from(partition).expect("the number is in range");
             assert_eq!(part["node"], owners[partition], "{part}");
         }
         let mut client = asked.client();

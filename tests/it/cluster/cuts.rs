@@ -1,15 +1,16 @@
-//! Nodes that run and do not hear each other, in a network that is cut and healed.
+//! Network partitions: nodes keep running while the links between them are cut and healed.
 
 use serde_json::Value;
 use tests::resp::Reply;
 use tests::{Cluster, Node, agree, eventually, up};
 
-use super::{get_everywhere, insist, set_and_get_everywhere};
+use super::{get_everywhere, retry_until_ok, set_and_get_everywhere};
 
-/// With one replica it shows which node a key went to.
+/// With a single replica, a trace shows which node stored a key.
 const ONE_REPLICA: &[&str] = &["--storage", "memory", "--n", "1"];
 
-/// A cluster with keys, in a network, in which as many vote as may. None where networks cannot be made.
+/// Starts a cluster in a network that can be partitioned, waits for its voters and writes keys.
+/// Returns `None` if this machine cannot create such a network.
 fn settled(count: usize) -> Option<Cluster> {
     let cluster = Cluster::in_network(count, ONE_REPLICA)?;
     cluster.seated();
@@ -17,7 +18,7 @@ fn settled(count: usize) -> Option<Cluster> {
     Some(cluster)
 }
 
-/// The numbers of all nodes but these.
+/// The numbers of all nodes that are not in `some`.
 fn others(cluster: &Cluster, some: &[usize]) -> Vec<usize> {
     let all = 1..=cluster.nodes().count();
     all.filter(|number| !some.contains(number)).collect()
@@ -30,23 +31,24 @@ fn nodes<'a>(cluster: &'a Cluster, numbers: &[usize]) -> Vec<&'a Node> {
 
 fn epoch(node: &Node) -> u64 {
     let view = node.json("/v1/cluster");
-    view["epoch"].as_u64().expect("a number")
+    view["epoch"].as_u64().expect("the JSON field is a number")
 }
 
-/// Waits until each of these nodes sees exactly these up.
-fn alone(nodes: &[&Node]) {
-    eventually("the others to be missed", || {
-        let alone = |node: &&Node| {
+/// Waits until each of `nodes` sees exactly `nodes` as up.
+fn await_only_these_up(nodes: &[&Node]) {
+    eventually("the nodes across the partition to be seen as down", || {
+        let await_only_these_up = |node: &&Node| {
             let view = node.json("/v1/cluster");
             let up = up(&view);
             up.len() == nodes.len() && nodes.iter().all(|node| up.contains(&node.name.as_str()))
         };
-        nodes.iter().all(alone).then_some(())
+        nodes.iter().all(await_only_these_up).then_some(())
     });
 }
 
-/// Writes and reads through each of these nodes, none of which may refuse. Returns the keys that the owner itself has.
-fn written(nodes: &[&Node], side: &str) -> Vec<String> {
+/// Writes and reads keys through each of `nodes`; every command must succeed. Returns the keys that
+/// were stored by their owner rather than by a fallback.
+fn write_through_each(nodes: &[&Node], side: &str) -> Vec<String> {
     let mut with_owner = Vec::new();
     for node in nodes {
         let mut client = node.client();
@@ -66,14 +68,14 @@ fn written(nodes: &[&Node], side: &str) -> Vec<String> {
 
 fn location(node: &Node, of: &str) -> Value {
     let view = node.json("/v1/cluster");
-    let members = view["members"].as_array().expect("members");
+    let members = view["members"].as_array().expect("the JSON field is an array");
     let found = members.iter().find(|member| member["name"] == of);
     found.expect("a member")["location"].clone()
 }
 
-/// The claimant is in the minority, so the others need another one.
+/// The claimant is in the minority, so the majority must elect a new one.
 #[test]
-fn a_minority_that_is_cut_off_serves_on_changes_nothing_and_follows_after_the_heal() {
+fn partitioned_minority_keeps_serving_commits_nothing_and_catches_up_after_healing() {
     let Some(cluster) = settled(5) else { return };
     let claimant = cluster.claimant();
     let minority = [claimant, claimant % 5 + 1];
@@ -86,20 +88,20 @@ fn a_minority_that_is_cut_off_serves_on_changes_nothing_and_follows_after_the_he
     }
     let before = epoch(few[0]);
     cluster.network().cut(&minority, &majority);
-    alone(&few);
-    alone(&many);
+    await_only_these_up(&few);
+    await_only_these_up(&many);
     std::thread::scope(|scope| {
         for node in &few {
-            // Each waits for as long as a majority might take.
+            // In parallel, because each commit waits for a majority until it times out.
             scope.spawn(|| node.refuses(&["cluster", "commit"], &["majority of the voters"]));
         }
         scope.spawn(|| {
             let committed = || many[0].cli(&["cluster", "commit"]).status.success();
-            eventually("a new claimant", || committed().then_some(()));
+            eventually("the majority to commit under a new claimant", || committed().then_some(()));
         });
     });
-    let mut kept = written(&few, "few");
-    kept.extend(written(&many, "many"));
+    let mut kept = write_through_each(&few, "few");
+    kept.extend(write_through_each(&many, "many"));
     agree(&many);
     assert!(epoch(many[0]) > before);
     assert_eq!(location(many[0], about), "rack 1");
@@ -114,14 +116,14 @@ fn a_minority_that_is_cut_off_serves_on_changes_nothing_and_follows_after_the_he
     for node in cluster.nodes() {
         let mut client = node.client();
         for key in &kept {
-            let value = insist(&mut client, &format!("GET {key}"));
+            let value = retry_until_ok(&mut client, &format!("GET {key}"));
             assert_eq!(value, "v".into(), "{key} through {}", node.name);
         }
     }
 }
 
 #[test]
-fn a_claimant_that_nobody_hears_any_more_loses_its_office() {
+fn a_claimant_that_cannot_send_to_its_peers_is_replaced() {
     let Some(cluster) = settled(3) else { return };
     let claimant = cluster.claimant();
     let others = others(&cluster, &[claimant]);
@@ -130,16 +132,16 @@ fn a_claimant_that_nobody_hears_any_more_loses_its_office() {
     for other in &others {
         cluster.network().cut_way(claimant, *other);
     }
-    alone(&rest);
-    alone(&[mute]);
+    await_only_these_up(&rest);
+    await_only_these_up(&[mute]);
     agree(&rest);
     rest[0].must(&["cluster", "location", "node2@test", "rack 1"]);
     mute.refuses(
         &["cluster", "location", "node2@test", "rack 2"],
         &["majority of the voters"],
     );
-    written(&rest, "rest");
-    written(&[mute], "mute");
+    write_through_each(&rest, "rest");
+    write_through_each(&[mute], "mute");
     assert_eq!(epoch(mute), before);
     cluster.network().heal();
     cluster.agree();
@@ -151,17 +153,18 @@ fn a_claimant_that_nobody_hears_any_more_loses_its_office() {
     get_everywhere(&cluster, "k", 60);
 }
 
-/// Waits until one node takes another one for down.
-fn misses(cluster: &Cluster, node: usize, other: usize) {
+/// Waits until `node` sees `other` as down.
+fn await_seen_down(cluster: &Cluster, node: usize, other: usize) {
     let (node, other) = (cluster.node(node), cluster.node(other));
-    eventually("the other one to be missed", || {
+    eventually("the unreachable node to be seen as down", || {
         (!up(&node.json("/v1/cluster")).contains(&other.name.as_str())).then_some(())
     });
 }
 
-/// A third node hears both, stands in for each of them at the other one, and tells the claimant what is to be changed.
+/// The third node reaches both sides. It hosts fallbacks for each, and forwards membership changes
+/// to the claimant.
 #[test]
-fn two_nodes_between_which_the_way_is_cut_go_on_serving_everything() {
+fn a_cut_link_between_two_nodes_leaves_all_keys_available() {
     let Some(cluster) = Cluster::in_network(3, &["--storage", "memory"]) else {
         return;
     };
@@ -169,10 +172,10 @@ fn two_nodes_between_which_the_way_is_cut_go_on_serving_everything() {
     let claimant = cluster.claimant();
     let apart = others(&cluster, &[claimant])[0];
     cluster.network().cut(&[claimant], &[apart]);
-    misses(&cluster, claimant, apart);
-    misses(&cluster, apart, claimant);
+    await_seen_down(&cluster, claimant, apart);
+    await_seen_down(&cluster, apart, claimant);
     let all: Vec<_> = cluster.nodes().collect();
-    written(&all, "cut");
+    write_through_each(&all, "cut");
     for node in &all {
         let mut client = node.client();
         eventually("all keys to be counted", || {
@@ -187,17 +190,17 @@ fn two_nodes_between_which_the_way_is_cut_go_on_serving_everything() {
     get_everywhere(&cluster, "k", 60);
 }
 
-/// A third node hears both, and whoever asks there is served.
+/// The third node reaches both sides, so its clients are served.
 #[test]
-fn two_nodes_one_of_which_does_not_hear_the_other_stay_members_of_one_cluster() {
+fn a_one_way_link_failure_neither_splits_the_cluster_nor_causes_flapping() {
     let Some(cluster) = settled(3) else { return };
     let claimant = cluster.claimant();
     let [deaf, between] = others(&cluster, &[claimant])[..] else {
-        panic!("three nodes");
+        panic!("expected two nodes besides the claimant");
     };
     cluster.network().cut_way(claimant, deaf);
-    misses(&cluster, claimant, deaf);
-    written(&[cluster.node(between)], "between");
+    await_seen_down(&cluster, claimant, deaf);
+    write_through_each(&[cluster.node(between)], "between");
     let before = epoch(cluster.node(between));
     let change = ["cluster", "location", "node2@test", "rack 1"];
     cluster.node(between).must(&change);
@@ -205,7 +208,7 @@ fn two_nodes_one_of_which_does_not_hear_the_other_stay_members_of_one_cluster() 
     cluster.network().heal();
     cluster.agree();
     get_everywhere(&cluster, "k", 60);
-    // What each saw is read up to something that all have seen.
+    // Read each node's events up to one that every node receives: the leave.
     let leaver = cluster.node(deaf).name.as_str();
     cluster.node(between).must(&["cluster", "leave", leaver]);
     cluster.node(between).must(&["cluster", "plan"]);

@@ -1,4 +1,5 @@
-//! One `--join` for all nodes: forming a cluster, waiting for it, and finding it at new addresses.
+//! Seed discovery with the same `--join` list on every node: forming a cluster, waiting for it, and
+//! finding it at new addresses.
 
 use std::os::unix::fs::FileExt;
 
@@ -9,7 +10,7 @@ use super::{get_everywhere, set_and_get_everywhere};
 
 pub(super) const FLAGS: &[&str] = &["--sync", "always", "--ring-size", "8", "--auto-commit"];
 
-/// Ports for so many nodes, and the list of their peer addresses.
+/// Reserves ports for `count` nodes. Returns them with the comma-separated peer addresses.
 fn reserve(count: usize) -> (Vec<u16>, String) {
     let ports: Vec<u16> = (0..count).map(|_| Starter::reserve_ports()).collect();
     let peers: Vec<String> = ports.iter().map(|port| peer_at(*port)).collect();
@@ -37,7 +38,7 @@ pub(super) fn settle(cluster: &mut Cluster) {
     cluster.node(1).must(&["cluster", "wait"]);
 }
 
-/// A cluster whose nodes all have the same `--join` list, and that list.
+/// Forms a cluster whose nodes all have the same `--join` list. Returns the cluster and the list.
 pub(super) fn formed(count: usize) -> (Cluster, String) {
     let (ports, seeds) = reserve(count);
     let mut cluster = Cluster::apart(0, FLAGS);
@@ -45,7 +46,8 @@ pub(super) fn formed(count: usize) -> (Cluster, String) {
     (cluster, seeds)
 }
 
-/// Waits until the node reports this problem, and checks that it is alive and serves nothing.
+/// Waits until the node reports problem `code`, then asserts that it is alive but answers commands
+/// with `LOADING`.
 pub(super) fn assert_loading(node: &Node, code: &str, words: &str) {
     eventually(words, || {
         let problem = &node.json("/v1/status")["problems"][0];
@@ -64,7 +66,7 @@ pub(super) fn assert_loading(node: &Node, code: &str, words: &str) {
 #[test]
 fn nodes_wait_for_every_seed_and_then_form_one_cluster() {
     let (ports, _) = reserve(3);
-    // A name, an HTTP address and a peer address.
+    // One seed of each form: a host name, an HTTP address and a peer address.
     let last = peer_at(ports[2]);
     let seeds = format!(
         "localhost:{},127.0.0.1:{},{last}",
@@ -98,17 +100,17 @@ fn a_node_whose_only_seed_is_itself_founds_a_cluster() {
 }
 
 #[test]
-fn a_waiting_node_stops_cleanly_and_leaves_nothing_behind() {
-    let (_, nobody) = reserve(1);
-    let node = Starter::three(&["--join", &nobody]).fresh().spawn();
-    assert_loading(&node, "joining", &nobody);
+fn a_node_waiting_for_seeds_stops_cleanly_and_creates_no_data_directory() {
+    let (_, unused_address) = reserve(1);
+    let node = Starter::three(&["--join", &unused_address]).fresh().spawn();
+    assert_loading(&node, "joining", &unused_address);
     assert!(!node.data.exists());
     let ended = node.terminate();
     assert!(ended.status.success(), "{}", ended.printed);
 }
 
 #[test]
-fn every_address_of_a_name_is_a_seed_and_the_name_is_resolved_again() {
+fn a_dns_seed_expands_to_all_its_addresses_and_is_resolved_again() {
     let probe = std::process::Command::new("unshare")
         .args(["-rm", "true"])
         .status();
@@ -116,15 +118,15 @@ fn every_address_of_a_name_is_a_seed_and_the_name_is_resolved_again() {
         return tests::skip("mount namespaces are not available");
     }
     // Each node sees this file as /etc/hosts.
-    let hosts = tempfile::NamedTempFile::new().expect("a file");
+    let hosts = tempfile::NamedTempFile::new().expect("a temporary file can be created");
     let resolve_to = |numbers: &[u8]| {
         let lines = numbers.iter().map(|n| format!("127.0.0.{n} nodes.test\n"));
-        // In place, so that the name is never missing.
+        // Overwrite the file in place, so that the name always resolves.
         let text: String = lines.collect();
         hosts
             .as_file()
             .write_all_at(text.as_bytes(), 0)
-            .expect("a file");
+            .expect("the file can be written");
     };
     resolve_to(&[2, 3, 9]);
     let port = Starter::reserve_ports();
@@ -179,17 +181,17 @@ fn move_all(count: usize, seed_count: usize, seed_at: fn(u16) -> String) {
 }
 
 #[test]
-fn two_members_find_each_other_after_both_have_moved() {
+fn two_members_find_each_other_after_both_change_address() {
     move_all(2, 2, peer_at);
 }
 
 #[test]
-fn members_that_have_moved_find_each_other_through_http_addresses() {
+fn members_at_new_addresses_find_each_other_through_http_seeds() {
     move_all(2, 2, |port| format!("127.0.0.1:{}", port + 1));
 }
 
 #[test]
-fn four_members_that_have_all_moved_find_each_other_through_one_seed() {
+fn four_members_at_new_addresses_find_each_other_through_one_seed() {
     move_all(4, 1, peer_at);
 }
 
@@ -200,7 +202,7 @@ fn ordinary_joins_log_no_warning() {
     let fourth = cluster.add(&[]);
     cluster.node(fourth).must(&["cluster", "join", &member]);
     cluster.commit();
-    // Otherwise the survivors would warn about the nodes that are killed first.
+    // Pause all nodes first, so that none logs a warning when its peers are killed.
     for node in cluster.nodes() {
         tests::signal("STOP", &node.pid().to_string());
     }
@@ -214,14 +216,14 @@ fn ordinary_joins_log_no_warning() {
 }
 
 #[test]
-fn auto_commit_holds_back_a_plan_that_would_leave_rows_behind() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn auto_commit_does_not_commit_a_plan_that_would_strand_rows() {
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let data = folder.path().join("data");
     let first = Starter::three(FLAGS).data(&data).start();
     assert_eq!(first.client().run("INCR hits"), Reply::Int(1));
     first.terminate();
     // Neither node can run the counter without its component.
-    std::fs::remove_dir_all(data.join("guests")).expect("a folder");
+    std::fs::remove_dir_all(data.join("guests")).expect("the directory can be deleted");
     let first = Starter::new(&["--vnode", "kv"]).data(&data).start();
     let flags = ["--join", &first.peer.to_string(), "--auto-commit"];
     let second = Starter::new(&flags).named("b@test").start();

@@ -1,4 +1,4 @@
-//! Members that come back with an empty data directory.
+//! Members that restart with an empty data directory.
 
 use serde_json::Value;
 use tests::resp::Reply;
@@ -34,17 +34,17 @@ fn empty_each_in_turn(count: usize) {
 }
 
 #[test]
-fn each_of_three_members_takes_its_old_place() {
+fn each_of_three_members_regains_its_partitions_after_being_emptied() {
     empty_each_in_turn(3);
 }
 
 #[test]
-fn each_of_two_members_takes_its_old_place() {
+fn each_of_two_members_regains_its_partitions_after_being_emptied() {
     empty_each_in_turn(2);
 }
 
 #[test]
-fn an_emptied_founder_waits_for_a_majority_and_founds_nothing() {
+fn an_emptied_founder_waits_for_a_majority_instead_of_founding_a_new_cluster() {
     let (mut cluster, seeds) = formed(3);
     set_and_get_everywhere(&cluster, "k", KEYS);
     let (before, port) = (placement(&cluster, 1), cluster.node(1).resp.port());
@@ -53,7 +53,7 @@ fn an_emptied_founder_waits_for_a_majority_and_founds_nothing() {
     cluster.kill(3);
     cluster.spawn(1, port, &["--join", &seeds]);
     assert_loading(cluster.node(1), "joining", "does not accept connections");
-    // Under its old Raft id the emptied node would make a majority with this one.
+    // If the emptied node reused its old Raft id, it would form a majority with node 2.
     cluster.restart(2);
     assert_loading(cluster.node(1), "joining", "a majority of the voters");
     cluster.restart(3);
@@ -71,7 +71,7 @@ fn an_emptied_node_that_is_its_own_only_seed_is_found_by_the_others() {
     assert_eq!(placement(&cluster, 1), before);
 }
 
-/// Empties a node and joins it at once, before the others can have noticed that it stopped.
+/// Empties a node and rejoins it immediately, before the other nodes can notice that it stopped.
 fn empty_and_join(count: usize, emptied: usize) {
     let mut cluster = Cluster::of(count, &["--ring-size", "8"]);
     cluster.seated();
@@ -94,12 +94,12 @@ fn cluster_join_puts_an_emptied_member_back_without_a_plan() {
 }
 
 #[test]
-fn cluster_join_waits_for_the_successor_of_an_emptied_leader() {
+fn cluster_join_of_an_emptied_leader_waits_for_a_new_leader() {
     empty_and_join(3, 1);
 }
 
 #[test]
-fn cluster_join_waits_for_the_survivor_of_two_voters() {
+fn cluster_join_readmits_an_emptied_member_of_a_two_voter_cluster() {
     empty_and_join(2, 2);
 }
 
@@ -130,13 +130,13 @@ fn a_member_is_replaced_at_another_address_only_once_it_has_stopped() {
 }
 
 #[test]
-fn without_join_an_emptied_node_stops_serving_and_keeps_what_it_acknowledged() {
+fn an_emptied_node_without_join_stops_serving_but_keeps_its_acknowledged_writes() {
     let (mut cluster, seeds) = formed(3);
     set_and_get_everywhere(&cluster, "old", KEYS);
     cluster.replace_machine(3);
     cluster.kill(1);
     cluster.kill(2);
-    // While the others are down, nothing tells it from a new node.
+    // While its peers are down, the emptied node cannot be distinguished from a new node.
     cluster.restart(3);
     let mut client = cluster.node(3).client();
     for n in 0..KEYS {
@@ -152,7 +152,7 @@ fn without_join_an_emptied_node_stops_serving_and_keeps_what_it_acknowledged() {
     get_everywhere(&cluster, "new", KEYS);
 }
 
-/// Three stopped nodes, each with a member file.
+/// Returns a cluster of three stopped nodes, each with a member file.
 fn stopped_members() -> Cluster {
     let (mut cluster, _) = formed(3);
     for number in 1..=3 {
@@ -191,7 +191,7 @@ fn a_founder_restored_from_before_it_had_peers_refuses_commands() {
     cluster.restart(1);
     let second = cluster.add(&[]);
     cluster.join(second);
-    eventually("the member file", || {
+    eventually("the member file to be written", || {
         cluster.member_file(1).exists().then_some(())
     });
     cluster.kill(second);
@@ -212,7 +212,7 @@ fn a_cluster_on_one_machine_starts_over_when_all_its_directories_are_deleted() {
 }
 
 #[test]
-fn a_replaced_machine_waits_for_its_peers_and_remembers_their_call() {
+fn a_replaced_machine_waits_for_peers_and_records_that_they_contacted_it() {
     let (mut cluster, _) = formed(3);
     cluster.replace_machine(3);
     cluster.restart_with(3, &["--founding-delay", "1h"]);
@@ -220,7 +220,7 @@ fn a_replaced_machine_waits_for_its_peers_and_remembers_their_call() {
         cluster.node(3).client().run("SET k v"),
         Reply::Error(_)
     ));
-    eventually("the member file", || {
+    eventually("the member file to be written", || {
         cluster.member_file(3).exists().then_some(())
     });
     (1..=3).for_each(|number| cluster.kill(number));
@@ -257,14 +257,14 @@ fn an_emptied_node_at_a_new_address_is_found_through_the_seeds() {
 }
 
 #[test]
-fn the_only_copy_is_given_up_only_by_an_operator() {
+fn replacing_a_node_that_held_the_only_replica_needs_an_operator() {
     give_up_the_only_copy(&["--n", "1"]);
 }
 
 #[test]
-fn the_only_copy_of_one_service_is_given_up_only_by_an_operator() {
-    let config = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&config, "[service.kv]\nn = 1\nr = 1\nw = 1\n").expect("a file");
+fn replacing_a_node_that_held_one_services_only_replica_needs_an_operator() {
+    let config = tempfile::NamedTempFile::new().expect("a temporary file can be created");
+    std::fs::write(&config, "[service.kv]\nn = 1\nr = 1\nw = 1\n").expect("the file can be written");
     give_up_the_only_copy(&["--config", arg(&config.path())]);
 }
 
@@ -290,10 +290,10 @@ fn give_up_the_only_copy(flags: &[&str]) {
         cluster.folder().join("volume"),
     );
     cluster.kill(2);
-    std::fs::rename(&data, &unmounted).expect("a directory");
+    std::fs::rename(&data, &unmounted).expect("the directory can be renamed");
     start_empty(&mut cluster);
     cluster.wipe(2);
-    std::fs::rename(&unmounted, &data).expect("a directory");
+    std::fs::rename(&unmounted, &data).expect("the directory can be renamed");
     cluster.restart(2);
     settle(&mut cluster);
     get_everywhere(&cluster, "k", KEYS);
@@ -318,7 +318,7 @@ fn an_interrupted_replacement_resumes_during_a_resize() {
     );
     let data = cluster.node(3).data.clone();
     cluster.die_in_resize(3, 16);
-    std::fs::remove_dir_all(data).expect("a data directory");
+    std::fs::remove_dir_all(data).expect("the directory can be deleted");
     cluster.end_at(3, "let-in", 0);
     cluster.spawn(3, port, &["--join", &seed]);
     assert!(!cluster.take(3).ended().status.success());

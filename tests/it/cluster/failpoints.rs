@@ -1,5 +1,6 @@
-//! A node ends, as by `kill -9`, at each place of a transfer in turn. Whichever of sender, receiver or claimant it is: once it is
-//! back the transfer ends, no partition has two owners, and nothing is lost or counted twice.
+//! Crashes a node, as `kill -9` would, at each failpoint of a transfer. Whether it is the sender,
+//! the receiver or the claimant, the transfer completes after its restart, no partition has two
+//! owners, and no write is lost or applied twice.
 
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,10 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tests::resp::Reply;
 use tests::{Cluster, Node, eventually};
 
-use super::insist;
+use super::retry_until_ok;
 
 const KEYS: usize = 600;
-/// Two pages for each partition of a ring of eight.
+/// The value size that gives each partition of a ring of eight two transfer pages.
 const VALUE: usize = 6 * 1024;
 const FLAGS: &[&str] = &[
     "--sync",
@@ -24,14 +25,14 @@ const FLAGS: &[&str] = &[
 ];
 const COUNTERS: usize = 16;
 
-/// Which node ends.
+/// The role of the node that crashes.
 #[derive(Clone, Copy)]
-enum Who {
-    /// The member that is not the claimant, and hands partitions over.
+enum Role {
+    /// The member that hands off partitions and is not the claimant.
     Sender,
-    /// The node that joins.
+    /// The joining node.
     Receiver,
-    /// The one that decides, and hands partitions over as well.
+    /// The claimant, which also hands off partitions.
     Claimant,
 }
 
@@ -39,24 +40,24 @@ fn value(n: usize) -> String {
     format!("{n:06}").repeat(VALUE / 6)
 }
 
-/// What a client knows of a counter that it alone counts.
+/// One client's record of a counter that no other client increments.
 #[derive(Clone, Copy, Default)]
 struct Count {
-    /// So often it was told that it counted.
-    sure: i64,
-    /// So often it was not told.
-    unsure: i64,
+    /// Increments that were acknowledged.
+    acknowledged: i64,
+    /// Increments that returned an error, and may or may not have been applied.
+    unknown: i64,
 }
 
-/// Counts until it is told to stop.
-fn count_on(node: &Node, stop: &AtomicBool) -> Vec<Count> {
+/// Increments the counters until `stop` is set.
+fn increment_until_stopped(node: &Node, stop: &AtomicBool) -> Vec<Count> {
     let mut client = node.client();
     let mut counts = vec![Count::default(); COUNTERS];
     while !stop.load(Ordering::Relaxed) {
         for (n, count) in counts.iter_mut().enumerate() {
             match client.run(&format!("INCR counter-{n}")) {
-                Reply::Int(_) => count.sure += 1,
-                Reply::Error(_) => count.unsure += 1,
+                Reply::Int(_) => count.acknowledged += 1,
+                Reply::Error(_) => count.unknown += 1,
                 other => panic!("{other:?}"),
             }
         }
@@ -64,24 +65,24 @@ fn count_on(node: &Node, stop: &AtomicBool) -> Vec<Count> {
     counts
 }
 
-/// Asserts that each partition of each service is served by its owner and by nobody else.
-fn one_owner_each(cluster: &Cluster) {
+/// Asserts that each partition of each service is served only by its owner.
+fn assert_one_owner_per_partition(cluster: &Cluster) {
     let ring = cluster.node(1).json("/v1/ring");
     let mut serving = 0;
     for node in cluster.nodes() {
         let view = node.json("/v1/vnodes");
-        let vnodes = view["vnodes"].as_array().expect("vnodes").iter();
+        let vnodes = view["vnodes"].as_array().expect("the JSON field is an array").iter();
         for vnode in vnodes.filter(|vnode| vnode["kind"] == "primary") {
-            let partition = vnode["partition"].as_u64().expect("a number");
-            let owner = &ring["owners"][usize::try_from(partition).expect("small")];
-            assert_eq!(*owner, *node.name, "of partition {partition}");
+            let partition = vnode["partition"].as_u64().expect("the JSON field is a number");
+            let owner = &ring["owners"][usize::try_from(partition).expect("the number is in range")];
+            assert_eq!(*owner, *node.name, "wrong owner of partition {partition}");
             serving += 1;
         }
     }
     assert_eq!(serving, 8 * 3);
 }
 
-fn a_node_ends(who: Who, place: &str, passes: usize) {
+fn crash_during_transfer(role: Role, place: &str, passes: usize) {
     let mut cluster = Cluster::faulty(2, FLAGS);
     cluster.join(2);
     cluster.commit();
@@ -92,10 +93,10 @@ fn a_node_ends(who: Who, place: &str, passes: usize) {
         assert_eq!(client.run(&format!("SET k{n} {}", value(n))), Reply::ok());
     }
     let claimant = cluster.claimant();
-    let number = match who {
-        Who::Sender => 3 - claimant,
-        Who::Receiver => 3,
-        Who::Claimant => claimant,
+    let number = match role {
+        Role::Sender => 3 - claimant,
+        Role::Receiver => 3,
+        Role::Claimant => claimant,
     };
     let stays = 3 - number.min(2);
     cluster.join(3);
@@ -104,17 +105,17 @@ fn a_node_ends(who: Who, place: &str, passes: usize) {
     let stop = AtomicBool::new(false);
     let counts = std::thread::scope(|scope| {
         let (cluster, stop) = (&cluster, &stop);
-        let counting = scope.spawn(move || count_on(cluster.node(stays), stop));
-        // It may be the one that ends, and then does not answer.
+        let counting = scope.spawn(move || increment_until_stopped(cluster.node(stays), stop));
+        // Ignore the result: node 1 may be the node that crashes.
         cluster.node(1).cli(&["cluster", "commit"]);
-        eventually(&format!("the node to end at {place}"), || {
+        eventually(&format!("the node to crash at {place}"), || {
             let answers = TcpStream::connect(cluster.node(number).resp);
             answers.is_err().then_some(())
         });
         stop.store(true, Ordering::Relaxed);
-        counting.join().expect("a client")
+        counting.join().expect("the client thread does not panic")
     });
-    eventually("its end", || {
+    eventually("the node to exit at its failpoint", || {
         cluster.node_mut(number).has_ended().then_some(())
     });
     cluster.restart(number);
@@ -122,35 +123,35 @@ fn a_node_ends(who: Who, place: &str, passes: usize) {
     cluster
         .node(1)
         .must(&["cluster", "wait", "--for", "settled", "--timeout", "60s"]);
-    eventually("nothing to be on its way", || {
+    eventually("all transfers to finish and retained rows to be removed", || {
         let none = |node: &Node| {
             let view = node.json("/v1/transfers");
             view["transfers"] == serde_json::json!([]) && view["retained"] == serde_json::json!([])
         };
         cluster.nodes().all(none).then_some(())
     });
-    one_owner_each(&cluster);
+    assert_one_owner_per_partition(&cluster);
     for node in cluster.nodes() {
         let mut client = node.client();
-        assert_eq!(insist(&mut client, "DBSIZE").int(), 600, "{}", node.name);
+        assert_eq!(retry_until_ok(&mut client, "DBSIZE").int(), 600, "{}", node.name);
         for n in 0..KEYS {
-            let held = insist(&mut client, &format!("GET k{n}"));
+            let held = retry_until_ok(&mut client, &format!("GET k{n}"));
             assert_eq!(held, value(n).as_str().into(), "{} k{n}", node.name);
         }
         for (n, count) in counts.iter().enumerate() {
-            let sum = insist(&mut client, &format!("COUNT counter-{n}")).int();
-            let most = count.sure + count.unsure;
+            let sum = retry_until_ok(&mut client, &format!("COUNT counter-{n}")).int();
+            let most = count.acknowledged + count.unknown;
             assert!(
-                (count.sure..=most).contains(&sum),
-                "counter-{n} is {sum} and was counted {} to {most} times",
-                count.sure
+                (count.acknowledged..=most).contains(&sum),
+                "counter-{n} is {sum}, expected between {} and {most}",
+                count.acknowledged
             );
         }
     }
 }
 
 #[test]
-fn the_receiver_ends_before_its_disk_is_due_and_has_what_it_took_over() {
+fn receiver_crash_before_its_periodic_sync_loses_no_transferred_row() {
     let flags = ["--sync-interval", "1h", "--n", "1", "--ring-size", "8"];
     let mut cluster = Cluster::faulty(2, &flags);
     let mut client = cluster.node(1).client();
@@ -162,19 +163,19 @@ fn the_receiver_ends_before_its_disk_is_due_and_has_what_it_took_over() {
     for word in ["plan", "commit"] {
         cluster.node(1).must(&["cluster", word]);
     }
-    eventually("its end", || cluster.node_mut(2).has_ended().then_some(()));
+    eventually("the node to exit at its failpoint", || cluster.node_mut(2).has_ended().then_some(()));
     cluster.restart(2);
     cluster.agree();
     for n in 0..KEYS {
-        let held = insist(&mut client, &format!("GET k{n}"));
+        let held = retry_until_ok(&mut client, &format!("GET k{n}"));
         assert_eq!(held, format!("v{n}").as_str().into(), "k{n}");
     }
 }
 
-/// A partition whose owner does not know whether it still is has commands wait. What was refused in the end must not happen when the
-/// other node is back.
+/// Commands wait while a node does not know whether it still owns their partition. A command that
+/// timed out while waiting must not run when the other node returns.
 #[test]
-fn what_was_refused_does_not_clear_later() {
+fn a_clear_that_timed_out_during_a_handoff_is_not_applied_later() {
     let flags = ["--coverage-timeout", "500ms", "--sync", "always"];
     let flags = [&flags[..], &["--n", "1", "--ring-size", "8"]].concat();
     let mut cluster = Cluster::faulty(2, &flags);
@@ -186,7 +187,7 @@ fn what_was_refused_does_not_clear_later() {
     cluster.join(2);
     cluster.node(1).must(&["cluster", "plan"]);
     cluster.node(1).cli(&["cluster", "commit"]);
-    eventually("its end", || cluster.node_mut(1).has_ended().then_some(()));
+    eventually("the node to exit at its failpoint", || cluster.node_mut(1).has_ended().then_some(()));
     cluster.kill(2);
     cluster.restart(1);
     let refused = cluster.node(1).client().run("CLEAR");
@@ -198,38 +199,38 @@ fn what_was_refused_does_not_clear_later() {
     cluster.agree();
     let settled = ["cluster", "wait", "--for", "settled", "--timeout", "60s"];
     cluster.node(1).must(&settled);
-    let left = insist(&mut cluster.node(1).client(), "DBSIZE").int();
-    assert!(left > 0, "the partition was cleared after all");
+    let left = retry_until_ok(&mut cluster.node(1).client(), "DBSIZE").int();
+    assert!(left > 0, "the CLEAR that timed out was applied later");
 }
 
 macro_rules! failpoints {
-    ($($test:ident: $who:ident $place:literal $passes:literal)*) => {
+    ($($test:ident: $role:ident $place:literal $passes:literal)*) => {
         $(
             #[test]
             fn $test() {
-                a_node_ends(Who::$who, $place, $passes);
+                crash_during_transfer(Role::$role, $place, $passes);
             }
         )*
     };
 }
 
 failpoints! {
-    the_sender_ends_before_the_first_page: Sender "copy-begins" 0
-    the_sender_ends_after_a_page: Sender "page-sent" 1
-    the_sender_ends_after_the_last_page: Sender "copy-ends" 0
-    the_sender_ends_when_both_have_all: Sender "trees-equal" 0
-    the_sender_ends_when_commands_wait: Sender "frozen" 0
-    the_sender_ends_when_the_rest_is_sent: Sender "rest-sent" 0
-    the_sender_ends_when_its_offer_is_kept: Sender "offer-kept" 0
-    the_sender_ends_when_the_flip_is_agreed: Sender "flip-agreed" 0
-    the_sender_ends_when_it_has_given_up: Sender "given-up" 0
-    the_sender_ends_before_it_removes_rows: Sender "owner-confirmed" 0
-    the_sender_ends_after_it_removed_rows: Sender "rows-removed" 0
-    the_receiver_ends_when_it_gives_a_place: Receiver "place-given" 0
-    the_receiver_ends_when_a_page_arrives: Receiver "page-arrived" 1
-    the_receiver_ends_when_a_page_is_merged: Receiver "page-merged" 0
-    the_receiver_ends_when_it_takes_over: Receiver "taken-over" 0
-    the_claimant_ends_when_it_is_asked: Claimant "claimant-asked" 0
-    the_claimant_ends_when_it_has_agreed: Claimant "claimant-agreed" 0
-    the_claimant_ends_while_it_sends: Claimant "page-sent" 0
+    handoff_survives_sender_crash_before_the_first_page: Sender "copy-begins" 0
+    handoff_survives_sender_crash_after_a_page: Sender "page-sent" 1
+    handoff_survives_sender_crash_after_the_last_page: Sender "copy-ends" 0
+    handoff_survives_sender_crash_once_the_hash_trees_match: Sender "trees-equal" 0
+    handoff_survives_sender_crash_while_the_partition_is_frozen: Sender "frozen" 0
+    handoff_survives_sender_crash_after_sending_the_last_changes: Sender "rest-sent" 0
+    handoff_survives_sender_crash_after_persisting_its_offer: Sender "offer-kept" 0
+    handoff_survives_sender_crash_after_the_ownership_change_commits: Sender "flip-agreed" 0
+    handoff_survives_sender_crash_after_releasing_the_partition: Sender "given-up" 0
+    handoff_survives_sender_crash_before_removing_its_rows: Sender "owner-confirmed" 0
+    handoff_survives_sender_crash_after_removing_its_rows: Sender "rows-removed" 0
+    handoff_survives_receiver_crash_after_granting_a_transfer_slot: Receiver "place-given" 0
+    handoff_survives_receiver_crash_when_a_page_arrives: Receiver "page-arrived" 1
+    handoff_survives_receiver_crash_after_merging_a_page: Receiver "page-merged" 0
+    handoff_survives_receiver_crash_when_it_takes_ownership: Receiver "taken-over" 0
+    handoff_survives_claimant_crash_on_an_ownership_change_request: Claimant "claimant-asked" 0
+    handoff_survives_claimant_crash_after_committing_an_ownership_change: Claimant "claimant-agreed" 0
+    handoff_survives_claimant_crash_while_it_sends_pages: Claimant "page-sent" 0
 }

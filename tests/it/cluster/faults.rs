@@ -1,14 +1,14 @@
-//! Nodes that end, stop or are lost, and what the others do meanwhile.
+//! How a cluster behaves while nodes crash, stall or are lost.
 
 use tests::resp::Reply;
 use tests::{Cluster, eventually, signal, text};
 
 use super::{
-    DISK, MEMORY, get_everywhere, insist, seen_unreachable, set_and_get_everywhere, shares,
+    DISK, MEMORY, get_everywhere, retry_until_ok, seen_unreachable, set_and_get_everywhere, shares,
 };
 
 #[test]
-fn members_ring_and_data_outlive_the_end_of_all_nodes() {
+fn members_ring_and_data_survive_killing_all_nodes() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 60);
     let before = shares(&cluster.node(1).json("/v1/cluster"));
@@ -21,23 +21,23 @@ fn members_ring_and_data_outlive_the_end_of_all_nodes() {
     cluster.agree();
     assert_eq!(shares(&cluster.node(2).json("/v1/cluster")), before);
     get_everywhere(&cluster, "k", 60);
-    // Changes are made again, too.
+    // Membership changes work again too.
     let third = cluster.node(3);
     third.must(&["cluster", "location", "node1@test", "rack 1"]);
     cluster.node(2).must(&["cluster", "clear"]);
 }
 
 #[test]
-fn a_node_that_dies_takes_no_other_with_it_and_has_its_data_when_it_is_back() {
+fn cluster_serves_while_a_node_is_dead_and_the_node_returns_with_its_data() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 100);
     cluster.kill(3);
     seen_unreachable(&cluster, 3, &[1, 2]);
-    // Another node stands in for it: every key can be written and read.
+    // Fallbacks replace the dead node, so every key can be written and read.
     let mut client = cluster.node(1).client();
     for n in 0..100 {
-        assert_eq!(insist(&mut client, &format!("SET new{n} v")), Reply::ok());
-        assert_eq!(insist(&mut client, &format!("GET new{n}")), "v".into());
+        assert_eq!(retry_until_ok(&mut client, &format!("SET new{n} v")), Reply::ok());
+        assert_eq!(retry_until_ok(&mut client, &format!("GET new{n}")), "v".into());
     }
     let status = cluster.node(2).cli(&["status"]);
     assert_eq!(status.status.code(), Some(3), "{}", text(&status));
@@ -47,7 +47,7 @@ fn a_node_that_dies_takes_no_other_with_it_and_has_its_data_when_it_is_back() {
     get_everywhere(&cluster, "k", 100);
 }
 
-/// Numbers of keys of which one node owns none.
+/// The numbers, below `count`, of the keys that node `number` does not coordinate.
 fn keys_of_others(cluster: &Cluster, number: usize, count: usize) -> Vec<usize> {
     let name = &cluster.node(number).name;
     let mut client = cluster.node(1).client();
@@ -60,14 +60,14 @@ fn keys_of_others(cluster: &Cluster, number: usize, count: usize) -> Vec<usize> 
 }
 
 #[test]
-fn a_node_that_is_stopped_slows_nobody() {
+fn a_stalled_node_does_not_slow_the_other_nodes() {
     let cluster = Cluster::of(3, MEMORY);
     set_and_get_everywhere(&cluster, "k", 300);
     let others = keys_of_others(&cluster, 3, 300);
     assert!((1..300).contains(&others.len()), "{others:?}");
     let stopped = cluster.node(3).pid().to_string();
     signal("STOP", &stopped);
-    // It never goes on while the others are asked, so whoever waited for it would be told TIMEOUT at his deadline.
+    // The node stays stopped during these reads, so a read that waited for it would get TIMEOUT.
     for number in [1, 2] {
         let mut client = cluster.node(number).client();
         for n in &others {
@@ -75,7 +75,7 @@ fn a_node_that_is_stopped_slows_nobody() {
             assert_eq!(value, format!("v{n}").as_str().into());
         }
     }
-    // Once it is seen, the same holds for every key.
+    // Once the node is seen as unreachable, every key is served without waiting for it.
     seen_unreachable(&cluster, 3, &[1, 2]);
     for number in [1, 2] {
         let mut client = cluster.node(number).client();
@@ -90,7 +90,7 @@ fn a_node_that_is_stopped_slows_nobody() {
 }
 
 #[test]
-fn what_was_given_up_before_there_was_a_connection_is_not_sent_over_it() {
+fn a_command_that_timed_out_while_connecting_is_not_sent_later() {
     let flags = [MEMORY, &["--n", "1", "--r", "1", "--w", "1"]].concat();
     let cluster = Cluster::of(2, &flags);
     let (mut here, mut there) = (cluster.node(1).client(), cluster.node(2).client());
@@ -105,26 +105,27 @@ fn what_was_given_up_before_there_was_a_connection_is_not_sent_over_it() {
     assert_eq!(there.run(&format!("SET {} old", keys[0])), Reply::ok());
     let stopped = cluster.node(2).pid().to_string();
     signal("STOP", &stopped);
-    // The first command that the one sends to the other: it connects, and is not greeted.
+    // This is node 1's first command for node 2: it opens a connection, but the handshake gets no
+    // reply.
     let given_up = here.run(&format!("VNODE.WITH TIMEOUT 100 -- SET {} new", keys[0]));
     signal("CONT", &stopped);
     assert!(matches!(given_up, Reply::Error(_)), "{given_up:?}");
-    // Nothing overtakes it.
+    // Commands on a link stay in order, so the abandoned write would have run before this one.
     assert_eq!(
-        insist(&mut here, &format!("SET {} v", keys[1])),
+        retry_until_ok(&mut here, &format!("SET {} v", keys[1])),
         Reply::ok()
     );
     assert_eq!(there.run(&format!("GET {}", keys[0])), "old".into());
 }
 
 #[test]
-fn a_node_that_does_not_say_what_it_moves_is_named() {
+fn the_transfer_list_names_nodes_that_did_not_answer() {
     let cluster = Cluster::of(2, MEMORY);
     let stopped = cluster.node(2).pid().to_string();
     signal("STOP", &stopped);
     let first = cluster.node(1);
     let silent = first.json("/v1/transfers")["silent"].clone();
-    // One that is seen to be gone is not asked.
+    // A node that is already seen as down is not queried, so it is not listed as silent.
     let up = first.json("/v1/cluster")["members"][1]["up"] == true;
     assert!(
         silent == serde_json::json!(["node2@test"]) || !up,
@@ -135,15 +136,15 @@ fn a_node_that_does_not_say_what_it_moves_is_named() {
 }
 
 #[test]
-fn a_minority_serves_on_and_changes_nothing_and_agrees_afterwards() {
+fn a_minority_keeps_serving_refuses_changes_and_converges_afterwards() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 30);
     cluster.kill(1);
     cluster.kill(2);
     let mut client = cluster.node(3).client();
     for n in 0..30 {
-        insist(&mut client, &format!("SET alone{n} v"));
-        assert_eq!(insist(&mut client, &format!("GET alone{n}")), "v".into());
+        retry_until_ok(&mut client, &format!("SET alone{n} v"));
+        assert_eq!(retry_until_ok(&mut client, &format!("GET alone{n}")), "v".into());
     }
     let leave = ["cluster", "leave", "node1@test"];
     cluster.node(3).refuses(&leave, &["majority of the voters"]);
@@ -160,13 +161,14 @@ fn a_minority_serves_on_and_changes_nothing_and_agrees_afterwards() {
     );
 }
 
-/// The others look for it where it was, and it cannot hear who leads now.
+/// The peers know only the node's old address, so the node cannot learn from them who the leader
+/// is.
 #[test]
-fn a_node_comes_back_at_another_address_under_another_claimant() {
+fn a_node_rejoins_at_a_new_address_after_the_claimant_restarted() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 60);
     let claimant = cluster.claimant();
-    let moves = (1..=3).find(|number| *number != claimant).expect("another");
+    let moves = (1..=3).find(|number| *number != claimant).expect("a node other than the claimant");
     cluster.kill(moves);
     cluster.kill(claimant);
     cluster.restart(claimant);
@@ -177,9 +179,9 @@ fn a_node_comes_back_at_another_address_under_another_claimant() {
     get_everywhere(&cluster, "k", 60);
 }
 
-/// The others take it for one that is up, and what they agree on has to reach it.
+/// The peers still see the node as up, so committed changes must continue to reach it.
 #[test]
-fn a_node_whose_disk_refused_its_log_once_takes_part_again() {
+fn a_node_recovers_from_a_failed_raft_log_write() {
     let cluster = Cluster::faulty(3, DISK);
     cluster.join(2);
     cluster.join(3);
@@ -188,14 +190,14 @@ fn a_node_whose_disk_refused_its_log_once_takes_part_again() {
     for number in 1..=3 {
         cluster.fail_at(number, "consensus-write", 1);
         let rack = format!("rack {number}");
-        // Who proposes it to the node that fails may not hear what became of it.
-        eventually("a change to be agreed on", || {
+        // Retry, because a proposal sent to the failing node may get no result.
+        eventually("a membership change to be accepted", || {
             let staged = cluster
                 .node(1)
                 .cli(&["cluster", "location", "node1@test", &rack]);
             staged.status.success().then_some(())
         });
-        eventually("the write to have failed", || {
+        eventually("the injected Raft log write failure to occur", || {
             (cluster.failures_left(number, "consensus-write") == 0).then_some(())
         });
         cluster.agree();

@@ -1,4 +1,4 @@
-//! By which addresses a cluster is found, and what a node is told that was given another.
+//! Joining a cluster: which addresses work, the errors for wrong addresses, and interrupted joins.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -26,7 +26,7 @@ fn a_cluster_is_found_by_the_peer_address_and_by_the_http_address_of_a_member() 
 }
 
 #[test]
-fn an_address_for_redis_clients_is_refused_by_name() {
+fn joining_a_resp_address_is_refused_with_an_explanation() {
     let cluster = Cluster::apart(2, MEMORY);
     let resp = cluster.node(1).resp.to_string();
     let words = [
@@ -48,11 +48,11 @@ fn an_address_for_redis_clients_is_refused_by_name() {
     assert_eq!(started.status.code(), Some(1));
     let said = tests::text(&started);
     assert!(said.contains(words[0]), "{said}");
-    assert!(!data.exists(), "nothing is left behind");
+    assert!(!data.exists(), "a refused start must not create the data directory");
 }
 
 #[test]
-fn a_node_that_ended_before_its_join_was_committed_commits_it_when_it_is_back() {
+fn a_node_killed_before_its_join_is_committed_auto_commits_after_restart() {
     let mut cluster = Cluster::apart(1, DISK);
     let first = cluster.node(1).http.to_string();
     let second = cluster.add(&["--join", &first]);
@@ -62,7 +62,7 @@ fn a_node_that_ended_before_its_join_was_committed_commits_it_when_it_is_back() 
     });
     cluster.kill(second);
     cluster.restart_with(second, &["--join", &first, "--auto-commit"]);
-    eventually("the node to be let in", || {
+    eventually("the node to be admitted to the cluster", || {
         let view = cluster.node(second).json("/v1/cluster");
         let all = view["members"].as_array()?.iter();
         let valid = all.filter(|member| member["status"] == "valid");
@@ -72,7 +72,7 @@ fn a_node_that_ended_before_its_join_was_committed_commits_it_when_it_is_back() 
 }
 
 #[test]
-fn the_last_member_serves_on_whatever_it_was_started_to_join() {
+fn the_last_member_serves_although_its_join_seed_has_left() {
     let mut cluster = Cluster::apart(2, DISK);
     let first = cluster.node(1).http.to_string();
     cluster.join(2);
@@ -81,7 +81,7 @@ fn the_last_member_serves_on_whatever_it_was_started_to_join() {
     assert_eq!(client.run("SET k v"), Reply::ok());
     cluster.node(2).must(&["cluster", "leave", "node1@test"]);
     cluster.commit_on(2);
-    eventually("the first node to go", || {
+    eventually("node1 to exit after leaving", || {
         cluster.node_mut(1).has_ended().then_some(())
     });
     cluster.kill(2);
@@ -89,14 +89,15 @@ fn the_last_member_serves_on_whatever_it_was_started_to_join() {
     assert_eq!(cluster.node(2).client().run("GET k"), "v".into());
 }
 
-/// A program at a free port that answers whoever says something, and hangs up.
-fn stranger(answer: &'static [u8], visitors: usize) -> (SocketAddr, JoinHandle<()>) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("an address");
+/// Starts a non-node server on a free port. For each of `connections` connections it reads once,
+/// sends `answer` and closes.
+fn foreign_server(answer: &'static [u8], connections: usize) -> (SocketAddr, JoinHandle<()>) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
+    let address = listener.local_addr().expect("the listener has an address");
     let serving = std::thread::spawn(move || {
-        for stream in listener.incoming().take(visitors) {
+        for stream in listener.incoming().take(connections) {
             let mut stream = stream.expect("a connection");
-            // Some hang up first.
+            // Ignore errors: the client may close the connection first.
             drop(stream.read(&mut [0; 1024]));
             drop(stream.write_all(answer));
         }
@@ -105,11 +106,12 @@ fn stranger(answer: &'static [u8], visitors: usize) -> (SocketAddr, JoinHandle<(
 }
 
 #[test]
-fn the_port_of_another_program_is_refused_for_what_it_is() {
+fn joining_a_port_of_another_program_reports_what_answered() {
     let cluster = Cluster::apart(1, MEMORY);
     let page: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nConnection: close\r\n\r\nhello";
-    // Each is asked by HTTP, then as a node, and one that does not answer as a node also as Redis.
-    for (answer, visitors, words) in [
+    // The node probes each address with HTTP, then with the peer protocol, and finally with RESP if
+    // the peer handshake gets no reply.
+    for (answer, connections, words) in [
         (page, 2, "speaks HTTP, and did not say where its node"),
         (
             b"SSH-2.0-OpenSSH_9.2\r\n",
@@ -118,16 +120,16 @@ fn the_port_of_another_program_is_refused_for_what_it_is() {
         ),
         (b"", 3, "gave no answer to a hello"),
     ] {
-        let (address, serving) = stranger(answer, visitors);
+        let (address, serving) = foreign_server(answer, connections);
         let address = address.to_string();
         let join = ["cluster", "join", &address];
         cluster.node(1).refuses(&join, &[&address, words]);
-        serving.join().expect("it does not panic");
+        serving.join().expect("the server thread does not panic");
     }
 }
 
 #[test]
-fn a_join_that_nobody_has_committed_is_taken_back() {
+fn an_uncommitted_join_can_be_cancelled() {
     let mut cluster = Cluster::apart(3, DISK);
     let mut own = cluster.node(2).client();
     for n in 0..300 {
@@ -135,14 +137,14 @@ fn a_join_that_nobody_has_committed_is_taken_back() {
     }
     cluster.join(2);
     cluster.join(3);
-    eventually("what it brought to be there", || {
+    eventually("the joining node's keys to be visible in the cluster", || {
         (cluster.node(1).client().run("DBSIZE") == Reply::Int(300)).then_some(())
     });
-    // By itself, and by a member.
+    // Node 3 cancels its own join, and a member cancels node 2's.
     cluster.node(3).must(&["cluster", "leave"]);
     cluster.node(1).must(&["cluster", "leave", "node2@test"]);
     for number in [2, 3] {
-        eventually("the node to end", || {
+        eventually("the node to exit", || {
             cluster.node_mut(number).has_ended().then_some(())
         });
         cluster.restart(number);
@@ -158,12 +160,12 @@ fn a_join_that_nobody_has_committed_is_taken_back() {
             format!("v{n}").as_str().into()
         );
     }
-    // What it had brought it may bring again: it was never let in.
+    // Node 2 may join again with the same data, because its first join was never committed.
     cluster.join(2);
 }
 
 #[test]
-fn a_join_is_given_up_when_the_cluster_is_gone() {
+fn a_join_can_be_cancelled_when_the_cluster_is_unreachable() {
     let mut cluster = Cluster::apart(2, DISK);
     let mut own = cluster.node(2).client();
     assert_eq!(own.run("SET k v"), Reply::ok());
@@ -175,7 +177,7 @@ fn a_join_is_given_up_when_the_cluster_is_gone() {
         said.contains("No member of that cluster answered"),
         "{said}"
     );
-    eventually("the node to end", || {
+    eventually("the node to exit", || {
         cluster.node_mut(2).has_ended().then_some(())
     });
     cluster.restart(2);
@@ -185,7 +187,7 @@ fn a_join_is_given_up_when_the_cluster_is_gone() {
 }
 
 #[test]
-fn a_service_that_a_new_member_brings_along_is_served_by_all() {
+fn a_service_introduced_by_a_new_member_is_served_by_all_nodes() {
     let mut cluster = Cluster::apart(1, MEMORY);
     let clerk = tests::guest("clerk").display().to_string();
     cluster.add(&["--vnode", &clerk]);
@@ -193,7 +195,7 @@ fn a_service_that_a_new_member_brings_along_is_served_by_all() {
     cluster.join(2);
     cluster.commit();
     for node in cluster.nodes() {
-        eventually("the service", || {
+        eventually("the node to know the new service", || {
             (node.get("/v1/services/clerk").0 == 200).then_some(())
         });
         assert_eq!(node.client().run("BALANCE a"), Reply::Int(5));
@@ -201,7 +203,7 @@ fn a_service_that_a_new_member_brings_along_is_served_by_all() {
 }
 
 #[test]
-fn a_node_that_ended_before_it_heard_that_it_was_let_in_joins_when_it_is_back() {
+fn a_node_that_crashes_just_after_admission_completes_its_join_on_restart() {
     let mut cluster = Cluster::faulty(2, DISK);
     assert_eq!(cluster.node(2).client().run("SET k v"), Reply::ok());
     cluster.end_at(2, "let-in", 0);
@@ -214,7 +216,7 @@ fn a_node_that_ended_before_it_heard_that_it_was_let_in_joins_when_it_is_back() 
 }
 
 #[test]
-fn a_minority_lets_nobody_in() {
+fn a_minority_admits_no_new_node() {
     let mut cluster = Cluster::of(2, DISK);
     let third = cluster.add(&[]);
     let follower = 3 - cluster.claimant();
@@ -226,8 +228,8 @@ fn a_minority_lets_nobody_in() {
         .refuses(&join, &["cannot let this node in"]);
     assert_eq!(cluster.node(third).json("/v1/status")["verdict"], "ok");
     cluster.restart(3 - follower);
-    eventually("the node to be let in", || {
-        // One that is not confirmed in time may be made all the same.
+    eventually("the node to be admitted to the cluster", || {
+        // Ignore the result: a join that times out may still take effect.
         cluster.node(third).cli(&join);
         let view = cluster.node(1).json("/v1/cluster");
         (view["members"].as_array()?.len() == 3).then_some(())
@@ -235,7 +237,7 @@ fn a_minority_lets_nobody_in() {
     cluster.commit();
 }
 
-/// What the second node says when it does not start on that directory.
+/// Starts node 2 on `data`, asserts that it exits with an error, and returns its output.
 fn refused_start(data: &Path, flags: &[&str]) -> String {
     let node = ["--vnode", "kv", "--name", "node2@test", "--port", "0"];
     let started = tests::run(&[&node[..], &["--data", tests::arg(&data)], flags].concat());
@@ -244,7 +246,7 @@ fn refused_start(data: &Path, flags: &[&str]) -> String {
 }
 
 #[test]
-fn a_node_with_another_number_of_replicas_neither_joins_nor_comes_back() {
+fn a_node_with_a_different_n_can_neither_join_nor_restart() {
     let words = "has n=3 in the cluster and n=1 on this node; start it with --n 3";
     let mut cluster = Cluster::of(2, DISK);
     let first = cluster.node(1).http.to_string();
@@ -261,7 +263,7 @@ fn a_node_with_another_number_of_replicas_neither_joins_nor_comes_back() {
 }
 
 #[test]
-fn a_copy_of_a_member_that_runs_does_not_start() {
+fn a_copy_of_a_running_members_data_directory_does_not_start() {
     let mut cluster = Cluster::of(2, DISK);
     let copy = cluster.folder().join("copy");
     cluster.kill(2);

@@ -1,5 +1,5 @@
-//! A node is killed in the middle of a change. Whatever it had done by then, the cluster is as it was before the change or as it
-//! is after it, what was acknowledged is there, and the change can be brought to its end.
+//! Kills a node in the middle of a membership change. The change must apply completely or not at
+//! all, acknowledged writes must survive, and the change must be completable afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use tests::{Cluster, Node, eventually, up};
 use super::DISK;
 use super::registers::Registers;
 
-/// Who is killed.
+/// Which node is killed.
 #[derive(Clone, Copy, Debug)]
 enum Victim {
     Claimant,
@@ -18,59 +18,61 @@ enum Victim {
     Joiner,
 }
 
-/// When.
+/// When the node is killed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Moment {
-    /// The request is on its way; the node starts again at once.
+    /// While the request is in flight. The node restarts immediately.
     Sent,
-    /// Another node has seen the first effect; the node starts again once it is missed.
+    /// After another node has seen the request's first effect. The node restarts once it is seen as
+    /// down.
     Seen,
-    /// The same, once partitions have moved and hold something.
+    /// Like `Seen`, but after partitions have moved and received writes.
     Moved,
 }
 
-/// Keys that hold something from the beginning, those that are written all the time, and those that are written once partitions
-/// have moved.
+/// Keys below `SEEDED` are written at the start, keys below `WRITTEN` continuously, and the rest up
+/// to `KEYS` after partitions have moved.
 const SEEDED: usize = 15;
 const WRITTEN: usize = 30;
 const KEYS: usize = 45;
 
 #[test]
-fn the_claimant_may_be_killed_during_each_step_of_a_change() {
+fn a_join_survives_killing_the_claimant_at_each_step() {
     grow_while_killing(Victim::Claimant);
 }
 
 #[test]
-fn another_voter_may_be_killed_during_each_step_of_a_change() {
+fn a_join_survives_killing_another_voter_at_each_step() {
     grow_while_killing(Victim::Voter);
 }
 
 #[test]
-fn the_node_that_joins_may_be_killed_during_each_step_of_its_change() {
+fn a_join_survives_killing_the_joining_node_at_each_step() {
     grow_while_killing(Victim::Joiner);
 }
 
-/// Three nodes join three others, one after the other, and each step of that is disturbed.
+/// Adds three nodes, one at a time, to a cluster of three, and kills the victim during each join,
+/// plan and commit.
 fn grow_while_killing(victim: Victim) {
-    let mut story = Story {
+    let mut scenario = Scenario {
         cluster: Cluster::of(3, &[DISK, &["--n", "1"]].concat()),
         victim,
         joiner: 0,
         registers: Registers::new(KEYS),
     };
-    story.cluster.seated();
-    let first = story.cluster.node(1).resp;
-    story.registers.write(first, 0..SEEDED);
+    scenario.cluster.seated();
+    let first = scenario.cluster.node(1).resp;
+    scenario.registers.write(first, 0..SEEDED);
     for moment in [Moment::Sent, Moment::Seen, Moment::Moved] {
         println!("{victim:?} {moment:?}");
-        story.joiner = story.cluster.add(&[]);
-        story.join(moment);
-        story.plan();
-        story.commit(moment);
+        scenario.joiner = scenario.cluster.add(&[]);
+        scenario.join(moment);
+        scenario.plan();
+        scenario.commit(moment);
     }
 }
 
-/// A request, and the node that is asked.
+/// An HTTP request, and the node that receives it.
 struct Request<'a> {
     through: usize,
     method: &'a str,
@@ -78,15 +80,15 @@ struct Request<'a> {
     body: &'a str,
 }
 
-struct Story {
+struct Scenario {
     cluster: Cluster,
     victim: Victim,
     joiner: usize,
     registers: Registers,
 }
 
-impl Story {
-    /// The number of whoever is killed next.
+impl Scenario {
+    /// The number of the node to kill next.
     fn victim(&self) -> usize {
         let claimant = self.cluster.claimant();
         match self.victim {
@@ -97,18 +99,19 @@ impl Story {
         }
     }
 
-    /// A member that is not killed.
-    fn witness(&self, victim: usize) -> &Node {
+    /// A member other than the victim.
+    fn observer(&self, victim: usize) -> &Node {
         let number = if victim == 3 { 2 } else { 3 };
         self.cluster.node(number)
     }
 
-    /// Kills the victim while a request is dealt with, and starts it again. Returns the status of the answer, if one came.
-    fn disturb(&mut self, victim: usize, moment: Moment, request: &Request<'_>) -> Option<u16> {
-        let witness = self.witness(victim);
-        let epoch = epoch(witness);
-        let mut events = witness.events();
-        let at = witness.resp;
+    /// Kills the victim while `request` is being handled, and restarts it. Returns the response
+    /// status, if a response arrived.
+    fn kill_during(&mut self, victim: usize, moment: Moment, request: &Request<'_>) -> Option<u16> {
+        let observer = self.observer(victim);
+        let epoch = epoch(observer);
+        let mut events = observer.events();
+        let at = observer.resp;
         let writer = self.registers.write_through(at, WRITTEN);
         let through = self.cluster.node(request.through);
         let pending = through.begin(request.method, request.path, request.body);
@@ -126,9 +129,9 @@ impl Story {
         let status = pending.status();
         let name = format!("node{victim}@test");
         if moment != Moment::Sent {
-            let witness = self.witness(victim);
-            eventually("the node to be missed", || {
-                let view = witness.json("/v1/cluster");
+            let observer = self.observer(victim);
+            eventually("the killed node to be seen as down", || {
+                let view = observer.json("/v1/cluster");
                 (!up(&view).contains(&name.as_str())).then_some(())
             });
         }
@@ -137,33 +140,33 @@ impl Story {
         status
     }
 
-    /// The joiner asks the victim to be let in; if it is the victim itself, the first node.
+    /// Joins the new node through the victim, or through node 1 if the new node is the victim.
     fn join(&mut self, moment: Moment) {
         let victim = self.victim();
         let contact = if victim == self.joiner { 1 } else { victim };
         let address = self.cluster.node(contact).peer;
-        let before = self.witness(victim).json("/v1/ring");
+        let before = self.observer(victim).json("/v1/ring");
         let request = Request {
             through: self.joiner,
             method: "POST",
             path: "/v1/changes",
             body: &format!(r#"{{"action": "join", "address": "{address}"}}"#),
         };
-        let status = self.disturb(victim, moment, &request);
-        let home = self.witness(victim).json("/v1/cluster")["cluster"].clone();
+        let status = self.kill_during(victim, moment, &request);
+        let home = self.observer(victim).json("/v1/cluster")["cluster"].clone();
         let joiner = self.cluster.node(self.joiner);
-        // One that was let in may have to wait for a claimant who tells it of the cluster.
+        // An admitted node may still be waiting for a claimant to send it the cluster map.
         if status != Some(200) && joiner.json("/v1/cluster")["cluster"] != home {
-            // It is outside, and the others do without it.
+            // The new node was not admitted. Wait for the existing members, then join again.
             let others: Vec<&Node> = self.cluster.nodes().collect();
-            eventually("the members to be back", || {
-                let view = self.witness(victim).json("/v1/cluster");
+            eventually("all existing members to be up", || {
+                let view = self.observer(victim).json("/v1/cluster");
                 let back = |node: &&Node| up(&view).contains(&node.name.as_str());
                 others[..others.len() - 1].iter().all(back).then_some(())
             });
-            // Members that are back may still be about to agree on who decides, and then say "try again".
+            // The restarted members may still be electing a leader, and refuse the join until then.
             let first = self.cluster.node(1).http.to_string();
-            eventually("the node to be let in", || {
+            eventually("the node to be admitted to the cluster", || {
                 joiner.cli(&["cluster", "join", &first]);
                 (joiner.json("/v1/cluster")["cluster"] == home).then_some(())
             });
@@ -172,61 +175,61 @@ impl Story {
         let view = joiner.json("/v1/cluster");
         assert_eq!(staged(&view), [("join", joiner.name.as_str())]);
         assert_eq!(joiner.json("/v1/ring")["owners"], before["owners"]);
-        self.all_is_served();
+        self.assert_all_keys_served();
     }
 
-    /// A plan changes nothing, so nothing has changed.
+    /// Kills the victim during a plan request, which must not change the cluster.
     fn plan(&mut self) {
         let victim = self.victim();
-        let before = self.witness(victim).json("/v1/cluster");
+        let before = self.observer(victim).json("/v1/cluster");
         let request = Request {
             through: victim,
             method: "GET",
             path: "/v1/plan",
             body: "",
         };
-        self.disturb(victim, Moment::Sent, &request);
+        self.kill_during(victim, Moment::Sent, &request);
         self.cluster.agree();
-        let after = self.witness(victim).json("/v1/cluster");
+        let after = self.observer(victim).json("/v1/cluster");
         for what in ["epoch", "staged"] {
             assert_eq!(after[what], before[what], "{what}");
         }
-        self.all_is_served();
+        self.assert_all_keys_served();
     }
 
     fn commit(&mut self, moment: Moment) {
         let victim = self.victim();
-        let before = Owners::of(self.witness(victim));
-        let plan = self.witness(victim).json("/v1/plan");
+        let before = Owners::of(self.observer(victim));
+        let plan = self.observer(victim).json("/v1/plan");
         let expected = before.after(&plan);
-        let id = plan["id"].as_str().expect("a name");
+        let id = plan["id"].as_str().expect("the JSON field is a string");
         let request = Request {
             through: victim,
             method: "POST",
             path: &format!("/v1/plan/{id}/commit"),
             body: "",
         };
-        let status = self.disturb(victim, moment, &request);
+        let status = self.kill_during(victim, moment, &request);
         self.cluster.agree();
-        let witness = self.witness(victim);
-        if !staged(&witness.json("/v1/cluster")).is_empty() {
-            // It was not committed, so nothing has moved.
+        let observer = self.observer(victim);
+        if !staged(&observer.json("/v1/cluster")).is_empty() {
+            // The plan was not committed, so no partition has moved.
             assert_ne!(status, Some(200));
-            let now = Owners::of(witness);
+            let now = Owners::of(observer);
             assert_eq!((&now.now, &now.next), (&before.now, &before.next));
-            // What is written meanwhile makes them larger.
-            let again = before.after(&witness.json("/v1/plan"));
+            // Compare only the owners: concurrent writes change the sizes in the plan.
+            let again = before.after(&observer.json("/v1/plan"));
             assert_eq!(again, expected);
-            witness.must(&["cluster", "plan"]);
-            witness.must(&["cluster", "commit"]);
+            observer.must(&["cluster", "plan"]);
+            observer.must(&["cluster", "commit"]);
         }
         self.moved_to(&expected);
-        self.all_is_served();
+        self.assert_all_keys_served();
     }
 
-    /// Waits until everything has moved that is to.
+    /// Waits until all pending transfers have finished, and asserts that the owners are `expected`.
     fn moved_to(&self, expected: &[String]) {
-        eventually("everything to move", || {
+        eventually("all pending transfers to finish", || {
             let settled = |node: &Node| Owners::of(node).pending().is_empty();
             self.cluster.nodes().all(settled).then_some(())
         });
@@ -234,25 +237,26 @@ impl Story {
         assert_eq!(Owners::of(self.cluster.node(1)).now, expected);
         for node in self.cluster.nodes() {
             let view = node.json("/v1/cluster");
-            let members = view["members"].as_array().expect("members");
+            let members = view["members"].as_array().expect("the JSON field is an array");
             assert!(members.iter().all(|member| member["status"] == "valid"));
             assert_eq!(members.len(), self.cluster.nodes().count());
         }
     }
 
-    /// Every node has every key of the node that owns it, with what was acknowledged last.
-    fn all_is_served(&self) {
+    /// Asserts that every node reads each key from its owner, with at least the last acknowledged
+    /// value.
+    fn assert_all_keys_served(&self) {
         let owners = Owners::of(self.cluster.node(1)).now;
         for node in self.cluster.nodes() {
             let mut client = node.client();
             for key in self.registers.keys() {
-                // A link that broke may cost a command, and a node that got no time for a while is stood in for until it is
-                // heard again, and what was written meanwhile has come home.
+                // Retry: a broken link may fail a command, and a node starved of CPU is replaced by
+                // fallbacks until it is seen as up and their writes are handed back.
                 eventually(&format!("{key} by {}", node.name), || {
                     let traced = client.run(&format!("VNODE.TRACE GET {key}")).items();
                     let right = !matches!(traced[0], Reply::Error(_)) && {
                         let step = traced[1].clone().items()[0].clone().items();
-                        let partition = usize::try_from(step[1].int()).expect("a partition");
+                        let partition = usize::try_from(step[1].int()).expect("the number is in range");
                         let owner = step[0].text() == owners[partition];
                         owner && step[2].text() == "primary" && self.registers.fit(key, &traced[0])
                     };
@@ -269,27 +273,27 @@ impl Story {
 impl std::fmt::Display for Request<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (method, path) = (self.method, self.path);
-        write!(f, "{method} {path} through {}, end", self.through)
+        write!(f, "{method} {path} through {}, kill", self.through)
     }
 }
 
 fn epoch(node: &Node) -> u64 {
     let view = node.json("/v1/cluster");
-    view["epoch"].as_u64().expect("a number")
+    view["epoch"].as_u64().expect("the JSON field is a number")
 }
 
 fn staged(view: &Value) -> Vec<(&str, &str)> {
-    let staged = view["staged"].as_array().expect("a list");
+    let staged = view["staged"].as_array().expect("the JSON field is an array");
     staged
         .iter()
         .map(|change| {
-            let action = change["action"].as_str().expect("text");
-            (action, change["node"].as_str().expect("text"))
+            let action = change["action"].as_str().expect("the JSON field is a string");
+            (action, change["node"].as_str().expect("the JSON field is a string"))
         })
         .collect()
 }
 
-/// Who owns each partition, and who is to own it.
+/// The current and the next owner of each partition.
 struct Owners {
     now: Vec<String>,
     next: Vec<String>,
@@ -298,18 +302,18 @@ struct Owners {
 impl Owners {
     fn of(node: &Node) -> Owners {
         let ring = node.json("/v1/ring");
-        let owners = ring["owners"].as_array().expect("owners");
+        let owners = ring["owners"].as_array().expect("the JSON field is an array");
         let now: Vec<String> = owners.iter().map(name).collect();
         let mut next = now.clone();
-        for transfer in ring["pending"].as_array().expect("transfers") {
+        for transfer in ring["pending"].as_array().expect("the JSON field is an array") {
             next[partition(transfer)] = name(&transfer["to"]);
         }
         Owners { now, next }
     }
 
-    /// Who is to own each partition once a plan is committed.
+    /// The owner of each partition after `plan` is committed.
     fn after(&self, plan: &Value) -> Vec<String> {
-        let moves = plan["moves"].as_array().expect("moves");
+        let moves = plan["moves"].as_array().expect("the JSON field is an array");
         let to: BTreeMap<usize, String> = moves
             .iter()
             .map(|step| (partition(step), name(&step["to"])))
@@ -320,7 +324,7 @@ impl Owners {
             .collect()
     }
 
-    /// The partitions that are to move.
+    /// The partitions with a pending transfer.
     fn pending(&self) -> BTreeSet<usize> {
         (0..self.now.len())
             .filter(|partition| self.now[*partition] != self.next[*partition])
@@ -329,10 +333,10 @@ impl Owners {
 }
 
 fn name(value: &Value) -> String {
-    value.as_str().expect("a name").to_owned()
+    value.as_str().expect("the JSON field is a string").to_owned()
 }
 
 fn partition(value: &Value) -> usize {
-    let number = value["partition"].as_u64().expect("a number");
-    usize::try_from(number).expect("a small number")
+    let number = value["partition"].as_u64().expect("the JSON field is a number");
+    usize::try_from(number).expect("the number is in range")
 }

@@ -1,15 +1,15 @@
-//! Partitions that hold data go to other nodes while clients write to them.
+//! Partitions with data move to other nodes while clients write to them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tests::resp::{Reply, line};
 use tests::{Cluster, Node, eventually};
 
-use super::{DISK, MEMORY, insist, shares};
+use super::{DISK, MEMORY, retry_until_ok, shares};
 
 const KEYS: usize = 100;
 
-/// Sets keys of its own on each of the nodes.
+/// Sets `KEYS` keys that are prefixed with the node's name.
 fn fill(node: &Node) {
     let mut client = node.client();
     for n in 0..KEYS {
@@ -20,13 +20,13 @@ fn fill(node: &Node) {
     }
 }
 
-/// Asserts that every node has all keys of all of them.
-fn all_have_all(cluster: &Cluster, names: &[String]) {
+/// Asserts that every node can read the keys written by each node in `names`.
+fn assert_all_keys_everywhere(cluster: &Cluster, names: &[String]) {
     for node in cluster.nodes() {
         let mut client = node.client();
         for name in names {
             for n in 0..KEYS {
-                let value = insist(&mut client, &format!("GET {name}-{n}"));
+                let value = retry_until_ok(&mut client, &format!("GET {name}-{n}"));
                 assert_eq!(
                     value,
                     format!("v{n}").as_str().into(),
@@ -35,17 +35,18 @@ fn all_have_all(cluster: &Cluster, names: &[String]) {
                 );
             }
         }
-        let counted = insist(&mut client, "DBSIZE");
+        let counted = retry_until_ok(&mut client, "DBSIZE");
         assert_eq!(
             counted.int(),
-            i64::try_from(names.len() * KEYS).expect("few")
+            i64::try_from(names.len() * KEYS).expect("the count fits in i64")
         );
     }
 }
 
-/// As in the second tutorial: each of three nodes holds 100 keys before they join, and each has all 300 afterwards.
+/// As in the second tutorial: three nodes hold 100 keys each before they join, and each serves all
+/// 300 afterwards.
 #[test]
-fn nodes_that_join_with_data_bring_it_along() {
+fn nodes_that_join_with_data_add_it_to_the_cluster() {
     for flags in [MEMORY.to_vec(), [DISK, &["--n", "1"]].concat()] {
         let cluster = Cluster::apart(3, &flags);
         let names: Vec<String> = cluster.nodes().map(|node| node.name.clone()).collect();
@@ -53,12 +54,12 @@ fn nodes_that_join_with_data_bring_it_along() {
         cluster.join(2);
         cluster.join(3);
         cluster.commit();
-        eventually("what joined to come home", || {
+        eventually("the joined nodes' rows to reach their owners", || {
             let none =
                 |node: &Node| node.json("/v1/transfers")["transfers"] == serde_json::json!([]);
             cluster.nodes().all(none).then_some(())
         });
-        all_have_all(&cluster, &names);
+        assert_all_keys_everywhere(&cluster, &names);
         for (name, partitions) in shares(&cluster.node(1).json("/v1/cluster")) {
             assert!((20..=23).contains(&partitions), "{name} has {partitions}");
         }
@@ -66,7 +67,7 @@ fn nodes_that_join_with_data_bring_it_along() {
 }
 
 #[test]
-fn a_node_that_leaves_leaves_its_data_with_the_others() {
+fn a_leaving_node_hands_its_data_to_the_remaining_nodes() {
     let mut cluster = Cluster::of(3, &["--storage", "memory", "--n", "1"]);
     let names = vec![cluster.node(2).name.clone()];
     fill(cluster.node(2));
@@ -75,10 +76,10 @@ fn a_node_that_leaves_leaves_its_data_with_the_others() {
     let ended = cluster.take(3).ended();
     assert_eq!(ended.status.code(), Some(0), "{}", ended.printed);
     cluster.agree();
-    all_have_all(&cluster, &names);
+    assert_all_keys_everywhere(&cluster, &names);
 }
 
-/// Ends the writers, also when the test fails meanwhile.
+/// Stops the writers on drop, even if the test panics.
 struct Stop<'a>(&'a AtomicBool);
 
 impl Drop for Stop<'_> {
@@ -87,7 +88,7 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// Nothing is refused, counted twice or missing while partitions move.
+/// No command is refused, applied twice or lost while partitions move.
 #[test]
 fn counters_and_keys_stay_exact_while_a_node_joins() {
     for flags in [MEMORY.to_vec(), [MEMORY, &["--n", "1"]].concat()] {
@@ -118,33 +119,33 @@ fn counters_and_keys_stay_exact_while_a_node_joins() {
             first.must(&["cluster", "plan"]);
             first.must(&["cluster", "commit"]);
             let mut client = first.client();
-            eventually("the new node to have its share", || {
+            eventually("the new node to own its share of the ring", || {
                 assert_eq!(
                     client.run("DBSIZE").int(),
-                    i64::try_from(KEYS).expect("few")
+                    i64::try_from(KEYS).expect("the count fits in i64")
                 );
                 (first.json("/v1/cluster")["ready"] == true).then_some(())
             });
             stop.store(true, Ordering::Relaxed);
             let counted: Vec<i64> = counting
                 .into_iter()
-                .map(|writer| writer.join().expect("a writer"))
+                .map(|writer| writer.join().expect("the client thread does not panic"))
                 .collect();
             let mut client = cluster.node(2).client();
             for (writer, counted) in counted.into_iter().enumerate() {
                 let sum: i64 = (0..10)
-                    .map(|n| insist(&mut client, &format!("COUNT counter-{writer}-{n}")).int())
+                    .map(|n| retry_until_ok(&mut client, &format!("COUNT counter-{writer}-{n}")).int())
                     .sum();
-                assert_eq!(sum, counted, "of writer {writer}");
+                assert_eq!(sum, counted, "wrong total for writer {writer}");
             }
         });
     }
 }
 
-/// A write that waits for a partition to change its owner is not overtaken by one that its client sends later.
+/// A write that waits for an ownership change is not overtaken by a later write of the same client.
 #[test]
 fn writes_of_one_client_stay_in_order_while_partitions_move() {
-    const UNDER_WAY: usize = 16;
+    const IN_FLIGHT: usize = 16;
     let cluster = Cluster::apart(2, &[MEMORY, &["--n", "1"]].concat());
     let (first, stop) = (cluster.node(1), AtomicBool::new(false));
     std::thread::scope(|scope| {
@@ -153,14 +154,14 @@ fn writes_of_one_client_stay_in_order_while_partitions_move() {
             move || {
                 let mut client = first.client();
                 let mut sent = 0;
-                while !stop.load(Ordering::Relaxed) || sent < UNDER_WAY {
+                while !stop.load(Ordering::Relaxed) || sent < IN_FLIGHT {
                     client.send(&line(&format!("SET k{key} {sent}")));
                     sent += 1;
-                    if sent > UNDER_WAY {
+                    if sent > IN_FLIGHT {
                         assert_eq!(client.reply(), Reply::ok());
                     }
                 }
-                for _ in 0..UNDER_WAY {
+                for _ in 0..IN_FLIGHT {
                     assert_eq!(client.reply(), Reply::ok());
                 }
                 (key, client.run(&format!("GET k{key}")), sent - 1)
@@ -171,7 +172,7 @@ fn writes_of_one_client_stay_in_order_while_partitions_move() {
         cluster.commit();
         stop.store(true, Ordering::Relaxed);
         for writer in writers {
-            let (key, there, last) = writer.join().expect("a writer");
+            let (key, there, last) = writer.join().expect("the client thread does not panic");
             assert_eq!(there, last.to_string().as_str().into(), "k{key}");
         }
     });

@@ -1,4 +1,4 @@
-//! What a plan says of the data that would move, and what a commit is waited for.
+//! A plan's estimates and warnings, and what waiting for a commit guarantees.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use tests::{Cluster, Node, eventually};
 
 use super::{MEMORY, seen_unreachable};
 
-/// Objects and bytes of each partition that a node holds, all services together.
+/// Objects and bytes in each partition of a node, summed over all services.
 fn held(node: &Node) -> BTreeMap<u64, (u64, u64)> {
     let view = node.json("/v1/vnodes");
     let mut held: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
-    for vnode in view["vnodes"].as_array().expect("vnodes") {
-        let number = |what: &str| vnode[what].as_u64().expect("a number");
+    for vnode in view["vnodes"].as_array().expect("the JSON field is an array") {
+        let number = |what: &str| vnode[what].as_u64().expect("the JSON field is a number");
         let all = held.entry(number("partition")).or_default();
         *all = (all.0 + number("objects"), all.1 + number("bytes"));
     }
@@ -21,11 +21,11 @@ fn held(node: &Node) -> BTreeMap<u64, (u64, u64)> {
 }
 
 fn moves(plan: &Value) -> &[Value] {
-    plan["moves"].as_array().expect("moves")
+    plan["moves"].as_array().expect("the JSON field is an array")
 }
 
 #[test]
-fn a_plan_says_how_much_moves_and_how_long_that_takes() {
+fn a_plan_estimates_the_size_and_duration_of_its_transfers() {
     let cluster = Cluster::apart(2, MEMORY);
     let first = cluster.node(1);
     let mut client = first.client();
@@ -34,15 +34,16 @@ fn a_plan_says_how_much_moves_and_how_long_that_takes() {
     }
     cluster.join(2);
     let held = held(first);
-    // The other node asks the owner.
+    // The joining node gets the sizes from the owner.
     for node in cluster.nodes() {
         let plan = eventually("the joiner to know the plan", || {
             let (status, body) = node.get("/v1/plan");
-            (status == 200).then(|| serde_json::from_str::<Value>(&body).expect("JSON"))
+            (status == 200).then(|| serde_json::from_str::<Value>(&body).expect("the text is valid JSON"))
         });
         let (mut objects, mut bytes) = (0, 0);
         for step in moves(&plan) {
-            // It takes three ranges along, and a single node stores each in its first replica.
+            // A partition moves with three ranges, and a single node stores each range only in its
+            // first replica.
             let (partition, ring) = (step["partition"].as_u64().unwrap(), held.len() as u64);
             let ranges = [0, 1, 2].map(|behind| held[&((partition + ring - behind) % ring)]);
             let count: u64 = ranges.iter().map(|range| range.0).sum();
@@ -65,8 +66,8 @@ fn a_plan_says_how_much_moves_and_how_long_that_takes() {
             (&pair["objects"], &pair["bytes"]),
             (&objects.into(), &bytes.into())
         );
-        let rate = total["rate_bytes_per_second"].as_f64().expect("a rate");
-        let seconds = total["estimated_seconds"].as_f64().expect("a time");
+        let rate = total["rate_bytes_per_second"].as_f64().expect("the JSON field is a number");
+        let seconds = total["estimated_seconds"].as_f64().expect("the JSON field is a number");
         #[allow(clippy::cast_precision_loss, reason = "few bytes")]
         let expected = bytes as f64 / rate;
         assert!((seconds - expected).abs() < 0.002, "{seconds} {expected}");
@@ -77,7 +78,7 @@ fn a_plan_says_how_much_moves_and_how_long_that_takes() {
 }
 
 #[test]
-fn a_plan_says_of_what_it_does_not_know_how_much_it_is() {
+fn a_plan_counts_the_partitions_whose_size_is_unknown() {
     let mut cluster = Cluster::of(3, MEMORY);
     cluster.add(&[]);
     cluster.join(4);
@@ -98,7 +99,7 @@ fn a_plan_says_of_what_it_does_not_know_how_much_it_is() {
 }
 
 #[test]
-fn a_plan_says_who_gets_or_gives_partitions_and_is_not_up() {
+fn a_plan_warns_of_down_nodes_that_send_or_receive_partitions() {
     let mut cluster = Cluster::of(3, MEMORY);
     cluster.kill(3);
     let first = cluster.node(1);
@@ -116,15 +117,15 @@ fn a_plan_says_who_gets_or_gives_partitions_and_is_not_up() {
 }
 
 #[test]
-fn a_node_may_be_killed_as_soon_as_a_commit_was_waited_for() {
+fn the_cluster_survives_a_kill_right_after_a_commit_has_settled() {
     let mut cluster = Cluster::apart(3, MEMORY);
     cluster.join(2);
     cluster.join(3);
     cluster.commit_on(1);
     cluster.kill(1);
-    // The two that are left are a majority.
+    // The two remaining nodes are a majority.
     let change = ["cluster", "location", "node2@test", "here"];
-    eventually("a change to be agreed on", || {
+    eventually("a membership change to be accepted", || {
         let output = cluster.node(2).cli(&change);
         output.status.success().then_some(())
     });

@@ -1,8 +1,9 @@
-//! `host recover`: one node goes on without the majority, and what becomes of the others and their rows.
+//! `host recover`: one node continues without a majority, and what happens to the other nodes and
+//! their rows.
 
 use tests::{Cluster, arg, eventually, run, text};
 
-use super::{DISK, get_everywhere, insist, seen_unreachable, set_and_get_everywhere, shares};
+use super::{DISK, get_everywhere, retry_until_ok, seen_unreachable, set_and_get_everywhere, shares};
 
 fn recover(cluster: &Cluster, number: usize) {
     let data = arg(&cluster.node(number).data);
@@ -11,7 +12,7 @@ fn recover(cluster: &Cluster, number: usize) {
 }
 
 #[test]
-fn one_node_goes_on_when_the_others_are_lost_for_good() {
+fn one_node_continues_after_the_others_are_permanently_lost() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 60);
     let data = cluster.node(1).data.clone();
@@ -29,7 +30,7 @@ fn one_node_goes_on_when_the_others_are_lost_for_good() {
     drop((cluster.take(2), cluster.take(3)));
     let first = cluster.node(1);
     for lost in ["node2@test", "node3@test"] {
-        let removed = eventually("the node to decide alone", || {
+        let removed = eventually("the recovered node to accept a change on its own", || {
             let output = first.cli(&["cluster", "force-remove", lost]);
             output.status.success().then_some(output)
         });
@@ -38,17 +39,18 @@ fn one_node_goes_on_when_the_others_are_lost_for_good() {
     cluster.commit_on(1);
     let view = first.json("/v1/cluster");
     assert_eq!(shares(&view), [("node1@test".to_owned(), 64)]);
-    // With 22 partitions it had a replica of every key.
+    // With 22 partitions, the surviving node had a replica of every key.
     get_everywhere(&cluster, "k", 60);
 }
 
-/// It owns all replicas of each key from then on, and two that are empty would be enough for a read.
+/// The last member owns all replicas of each key, and two empty replicas would satisfy a read
+/// quorum.
 #[test]
-fn the_last_member_fills_what_it_takes_over_from_what_it_has() {
+fn the_last_member_fills_its_new_partitions_from_its_own_replicas() {
     let mut cluster = Cluster::of(3, DISK);
     let mut client = cluster.node(3).client();
     let is_here = |n: &usize| {
-        insist(&mut client, &format!("VNODE.WITH W 3 -- SET k{n} v"));
+        retry_until_ok(&mut client, &format!("VNODE.WITH W 3 -- SET k{n} v"));
         let replicas = client.run(&format!("VNODE.PREFLIST k{n}")).items();
         replicas
             .into_iter()
@@ -72,7 +74,7 @@ fn the_last_member_fills_what_it_takes_over_from_what_it_has() {
 }
 
 #[test]
-fn a_majority_that_was_not_lost_follows_to_another_address_with_its_rows() {
+fn a_surviving_majority_follows_a_recovered_node_at_a_new_address_and_keeps_rows() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 60);
     cluster.kill(3);
@@ -91,7 +93,7 @@ fn a_majority_that_was_not_lost_follows_to_another_address_with_its_rows() {
 }
 
 #[test]
-fn who_has_seen_a_resize_that_the_recovery_lacks_ends_and_keeps_its_rows() {
+fn nodes_with_a_resize_that_the_recovered_node_lacks_exit_and_keep_their_rows() {
     let mut cluster = Cluster::of(3, &[DISK, &["--ring-size", "16"]].concat());
     set_and_get_everywhere(&cluster, "k", 60);
     cluster.kill(3);
@@ -101,7 +103,7 @@ fn who_has_seen_a_resize_that_the_recovery_lacks_ends_and_keeps_its_rows() {
     first.must(&["cluster", "plan"]);
     first.must(&["cluster", "commit"]);
     first.must(&["cluster", "down", "node3@test"]);
-    eventually("the ring to flip", || {
+    eventually("the resized ring to take effect", || {
         let mut nodes = cluster.alive();
         nodes
             .all(|node| node.json("/v1/ring")["size"] == 32)
@@ -110,14 +112,14 @@ fn who_has_seen_a_resize_that_the_recovery_lacks_ends_and_keeps_its_rows() {
     recover(&cluster, 3);
     cluster.restart(3);
     for number in [1, 2] {
-        eventually("the node to end", || {
+        eventually("the node to exit", || {
             cluster.node_mut(number).has_ended().then_some(())
         });
     }
-    // As their logs advise.
+    // Recover node 1, as the stopped nodes' logs advise.
     recover(&cluster, 1);
     cluster.restart(1);
-    eventually("the third node to follow", || {
+    eventually("node3 to adopt the resized ring", || {
         (cluster.node(3).json("/v1/ring")["size"] == 32).then_some(())
     });
     cluster.restart(2);

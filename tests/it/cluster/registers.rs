@@ -1,4 +1,5 @@
-//! Keys whose values only grow: what a key holds says how much of what was acknowledged is there.
+//! Keys with monotonically increasing values, so that a read shows whether an acknowledged write
+//! was lost.
 
 use std::net::{SocketAddr, TcpStream};
 use std::ops::Range;
@@ -9,7 +10,7 @@ use std::thread::JoinHandle;
 use tests::PATIENCE;
 use tests::resp::{Client, Reply};
 
-/// What a key may hold.
+/// The bounds of the values that a key may hold.
 #[derive(Clone, Copy, Default)]
 struct Register {
     /// The newest value that was acknowledged; 0 for none.
@@ -18,7 +19,7 @@ struct Register {
     tried: u64,
 }
 
-/// The keys, named by their numbers, and the last value that was given out.
+/// A set of numbered keys, and the last value written to any of them.
 #[derive(Clone)]
 pub(super) struct Registers {
     registers: Vec<Register>,
@@ -26,7 +27,7 @@ pub(super) struct Registers {
 }
 
 impl Registers {
-    /// So many keys without values.
+    /// Creates `count` keys without values.
     pub(super) fn new(count: usize) -> Registers {
         Registers {
             registers: vec![Register::default(); count],
@@ -34,7 +35,7 @@ impl Registers {
         }
     }
 
-    /// Gives these keys new values.
+    /// Writes a new value to each of `keys`.
     pub(super) fn write(&mut self, at: SocketAddr, keys: Range<usize>) {
         let mut client = connect(at);
         for number in keys {
@@ -48,34 +49,36 @@ impl Registers {
         (0..self.registers.len()).map(Key)
     }
 
-    /// Whether this may be what the key holds.
+    /// Whether `value` lies between the key's last acknowledged and last attempted value.
     pub(super) fn fit(&self, key: Key, value: &Reply) -> bool {
         let Register { acked, tried } = self.registers[key.0];
         let held: u64 = match value {
             Reply::Nil => 0,
-            value => value.text().parse().expect("a number"),
+            value => value.text().parse().expect("the text is a number"),
         };
         (acked..=tried).contains(&held)
     }
 
-    /// Writes one after the other of the first keys, those without a value first, until it is told to stop.
+    /// Starts a thread that writes the first `count` keys in a loop until it is stopped. It starts
+    /// at the first key without a value.
     pub(super) fn write_through(&self, at: SocketAddr, count: usize) -> Writer {
         let stop = Arc::new(AtomicBool::new(false));
-        let told = Arc::clone(&stop);
+        let stop_requested = Arc::clone(&stop);
         let mut registers = self.clone();
         let begin = registers.registers.iter().position(|one| one.acked == 0);
         let thread = std::thread::spawn(move || {
             let mut client = connect(at);
             for number in (0..count).cycle().skip(begin.unwrap_or(0)) {
-                if told.load(Ordering::SeqCst) {
+                if stop_requested.load(Ordering::SeqCst) {
                     break;
                 }
                 let reply = registers.set(&mut client, number);
-                // What is answered later may be in a node that only stood in for another one.
-                if told.load(Ordering::SeqCst) {
+                // Do not count a write acknowledged after the stop: it may be stored only on a
+                // fallback.
+                if stop_requested.load(Ordering::SeqCst) {
                     break;
                 }
-                assert_eq!(reply, Reply::ok(), "while all nodes are up");
+                assert_eq!(reply, Reply::ok(), "a write failed while all nodes were up");
                 registers.acknowledge(number);
             }
             registers
@@ -95,24 +98,25 @@ impl Registers {
 }
 
 fn connect(at: SocketAddr) -> Client {
-    let stream = TcpStream::connect(at).expect("the node takes clients");
+    let stream = TcpStream::connect(at).expect("the node accepts connections");
     let patience = stream.set_read_timeout(Some(PATIENCE));
     patience.expect("a timeout can be set");
     Client::new(stream)
 }
 
-/// Somebody who writes all the time.
+/// A background thread that writes continuously.
 pub(super) struct Writer {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<Registers>,
 }
 
 impl Writer {
-    /// Counts nothing any more that is acknowledged after this began, and returns what was.
+    /// Stops the writer, then runs `event`. Returns the registers without any write that was
+    /// acknowledged after the stop.
     pub(super) fn stop_before(self, event: impl FnOnce()) -> Registers {
         self.stop.store(true, Ordering::SeqCst);
         event();
-        self.thread.join().expect("the writer is answered")
+        self.thread.join().expect("the writer thread does not panic")
     }
 }
 

@@ -1,4 +1,5 @@
-//! The ring is resized under a cluster that serves: no answer is wrong on the way, whoever ends in the middle of it.
+//! Resizing the ring of a serving cluster: no reply is wrong, whichever node crashes during the
+//! resize.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,13 +8,13 @@ use serde_json::{Value, json};
 use tests::resp::{Client, Reply, line};
 use tests::{Cluster, Node, eventually};
 
-use super::insist;
+use super::retry_until_ok;
 
 const KEYS: usize = 600;
 const COUNTERS: usize = 16;
-/// Clients that count at once, so that commands wait for their vnodes.
+/// The number of concurrent clients, enough that commands queue at their vnodes.
 const CLIENTS: usize = 3;
-/// How often each of them counts each counter before it reads an answer.
+/// How many times each client increments each counter in one pipeline.
 const ROUNDS: usize = 2;
 const FLAGS: &[&str] = &["--sync", "always", "--ring-size", "16"];
 
@@ -24,19 +25,19 @@ fn seed(node: &Node) {
     }
 }
 
-/// Asserts that each node has every key, and each of them once.
-fn all_there(cluster: &Cluster) {
+/// Asserts that every node serves each key exactly once.
+fn assert_all_keys(cluster: &Cluster) {
     for node in cluster.nodes() {
-        all_there_on(node, KEYS);
+        assert_keys_on(node, KEYS);
     }
 }
 
-/// Asserts that a node has so many keys, each of them once, and no others.
-fn all_there_on(node: &Node, count: usize) {
+/// Asserts that a node serves exactly the first `count` keys, each once.
+fn assert_keys_on(node: &Node, count: usize) {
     let mut client = node.client();
-    let keys = i64::try_from(count).expect("small");
-    assert_eq!(insist(&mut client, "DBSIZE").int(), keys, "{}", node.name);
-    let listed: Vec<String> = insist(&mut client, "KEYS *")
+    let keys = i64::try_from(count).expect("the number is in range");
+    assert_eq!(retry_until_ok(&mut client, "DBSIZE").int(), keys, "{}", node.name);
+    let listed: Vec<String> = retry_until_ok(&mut client, "KEYS *")
         .items()
         .iter()
         .map(Reply::text)
@@ -44,27 +45,27 @@ fn all_there_on(node: &Node, count: usize) {
     let names: BTreeSet<&String> = listed.iter().collect();
     assert_eq!((listed.len(), names.len()), (count, count), "{}", node.name);
     for n in 0..count {
-        let held = insist(&mut client, &format!("GET k{n}"));
+        let held = retry_until_ok(&mut client, &format!("GET k{n}"));
         assert_eq!(held, format!("v{n}").as_str().into(), "{} k{n}", node.name);
     }
 }
 
-/// What clients have seen while something else went on.
+/// The results that clients observed during a cluster operation.
 #[derive(Default)]
-struct Seen {
-    /// What each counter was at first.
+struct Observed {
+    /// The initial value of each counter.
     before: Vec<i64>,
-    /// Of each counter, so often somebody was told that it counted, and so often somebody was not told.
+    /// For each counter, the numbers of acknowledged and of failed increments.
     counts: Vec<(i64, i64)>,
-    /// Every size that was answered.
+    /// Every distinct `DBSIZE` reply.
     sizes: BTreeSet<i64>,
-    /// What was said instead of counting.
+    /// The errors that increments returned.
     refused: Vec<String>,
 }
 
-impl Seen {
-    /// What another client has seen at the same time.
-    fn and(mut self, other: Seen) -> Seen {
+impl Observed {
+    /// Merges the results of another concurrent client.
+    fn and(mut self, other: Observed) -> Observed {
         for (mine, its) in self.counts.iter_mut().zip(other.counts) {
             *mine = (mine.0 + its.0, mine.1 + its.1);
         }
@@ -74,11 +75,11 @@ impl Seen {
     }
 }
 
-/// Counts, and asks for the number of keys, until it is told to stop.
-fn watch(mut client: Client, stop: &AtomicBool) -> Seen {
-    let mut seen = Seen {
+/// Increments the counters and runs `DBSIZE` until `stop` is set.
+fn watch(mut client: Client, stop: &AtomicBool) -> Observed {
+    let mut seen = Observed {
         counts: vec![(0, 0); COUNTERS],
-        ..Seen::default()
+        ..Observed::default()
     };
     let counters = (0..COUNTERS).cycle().take(ROUNDS * COUNTERS);
     let pipeline: Vec<_> = counters
@@ -86,11 +87,11 @@ fn watch(mut client: Client, stop: &AtomicBool) -> Seen {
         .collect();
     while !stop.load(Ordering::Relaxed) {
         for (at, reply) in client.pipeline(&pipeline).into_iter().enumerate() {
-            let (sure, unsure) = &mut seen.counts[at % COUNTERS];
+            let (acknowledged, unknown) = &mut seen.counts[at % COUNTERS];
             match reply {
-                Reply::Int(_) => *sure += 1,
+                Reply::Int(_) => *acknowledged += 1,
                 Reply::Error(why) => {
-                    *unsure += 1;
+                    *unknown += 1;
                     seen.refused.push(why);
                 }
                 other => panic!("{other:?}"),
@@ -103,25 +104,25 @@ fn watch(mut client: Client, stop: &AtomicBool) -> Seen {
     seen
 }
 
-/// Does something while clients of a node count. Returns what they saw.
-fn meanwhile(cluster: &mut Cluster, number: usize, act: impl FnOnce(&mut Cluster)) -> Seen {
+/// Runs `act` while clients of node `number` increment counters. Returns their results.
+fn under_load(cluster: &mut Cluster, number: usize, act: impl FnOnce(&mut Cluster)) -> Observed {
     let stop = AtomicBool::new(false);
     let mut clients = [(); CLIENTS].map(|()| cluster.node(number).client());
     let before = (0..COUNTERS)
-        .map(|n| insist(&mut clients[0], &format!("COUNT counter-{n}")).int())
+        .map(|n| retry_until_ok(&mut clients[0], &format!("COUNT counter-{n}")).int())
         .collect();
     let seen = std::thread::scope(|scope| {
         let watching = clients.map(|client| scope.spawn(|| watch(client, &stop)));
         let stopping = Stop(&stop);
         act(cluster);
         drop(stopping);
-        let seen = watching.map(|one| one.join().expect("a client"));
-        seen.into_iter().reduce(Seen::and).expect("some")
+        let seen = watching.map(|one| one.join().expect("the client thread does not panic"));
+        seen.into_iter().reduce(Observed::and).expect("at least one client")
     });
-    Seen { before, ..seen }
+    Observed { before, ..seen }
 }
 
-/// Stops whoever watches, also when a test has failed.
+/// Stops the clients on drop, even if the test panics.
 struct Stop<'a>(&'a AtomicBool);
 
 impl Drop for Stop<'_> {
@@ -130,9 +131,9 @@ impl Drop for Stop<'_> {
     }
 }
 
-/// Asserts that no counter has forgotten anything or counted twice, and that the number of keys was always the same.
-fn sound(cluster: &Cluster, seen: &Seen) {
-    let keys = i64::try_from(KEYS).expect("small");
+/// Asserts that no increment was lost or applied twice, and that the number of keys never changed.
+fn assert_consistent(cluster: &Cluster, seen: &Observed) {
+    let keys = i64::try_from(KEYS).expect("the number is in range");
     assert!(
         seen.sizes.iter().all(|size| *size == keys),
         "{:?}",
@@ -140,11 +141,11 @@ fn sound(cluster: &Cluster, seen: &Seen) {
     );
     for node in cluster.nodes() {
         let mut client = node.client();
-        for (n, (sure, unsure)) in seen.counts.iter().enumerate() {
-            let sum = insist(&mut client, &format!("COUNT counter-{n}")).int() - seen.before[n];
+        for (n, (acknowledged, unknown)) in seen.counts.iter().enumerate() {
+            let sum = retry_until_ok(&mut client, &format!("COUNT counter-{n}")).int() - seen.before[n];
             assert!(
-                (*sure..=sure + unsure).contains(&sum),
-                "counter-{n} is {sum} at {} and was counted {sure} times, perhaps {unsure} more",
+                (*acknowledged..=acknowledged + unknown).contains(&sum),
+                "counter-{n} is {sum} on {}: {acknowledged} increments acknowledged, {unknown} unknown",
                 node.name
             );
         }
@@ -156,7 +157,7 @@ fn stage(node: &Node, partitions: u16) {
     node.must(&["cluster", "plan"]);
 }
 
-/// Waits until the ring has that size everywhere, nobody has rows by other numbers, and nothing moves.
+/// Waits until every node has a ring of this size, with no resize or transfer in progress.
 fn settled(cluster: &Cluster, partitions: u16) {
     eventually(&format!("a ring of {partitions}"), || {
         let is = |node: &Node| {
@@ -172,31 +173,31 @@ fn settled(cluster: &Cluster, partitions: u16) {
 }
 
 #[test]
-fn one_node_doubles_its_ring_and_halves_it_again_and_starts_again_in_between() {
+fn one_node_doubles_and_halves_its_ring_with_restarts_in_between() {
     let mut cluster = Cluster::apart(1, FLAGS);
     seed(cluster.node(1));
     for partitions in [32, 16, 8] {
-        let seen = meanwhile(&mut cluster, 1, |cluster| {
+        let seen = under_load(&mut cluster, 1, |cluster| {
             stage(cluster.node(1), partitions);
             cluster.node(1).must(&["cluster", "commit"]);
             settled(cluster, partitions);
         });
         assert!(seen.refused.is_empty(), "{:?}", seen.refused);
-        sound(&cluster, &seen);
-        all_there(&cluster);
+        assert_consistent(&cluster, &seen);
+        assert_all_keys(&cluster);
         cluster.kill(1);
         cluster.restart(1);
         cluster.agree();
-        all_there(&cluster);
+        assert_all_keys(&cluster);
     }
 }
 
 #[test]
-fn three_nodes_resize_their_ring_under_clients_who_do_not_notice() {
+fn three_nodes_resize_their_ring_without_client_errors() {
     let mut cluster = Cluster::of(3, FLAGS);
     cluster.seated();
     seed(cluster.node(1));
-    let seen = meanwhile(&mut cluster, 2, |cluster| {
+    let seen = under_load(&mut cluster, 2, |cluster| {
         for partitions in [32, 16] {
             stage(cluster.node(3), partitions);
             cluster.node(3).must(&["cluster", "commit"]);
@@ -204,19 +205,19 @@ fn three_nodes_resize_their_ring_under_clients_who_do_not_notice() {
         }
     });
     assert!(seen.refused.is_empty(), "{:?}", seen.refused);
-    sound(&cluster, &seen);
-    all_there(&cluster);
+    assert_consistent(&cluster, &seen);
+    assert_all_keys(&cluster);
 }
 
 #[test]
-fn a_resize_that_is_given_up_leaves_everything_as_it_was() {
+fn a_cancelled_resize_leaves_owners_and_data_unchanged() {
     let mut cluster = Cluster::of(3, FLAGS);
     cluster.seated();
     seed(cluster.node(1));
     let before = cluster.node(1).json("/v1/ring")["owners"].clone();
-    let seen = meanwhile(&mut cluster, 1, |cluster| {
+    let seen = under_load(&mut cluster, 1, |cluster| {
         let node = cluster.node(2);
-        // What a ring that halves has to move first never ends.
+        // With transfers paused, the moves that precede halving a ring never finish.
         node.must(&["transfers", "pause"]);
         stage(node, 8);
         node.must(&["cluster", "commit"]);
@@ -233,29 +234,29 @@ fn a_resize_that_is_given_up_leaves_everything_as_it_was() {
     let after = cluster.node(1).json("/v1/ring")["owners"].clone();
     assert!(seen.refused.is_empty(), "{:?}", seen.refused);
     assert_eq!(after, before);
-    sound(&cluster, &seen);
-    all_there(&cluster);
-    let seen = meanwhile(&mut cluster, 3, |cluster| {
+    assert_consistent(&cluster, &seen);
+    assert_all_keys(&cluster);
+    let seen = under_load(&mut cluster, 3, |cluster| {
         stage(cluster.node(1), 8);
         cluster.node(1).must(&["cluster", "commit"]);
         settled(cluster, 8);
     });
-    sound(&cluster, &seen);
-    all_there(&cluster);
+    assert_consistent(&cluster, &seen);
+    assert_all_keys(&cluster);
 }
 
 #[test]
-fn a_node_that_was_down_resizes_what_it_has_when_it_is_back() {
+fn a_resize_needs_all_nodes_up_and_survives_a_node_restart() {
     let mut cluster = Cluster::of(3, FLAGS);
     cluster.seated();
     seed(cluster.node(1));
     cluster.kill(3);
     let name = "node3@test";
-    eventually("the node to be missed", || {
+    eventually("`cluster down` to accept the killed node", || {
         let down = cluster.node(1).cli(&["cluster", "down", name]);
         down.status.success().then_some(())
     });
-    let seen = meanwhile(&mut cluster, 1, |cluster| {
+    let seen = under_load(&mut cluster, 1, |cluster| {
         let change = cluster.node(1).cli(&["cluster", "resize", "32"]);
         assert!(change.status.success());
         cluster
@@ -273,12 +274,12 @@ fn a_node_that_was_down_resizes_what_it_has_when_it_is_back() {
         cluster.node(1).must(&["transfers", "resume"]);
         settled(cluster, 32);
     });
-    sound(&cluster, &seen);
-    all_there(&cluster);
+    assert_consistent(&cluster, &seen);
+    assert_all_keys(&cluster);
 }
 
 #[test]
-fn after_a_resize_partitions_go_by_their_positions_on_the_new_ring() {
+fn after_a_resize_partition_numbers_refer_to_the_new_ring() {
     let cluster = Cluster::of(3, FLAGS);
     cluster.seated();
     stage(cluster.node(1), 32);
@@ -288,7 +289,8 @@ fn after_a_resize_partitions_go_by_their_positions_on_the_new_ring() {
     let mut client = node.client();
     let mut seen = BTreeSet::new();
     for _ in 0..400 {
-        // Traced, it is called alone, by the typed door; else with others, by the packed one.
+        // A traced command reaches the guest through the typed interface, an untraced one through
+        // the batch interface.
         let traced = client.run("VNODE.TRACE PING.PING").items();
         let said = traced[0].clone().items()[1].int();
         let step = traced[1].clone().items()[0].clone().items();
@@ -323,14 +325,14 @@ fn after_a_resize_partitions_go_by_their_positions_on_the_new_ring() {
 }
 
 #[test]
-fn a_node_that_was_removed_after_a_resize_begins_a_cluster_with_the_ring_that_it_knew() {
+fn a_node_removed_after_a_resize_restarts_alone_with_the_resized_ring() {
     let mut cluster = Cluster::of(3, FLAGS);
     cluster.seated();
     seed(cluster.node(1));
     stage(cluster.node(1), 32);
     cluster.node(1).must(&["cluster", "commit"]);
     settled(&cluster, 32);
-    // Else it sends home what it has before it ends.
+    // Otherwise the removed node would hand off its rows before it exits.
     cluster.node(1).must(&["transfers", "pause"]);
     let first = cluster.node(1);
     first.must(&["cluster", "force-remove", "node3@test"]);
@@ -340,25 +342,26 @@ fn a_node_that_was_removed_after_a_resize_begins_a_cluster_with_the_ring_that_it
         assert!(plan.contains("note: node3@test is up"), "{plan}");
         done("commit")
     });
-    eventually("the removed node to end", || {
+    eventually("the removed node to exit", || {
         cluster.node_mut(3).has_ended().then_some(())
     });
     cluster.restart(3);
     let view = cluster.node(3).json("/v1/cluster");
     assert_eq!(view["ring_size"], json!(32));
     assert_eq!(view["members"].as_array().map(Vec::len), Some(1), "{view}");
-    // Of some keys it had no replica: three nodes are not on all lists of a ring of 32.
+    // The removed node lacks some keys: on a ring of 32, not every preflist includes all three
+    // nodes.
     let mut client = cluster.node(3).client();
-    let held = insist(&mut client, "KEYS k*").items();
+    let held = retry_until_ok(&mut client, "KEYS k*").items();
     assert!(held.len() > KEYS / 2, "{} of {KEYS}", held.len());
     for key in held.iter().map(Reply::text) {
         let value = key.replacen('k', "v", 1);
-        let found = insist(&mut client, &format!("GET {key}"));
+        let found = retry_until_ok(&mut client, &format!("GET {key}"));
         assert_eq!(found, value.as_str().into(), "{key}");
     }
     let first = cluster.node(1).http.to_string();
     let join = ["cluster", "join", &first];
-    // Some of that may have been deleted there since.
+    // The node cannot rejoin, because the cluster may have deleted some of its keys since.
     cluster.node(3).refuses(
         &join,
         &["removed from that cluster", "empty data directory"],
@@ -366,7 +369,7 @@ fn a_node_that_was_removed_after_a_resize_begins_a_cluster_with_the_ring_that_it
 }
 
 #[test]
-fn a_node_joins_a_ring_that_was_resized_there_and_back_with_what_it_has() {
+fn nodes_with_and_without_data_join_a_ring_that_was_doubled_and_halved() {
     let mut cluster = Cluster::apart(3, FLAGS);
     seed(cluster.node(1));
     for partitions in [32, 16] {
@@ -377,7 +380,8 @@ fn a_node_joins_a_ring_that_was_resized_there_and_back_with_what_it_has() {
             (view["ring_size"] == json!(partitions) && view["resize"] == Value::Null).then_some(())
         });
     }
-    // One is fresh, the other has rows by the numbers that its own ring has, which was never resized.
+    // Node 2 is empty. Node 3 has rows under the partition ids of its own ring, which was never
+    // resized.
     let mut client = cluster.node(3).client();
     for n in KEYS..KEYS + 100 {
         assert_eq!(client.run(&format!("SET k{n} v{n}")), Reply::ok());
@@ -388,12 +392,12 @@ fn a_node_joins_a_ring_that_was_resized_there_and_back_with_what_it_has() {
     cluster.seated();
     settled(&cluster, 16);
     let has_all = |cluster: &Cluster| {
-        eventually("the rows of all to be with all", || {
-            let size = insist(&mut cluster.node(1).client(), "DBSIZE").int();
-            (size == i64::try_from(KEYS + 100).expect("small")).then_some(())
+        eventually("the cluster to count the keys of all joined nodes", || {
+            let size = retry_until_ok(&mut cluster.node(1).client(), "DBSIZE").int();
+            (size == i64::try_from(KEYS + 100).expect("the number is in range")).then_some(())
         });
         for node in cluster.nodes() {
-            all_there_on(node, KEYS + 100);
+            assert_keys_on(node, KEYS + 100);
         }
     };
     has_all(&cluster);
@@ -408,10 +412,11 @@ fn a_node_joins_a_ring_that_was_resized_there_and_back_with_what_it_has() {
 }
 
 #[test]
-fn a_joining_node_ends_while_its_rows_get_the_numbers_of_the_cluster() {
+fn a_joining_node_survives_a_crash_while_renumbering_its_partitions() {
     let mut cluster = Cluster::faulty(0, &["--sync", "always"]);
     cluster.add(&["--ring-size", "16"]);
-    // Its ring is of the cluster's size, but of the generation after, as if it were copies for a resize.
+    // After its resize, node 2's ring has the cluster's size but the next generation, so its rows
+    // look like copies made for a resize.
     cluster.add(&["--ring-size", "8"]);
     seed(cluster.node(2));
     stage(cluster.node(2), 16);
@@ -425,38 +430,38 @@ fn a_joining_node_ends_while_its_rows_get_the_numbers_of_the_cluster() {
     for word in ["plan", "commit"] {
         cluster.node(1).must(&["cluster", word]);
     }
-    eventually("the node to end", || {
+    eventually("the node to exit at its failpoint", || {
         cluster.node_mut(2).has_ended().then_some(())
     });
     cluster.restart(2);
     cluster.agree();
     settled(&cluster, 16);
-    all_there(&cluster);
+    assert_all_keys(&cluster);
 }
 
 #[test]
-fn changes_that_could_not_be_stored_are_copied_again() {
+fn a_resize_retries_changes_that_it_failed_to_store() {
     let cluster = &mut Cluster::faulty(1, FLAGS);
     seed(cluster.node(1));
     cluster.fail_at(1, "resize-changes", 3);
-    let seen = meanwhile(cluster, 1, |cluster| {
+    let seen = under_load(cluster, 1, |cluster| {
         stage(cluster.node(1), 32);
         cluster.node(1).must(&["cluster", "commit"]);
         settled(cluster, 32);
     });
     assert_eq!(cluster.failures_left(1, "resize-changes"), 0);
     assert!(seen.refused.is_empty(), "{:?}", seen.refused);
-    sound(cluster, &seen);
-    all_there(cluster);
+    assert_consistent(cluster, &seen);
+    assert_all_keys(cluster);
 }
 
 #[test]
-fn whoever_waits_for_rows_of_the_ring_before_is_told_in_time() {
+fn commands_waiting_for_rows_from_the_old_ring_time_out() {
     let flags = [FLAGS, &["--request-timeout", "2s"]].concat();
     let cluster = &mut Cluster::faulty(1, &flags);
     seed(cluster.node(1));
     cluster.fail_at(1, "resize-changes", usize::MAX);
-    let seen = meanwhile(cluster, 1, |cluster| {
+    let seen = under_load(cluster, 1, |cluster| {
         stage(cluster.node(1), 32);
         cluster.node(1).must(&["cluster", "commit"]);
         let mut client = cluster.node(1).client();
@@ -468,27 +473,27 @@ fn whoever_waits_for_rows_of_the_ring_before_is_told_in_time() {
         settled(cluster, 32);
     });
     assert!(
-        // Some wait for the rows themselves, some for replicas that do.
+        // Some commands time out waiting for rows, others waiting for replicas that lack the rows.
         seen.refused
             .iter()
             .all(|why| why.contains("TIMEOUT") || why.contains(" timeout")),
         "{:?}",
         seen.refused
     );
-    sound(cluster, &seen);
-    all_there(cluster);
+    assert_consistent(cluster, &seen);
+    assert_all_keys(cluster);
 }
 
-/// Rows that a node keeps for a while that went to another one.
+/// The number of rows that a node still retains after handing them off.
 fn retained(node: &Node) -> u64 {
     let transfers = node.json("/v1/transfers");
-    let rows = transfers["retained"].as_array().expect("a list").iter();
-    rows.map(|row| row["objects"].as_u64().expect("a number"))
+    let rows = transfers["retained"].as_array().expect("the JSON field is an array").iter();
+    rows.map(|row| row["objects"].as_u64().expect("the JSON field is a number"))
         .sum()
 }
 
 #[test]
-fn rows_that_were_handed_over_are_kept_as_long_when_the_ring_is_resized() {
+fn a_resize_keeps_the_rows_retained_after_a_handoff() {
     let cluster = Cluster::apart(2, FLAGS);
     seed(cluster.node(1));
     cluster.join(2);
@@ -496,23 +501,24 @@ fn rows_that_were_handed_over_are_kept_as_long_when_the_ring_is_resized() {
     cluster.seated();
     settled(&cluster, 16);
     let before = retained(cluster.node(1));
-    assert!(before > 0, "half of the partitions have moved");
+    assert!(before > 0, "node1 should retain the rows that it handed off");
     stage(cluster.node(1), 32);
     cluster.node(1).must(&["cluster", "commit"]);
     settled(&cluster, 32);
     assert_eq!(retained(cluster.node(1)), before);
-    all_there(&cluster);
+    assert_all_keys(&cluster);
 }
 
-/// Which node ends.
+/// The role of the node that crashes.
 #[derive(Clone, Copy)]
-enum Who {
+enum Role {
     Claimant,
     Other,
 }
 
-/// A node ends at that place while the ring goes from one size to another, once it has passed it so often.
-fn a_node_ends(who: Who, (from, to): (u16, u16), place: &str, passes: usize) {
+/// Resizes the ring and crashes a node at failpoint `place`, after it has passed that failpoint
+/// `passes` times.
+fn crash_during_resize(role: Role, (from, to): (u16, u16), place: &str, passes: usize) {
     let size = from.to_string();
     let mut cluster = Cluster::faulty(3, &["--sync", "always", "--ring-size", &size]);
     for number in 2..=3 {
@@ -523,44 +529,44 @@ fn a_node_ends(who: Who, (from, to): (u16, u16), place: &str, passes: usize) {
     seed(cluster.node(1));
     let claimant = cluster.claimant();
     let other = claimant % 3 + 1;
-    let (number, stays) = match who {
-        Who::Claimant => (claimant, other),
-        Who::Other => (other, claimant),
+    let (number, stays) = match role {
+        Role::Claimant => (claimant, other),
+        Role::Other => (other, claimant),
     };
-    let seen = meanwhile(&mut cluster, stays, |cluster| {
+    let seen = under_load(&mut cluster, stays, |cluster| {
         stage(cluster.node(stays), to);
         cluster.end_at(number, place, passes);
         cluster.node(stays).must(&["cluster", "commit"]);
-        eventually(&format!("the node to end at {place}"), || {
+        eventually(&format!("the node to crash at {place}"), || {
             cluster.node_mut(number).has_ended().then_some(())
         });
         cluster.restart(number);
         cluster.agree();
         settled(cluster, to);
     });
-    sound(&cluster, &seen);
-    all_there(&cluster);
+    assert_consistent(&cluster, &seen);
+    assert_all_keys(&cluster);
 }
 
 macro_rules! failpoints {
-    ($($test:ident: $who:ident $sizes:tt $place:literal $passes:literal)*) => {
+    ($($test:ident: $role:ident $sizes:tt $place:literal $passes:literal)*) => {
         $(
             #[test]
             fn $test() {
-                a_node_ends(Who::$who, $sizes, $place, $passes);
+                crash_during_resize(Role::$role, $sizes, $place, $passes);
             }
         )*
     };
 }
 
 failpoints! {
-    a_node_ends_after_a_page_was_copied: Other (16, 32) "resize-page" 3
-    a_node_ends_when_its_rows_are_copied: Other (16, 32) "resize-filled" 0
-    a_node_ends_when_it_knows_the_new_ring: Other (16, 32) "resize-flipped" 0
-    a_node_ends_before_it_inherits: Other (32, 16) "resize-inherits" 0
-    a_node_ends_when_it_has_inherited: Other (16, 32) "resize-inherited" 0
-    a_node_ends_when_it_has_cleaned_up: Other (32, 16) "resize-cleaned" 0
-    a_node_ends_while_a_ring_halves: Other (32, 16) "resize-page" 3
-    the_claimant_ends_before_it_flips_the_ring: Claimant (16, 32) "resize-flips" 0
-    the_claimant_ends_when_it_has_flipped_the_ring: Claimant (32, 16) "resize-flipped" 0
+    resize_survives_a_crash_after_a_page_is_copied: Other (16, 32) "resize-page" 3
+    resize_survives_a_crash_after_all_rows_are_copied: Other (16, 32) "resize-filled" 0
+    resize_survives_a_crash_after_a_node_learns_the_new_ring: Other (16, 32) "resize-flipped" 0
+    resize_survives_a_crash_before_new_partitions_inherit_their_rows: Other (32, 16) "resize-inherits" 0
+    resize_survives_a_crash_after_new_partitions_inherit_their_rows: Other (16, 32) "resize-inherited" 0
+    resize_survives_a_crash_after_cleaning_up_the_old_ring: Other (32, 16) "resize-cleaned" 0
+    resize_survives_a_crash_while_the_ring_halves: Other (32, 16) "resize-page" 3
+    resize_survives_a_claimant_crash_before_switching_rings: Claimant (16, 32) "resize-flips" 0
+    resize_survives_a_claimant_crash_after_switching_rings: Claimant (32, 16) "resize-flipped" 0
 }

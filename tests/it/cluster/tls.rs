@@ -1,4 +1,5 @@
-//! Nodes with certificates talk to each other over TLS, and to nobody else.
+//! Nodes with certificates use TLS between each other, and reject peers without a trusted
+//! certificate.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -9,9 +10,9 @@ use std::thread;
 use tests::resp::Reply;
 use tests::{Cluster, Node, Starter, arg, eventually, run, text, tree};
 
-use super::{DISK, MEMORY, get_everywhere, insist, set_and_get_everywhere};
+use super::{DISK, MEMORY, get_everywhere, retry_until_ok, set_and_get_everywhere};
 
-/// Makes certificates in a directory: one for any node, or one for each of these.
+/// Creates certificates in `dir`: one for each of `nodes`, or a shared one if `nodes` is empty.
 fn certify(dir: &Path, nodes: &[&str]) {
     let mut words = vec!["tls", "dev", arg(&dir)];
     words.extend(nodes.iter().flat_map(|node| ["--node", node]));
@@ -20,7 +21,7 @@ fn certify(dir: &Path, nodes: &[&str]) {
 }
 
 #[test]
-fn three_nodes_with_certificates_serve_lose_one_and_grow() {
+fn a_tls_cluster_serves_survives_a_node_failure_and_grows() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();
     certify(dir, &[]);
@@ -32,7 +33,7 @@ fn three_nodes_with_certificates_serve_lose_one_and_grow() {
     let mut client = cluster.node(1).client();
     for n in 0..100 {
         let set = format!("SET without{n} v{n}");
-        assert_eq!(insist(&mut client, &set), Reply::ok());
+        assert_eq!(retry_until_ok(&mut client, &set), Reply::ok());
     }
     cluster.restart(2);
     cluster.agree();
@@ -47,20 +48,21 @@ fn three_nodes_with_certificates_serve_lose_one_and_grow() {
     get_everywhere(&cluster, "without", 100);
 }
 
-/// A node in memory of that name, with these flags besides.
+/// Starts an in-memory node with this name and extra flags.
 fn node(name: &str, more: &[&str]) -> Node {
     let args = [MEMORY, more].concat();
     Starter::three(&args).named(name).start()
 }
 
-/// One node cannot join another: whoever asked is told so, and so is whoever reads the log of the other.
-fn turned_away(who: Node, to: Node, told: &[&str], logged: &[&str]) {
+/// Asserts that `joiner` cannot join `to`, that the CLI's error contains `reported`, and that the
+/// log of `to` contains `logged`.
+fn assert_join_rejected(joiner: Node, to: Node, reported: &[&str], logged: &[&str]) {
     let address = to.peer.to_string();
-    who.refuses(
+    joiner.refuses(
         &["cluster", "join", &address],
-        &[&[&*address], told].concat(),
+        &[&[&*address], reported].concat(),
     );
-    who.terminate();
+    joiner.terminate();
     let printed = to.terminate().printed;
     for words in logged {
         assert!(printed.contains(words), "{words:?} is not in {printed}");
@@ -68,13 +70,13 @@ fn turned_away(who: Node, to: Node, told: &[&str], logged: &[&str]) {
 }
 
 #[test]
-fn a_node_without_certificates_and_one_with_them_turn_each_other_away() {
+fn nodes_with_and_without_tls_reject_each_other() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();
     certify(dir, &[]);
     let flags = ["--tls-dir", arg(&dir)];
     let advice = "start every node of the cluster with --tls-dir, or none";
-    turned_away(
+    assert_join_rejected(
         node("plain@test", &[]),
         node("secure@test", &flags),
         &[
@@ -86,7 +88,7 @@ fn a_node_without_certificates_and_one_with_them_turn_each_other_away() {
             "secure@test takes nodes over TLS only",
         ],
     );
-    turned_away(
+    assert_join_rejected(
         node("secure@test", &flags),
         node("plain@test", &[]),
         &["does not speak TLS, and this node does", advice],
@@ -98,7 +100,7 @@ fn a_node_without_certificates_and_one_with_them_turn_each_other_away() {
 }
 
 #[test]
-fn a_node_of_another_ca_is_turned_away() {
+fn a_node_with_a_certificate_from_another_ca_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let (ours, theirs) = (folder.path().join("ours"), folder.path().join("theirs"));
     certify(&ours, &[]);
@@ -106,7 +108,7 @@ fn a_node_of_another_ca_is_turned_away() {
     let ca = theirs.join("ca.pem");
     let advice = "give all nodes of the cluster certificates of one CA";
     let flags = |dir| ["--tls-dir", arg(dir)];
-    turned_away(
+    assert_join_rejected(
         node("stranger@test", &flags(&theirs)),
         node("secure@test", &flags(&ours)),
         &[
@@ -115,11 +117,12 @@ fn a_node_of_another_ca_is_turned_away() {
         ],
         &["a connection was not let in", "no TLS: it does not trust"],
     );
-    // Who trusts both CAs, and has a certificate of the other one, hears it from the node that he asks.
+    // A joiner that trusts both CAs but has the foreign CA's certificate is rejected by the member
+    // instead.
     let both = [ours.join("ca.pem"), ca.clone()].map(|path| std::fs::read_to_string(path).unwrap());
     std::fs::write(&ca, both.concat()).unwrap();
     let own = theirs.join("node.pem");
-    turned_away(
+    assert_join_rejected(
         node("stranger@test", &flags(&theirs)),
         node("secure@test", &flags(&ours)),
         &[&format!("it does not trust {}", own.display()), advice],
@@ -128,7 +131,7 @@ fn a_node_of_another_ca_is_turned_away() {
 }
 
 #[test]
-fn a_certificate_of_another_node_refuses_the_start() {
+fn a_node_does_not_start_with_another_nodes_certificate() {
     let folder = tempfile::tempdir().unwrap();
     certify(folder.path(), &["a@test", "b@test"]);
     let own = folder.path().join("a@test");
@@ -142,7 +145,7 @@ fn a_certificate_of_another_node_refuses_the_start() {
 }
 
 #[test]
-fn files_that_are_no_good_refuse_the_start_by_name() {
+fn an_invalid_or_missing_tls_file_fails_the_start_and_is_named() {
     for (name, words) in [
         ("ca.pem", "there is no certificate in it"),
         ("node.pem", "there is no certificate in it"),
@@ -162,7 +165,7 @@ fn files_that_are_no_good_refuse_the_start_by_name() {
     }
 }
 
-/// A start that fails with one error and leaves nothing behind.
+/// Asserts that a start fails with one error and creates no files. Returns the output.
 fn refused(certificates: &Path, name: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
@@ -185,64 +188,64 @@ fn refused(certificates: &Path, name: &str) -> String {
     said
 }
 
-/// Something in the network that passes everything on, and takes it all down.
+/// A TCP proxy that forwards and records all traffic.
 struct Wiretap {
     address: SocketAddr,
     target: Arc<OnceLock<SocketAddr>>,
-    heard: Arc<Mutex<Vec<u8>>>,
+    recorded: Arc<Mutex<Vec<u8>>>,
 }
 
 impl Wiretap {
     fn new() -> Wiretap {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
         let tap = Wiretap {
-            address: listener.local_addr().expect("an address"),
+            address: listener.local_addr().expect("the listener has an address"),
             target: Arc::default(),
-            heard: Arc::default(),
+            recorded: Arc::default(),
         };
-        let (target, heard) = (Arc::clone(&tap.target), Arc::clone(&tap.heard));
+        let (target, recorded) = (Arc::clone(&tap.target), Arc::clone(&tap.recorded));
         thread::spawn(move || {
             for stream in listener.incoming() {
                 let (Ok(near), Some(target)) = (stream, target.get()) else {
                     continue;
                 };
                 if let Ok(far) = TcpStream::connect(target) {
-                    let copy = |stream: &TcpStream| stream.try_clone().expect("a copy");
+                    let copy = |stream: &TcpStream| stream.try_clone().expect("the handle can be cloned");
                     let (near_too, far_too) = (copy(&near), copy(&far));
-                    let (heard, heard_too) = (Arc::clone(&heard), Arc::clone(&heard));
-                    thread::spawn(move || pass_on(near, far, &heard));
-                    thread::spawn(move || pass_on(far_too, near_too, &heard_too));
+                    let (recorded, recorded_too) = (Arc::clone(&recorded), Arc::clone(&recorded));
+                    thread::spawn(move || forward(near, far, &recorded));
+                    thread::spawn(move || forward(far_too, near_too, &recorded_too));
                 }
             }
         });
         tap
     }
 
-    fn has_heard(&self, words: &str) -> bool {
-        let heard = self.heard.lock().expect("nobody panics");
-        heard
+    fn has_recorded(&self, words: &str) -> bool {
+        let recorded = self.recorded.lock().expect("the lock is not poisoned");
+        recorded
             .windows(words.len())
             .any(|part| part == words.as_bytes())
     }
 }
 
-fn pass_on(mut from: TcpStream, mut to: TcpStream, heard: &Mutex<Vec<u8>>) {
+fn forward(mut from: TcpStream, mut to: TcpStream, recorded: &Mutex<Vec<u8>>) {
     let mut chunk = [0; 4096];
     while let Ok(count @ 1..) = from.read(&mut chunk) {
         let bytes = &chunk[..count];
-        heard
+        recorded
             .lock()
-            .expect("nobody panics")
+            .expect("the lock is not poisoned")
             .extend_from_slice(bytes);
         if to.write_all(bytes).is_err() {
             break;
         }
     }
-    // The other side may be gone already.
+    // The other side may already have closed the connection.
     drop(to.shutdown(Shutdown::Both));
 }
 
-/// Two nodes, with everything that one sends to the other tapped, while a secret is written to both.
+/// Joins two nodes, one of them behind a recording proxy, and writes a secret to both.
 fn tapped(more: &[&str]) -> Wiretap {
     let tap = Wiretap::new();
     let address = tap.address.to_string();
@@ -256,21 +259,21 @@ fn tapped(more: &[&str]) -> Wiretap {
     let mut client = near.client();
     for n in 0..20 {
         let set = format!("SET key{n} the-secret-{n}");
-        assert_eq!(insist(&mut client, &set), Reply::ok());
+        assert_eq!(retry_until_ok(&mut client, &set), Reply::ok());
     }
-    eventually("something to be heard", || {
-        (tap.heard.lock().expect("nobody panics").len() > 1000).then_some(())
+    eventually("the proxy to record traffic", || {
+        (tap.recorded.lock().expect("the lock is not poisoned").len() > 1000).then_some(())
     });
     tap
 }
 
 #[test]
-fn what_goes_over_the_wire_can_be_read_without_tls_alone() {
+fn peer_traffic_is_readable_only_without_tls() {
     let words = ["far@test", "the-secret-"];
     let plain = tapped(&[]);
-    assert!(words.iter().all(|words| plain.has_heard(words)));
+    assert!(words.iter().all(|words| plain.has_recorded(words)));
     let folder = tempfile::tempdir().unwrap();
     certify(folder.path(), &[]);
     let sealed = tapped(&["--tls-dir", arg(&folder.path())]);
-    assert!(!words.iter().any(|words| sealed.has_heard(words)));
+    assert!(!words.iter().any(|words| sealed.has_recorded(words)));
 }

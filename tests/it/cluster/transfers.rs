@@ -1,4 +1,4 @@
-//! What operators see of transfers, and what they can say of them.
+//! How operators monitor and control transfers.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use tests::resp::{Client, Reply, encode};
 use tests::{Cluster, Node, eventually};
 
-use super::{MEMORY, insist};
+use super::{MEMORY, retry_until_ok};
 
-/// Sets so many keys of a KiB each.
+/// Sets `count` keys with values of 1 KiB.
 fn fill(client: &mut Client, count: usize) {
     for n in 0..count {
         let value = format!("{n:08}").repeat(128);
@@ -18,7 +18,7 @@ fn fill(client: &mut Client, count: usize) {
 
 fn transfers(node: &Node) -> Vec<Value> {
     let view = node.json("/v1/transfers");
-    view["transfers"].as_array().expect("transfers").clone()
+    view["transfers"].as_array().expect("the JSON field is an array").clone()
 }
 
 fn settle(cluster: &Cluster) {
@@ -28,8 +28,9 @@ fn settle(cluster: &Cluster) {
     cluster.agree();
 }
 
-/// A second node is to have its share of what the first holds.
-fn two(flags: &[&str], keys: usize) -> Cluster {
+/// Starts two nodes, fills the first with `keys` keys, and plans the join of the second without
+/// committing it.
+fn planned_join(flags: &[&str], keys: usize) -> Cluster {
     let cluster = Cluster::apart(2, &[MEMORY, &["--n", "1"], flags].concat());
     fill(&mut cluster.node(1).client(), keys);
     cluster.join(2);
@@ -38,12 +39,12 @@ fn two(flags: &[&str], keys: usize) -> Cluster {
 }
 
 #[test]
-fn paused_transfers_wait_on_every_node_and_go_on_when_they_are_resumed() {
-    let cluster = two(&[], 500);
+fn pausing_stops_transfers_on_every_node_until_they_are_resumed() {
+    let cluster = planned_join(&[], 500);
     let said = cluster.node(2).must(&["transfers", "pause"]);
     assert_eq!(said, "transfers are paused\n");
     cluster.node(1).must(&["cluster", "commit"]);
-    eventually("all transfers to wait for their pause to end", || {
+    eventually("all transfers to be reported as paused", || {
         let all = transfers(cluster.node(1));
         let paused = |one: &Value| {
             let why = one["reason"].as_str().unwrap_or_default();
@@ -64,10 +65,10 @@ fn paused_transfers_wait_on_every_node_and_go_on_when_they_are_resumed() {
 }
 
 #[test]
-fn a_slow_transfer_is_seen_in_each_of_its_phases_and_hurries_when_it_may() {
-    let cluster = two(&["--transfers-bytes-per-second", "100KiB"], 2000);
+fn a_throttled_transfer_reports_each_phase_and_speeds_up_when_unthrottled() {
+    let cluster = planned_join(&["--transfers-bytes-per-second", "100KiB"], 2000);
     cluster.node(1).must(&["cluster", "commit"]);
-    let copying = eventually("a page to have gone and more to be left", || {
+    let copying = eventually("a transfer to be partly copied", || {
         let all = transfers(cluster.node(1)).into_iter();
         let mut all = all.filter(|one| one["phase"] == "copying" && one["moved_bytes"] != 0);
         all.next()
@@ -80,11 +81,11 @@ fn a_slow_transfer_is_seen_in_each_of_its_phases_and_hurries_when_it_may() {
         "{copying}"
     );
     assert!(copying["since"].is_string(), "{copying}");
-    eventually("the receiver to know as much of it", || {
+    eventually("the receiver to report the transfer with an ETA", || {
         let mut all = transfers(cluster.node(2)).into_iter();
         all.find(|one| one["state"] == "running" && one["eta_seconds"].is_number())
     });
-    eventually("those that have no place to say so", || {
+    eventually("a queued transfer to report the concurrency limit", || {
         let mut all = transfers(cluster.node(1)).into_iter();
         all.find(|one| one["reason"] == "this node sends 1 of 1 at once")
     });
@@ -104,7 +105,7 @@ fn a_slow_transfer_is_seen_in_each_of_its_phases_and_hurries_when_it_may() {
 }
 
 #[test]
-fn limits_of_one_node_are_its_own_and_a_limit_of_nothing_is_refused() {
+fn per_node_transfer_limits_override_the_clusters_and_zero_is_refused() {
     let cluster = Cluster::of(2, MEMORY);
     let limits = |number: usize| cluster.node(number).json("/v1/transfers")["limits"].clone();
     cluster
@@ -116,7 +117,7 @@ fn limits_of_one_node_are_its_own_and_a_limit_of_nothing_is_refused() {
     );
     assert_eq!(limits(1)["in"], 2);
     cluster.node(1).must(&["transfers", "limit", "5"]);
-    eventually("all to know", || {
+    eventually("node2 to apply the cluster-wide limit", || {
         let known = (&limits(2)["in"], &limits(2)["out"]) == (&json!(7), &json!(5));
         known.then_some(())
     });
@@ -137,9 +138,10 @@ fn a_partition_that_lost_its_rows_is_filled_again_from_its_neighbours() {
     assert_eq!(refusal.status.code(), Some(1));
 }
 
-/// They lie at one place of the ring, and are more than replicas tell each other at once.
+/// The keys share one ring position, and there are more of them than replicas exchange in one
+/// message.
 #[test]
-fn a_partition_gets_all_keys_of_one_tag_back_as_fast_as_it_may() {
+fn repair_restores_all_keys_of_a_large_tag_within_the_rate_limit() {
     let mut cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     let value = "v".repeat(100);
@@ -153,25 +155,26 @@ fn a_partition_gets_all_keys_of_one_tag_back_as_fast_as_it_may() {
     cluster.node(1).must(&limit("1KiB"));
     let rows = 18_000 * cluster.copies("kv", "{t}", 1);
     let lost = lose_and_repair(&mut cluster, rows, 18_000);
-    let moved = eventually("a page to have come", || {
+    let moved = eventually("the repair to receive its first page", || {
         let all = transfers(cluster.node(3)).into_iter();
         let mut repairs = all.filter(|one| one["kind"] == "repair");
         repairs.find_map(|one| one["moved_objects"].as_u64().filter(|moved| *moved > 0))
     });
     assert!(
         moved < 18_000,
-        "the limit holds for each page, not for {moved} rows"
+        "the rate limit must apply per page, but {moved} rows moved at once"
     );
     cluster.node(1).must(&limit("0"));
     see_repaired(&cluster, lost);
 }
 
-/// Has the third node lose what it holds, and one of its partitions repaired that had so many rows. Returns which, and their number.
+/// Erases node 3's rows and starts the repair of one of its partitions that had at least `least`
+/// rows. Returns that partition and its former row count.
 fn lose_and_repair(cluster: &mut Cluster, rows: usize, least: u64) -> (Value, Value) {
     // A write is acknowledged before its third replica has it.
     let copies = |node: &Node| -> u64 {
         let vnodes = node.json("/v1/vnodes");
-        let vnodes = vnodes["vnodes"].as_array().expect("vnodes").iter();
+        let vnodes = vnodes["vnodes"].as_array().expect("the JSON field is an array").iter();
         let vnodes = vnodes.filter(|vnode| vnode["service"] == "kv" && vnode["kind"] == "primary");
         vnodes.filter_map(|vnode| vnode["objects"].as_u64()).sum()
     };
@@ -180,9 +183,9 @@ fn lose_and_repair(cluster: &mut Cluster, rows: usize, least: u64) -> (Value, Va
     });
     let owned = |node: &Node, least: u64| {
         let vnodes = node.json("/v1/vnodes");
-        let vnodes = vnodes["vnodes"].as_array().expect("vnodes").clone();
+        let vnodes = vnodes["vnodes"].as_array().expect("the JSON field is an array").clone();
         let mut full = vnodes.into_iter().filter(move |vnode| {
-            let objects = vnode["objects"].as_u64().expect("a number");
+            let objects = vnode["objects"].as_u64().expect("the JSON field is a number");
             vnode["service"] == "kv" && vnode["kind"] == "primary" && objects >= least
         });
         full.next()
@@ -190,7 +193,7 @@ fn lose_and_repair(cluster: &mut Cluster, rows: usize, least: u64) -> (Value, Va
     };
     let full = || owned(cluster.node(3), least);
     let (partition, objects) = eventually("a vnode to have the rows", full);
-    // It is in memory: its rows are gone, and nobody has told the others.
+    // With memory storage, a restart loses the node's rows without its peers knowing.
     cluster.kill(3);
     cluster.restart(3);
     cluster.agree();
@@ -201,8 +204,8 @@ fn lose_and_repair(cluster: &mut Cluster, rows: usize, least: u64) -> (Value, Va
 }
 
 fn see_repaired(cluster: &Cluster, (partition, objects): (Value, Value)) {
-    // It began with nothing, so it fills the others as well.
-    eventually("the repairs to end", || {
+    // The node restarted empty, so it refills its other partitions too.
+    eventually("the repairs to finish", || {
         let mut all = transfers(cluster.node(3)).into_iter();
         let ended = r#"vnode_transfers_finished_total{kind="repair"}"#;
         let some = cluster.node(3).metric(ended)? > 0.0;
@@ -210,7 +213,7 @@ fn see_repaired(cluster: &Cluster, (partition, objects): (Value, Value)) {
     });
     eventually("the partition to have its rows", || {
         let vnodes = cluster.node(3).json("/v1/vnodes");
-        let vnodes = vnodes["vnodes"].as_array().expect("vnodes").iter();
+        let vnodes = vnodes["vnodes"].as_array().expect("the JSON field is an array").iter();
         let mut vnodes = vnodes.filter(|vnode| vnode["service"] == "kv");
         let found = vnodes.find(|vnode| vnode["partition"] == partition);
         (found.expect("the vnode")["objects"] == objects).then_some(())
@@ -218,7 +221,7 @@ fn see_repaired(cluster: &Cluster, (partition, objects): (Value, Value)) {
 }
 
 #[test]
-fn guests_hear_that_their_partition_goes_and_may_refuse_for_now() {
+fn guests_are_notified_of_a_handoff_and_can_postpone_it() {
     let guest = tests::guest("traveller").display().to_string();
     let flags = [
         MEMORY,
@@ -234,7 +237,7 @@ fn guests_hear_that_their_partition_goes_and_may_refuse_for_now() {
     let mut events = cluster.node(1).events();
     cluster.commit();
     events.wait_for("the guest of traveller refuses: not packed yet");
-    eventually("nothing to be left behind", || {
+    eventually("all transfers to finish", || {
         cluster
             .nodes()
             .all(|node| transfers(node).is_empty())
@@ -242,10 +245,10 @@ fn guests_hear_that_their_partition_goes_and_may_refuse_for_now() {
     });
     let mut client = cluster.node(2).client();
     for n in 0..100 {
-        let bag = insist(&mut client, &format!("UNPACK bag-{n}"));
+        let bag = retry_until_ok(&mut client, &format!("UNPACK bag-{n}"));
         assert_eq!(bag, "things".into());
     }
-    // A guest whose vnode is in use when its transfer ends is told later.
+    // If a vnode is busy when its transfer finishes, its guest's hook is called later.
     cluster.node(1).await_printed("handoff finished", 32);
     cluster.node(1).await_printed("deleted", 1);
     let ended = cluster.take(1).terminate();
@@ -257,14 +260,14 @@ fn guests_hear_that_their_partition_goes_and_may_refuse_for_now() {
     ] {
         assert!(ended.printed.contains(line), "{line}: {}", ended.printed);
     }
-    // Partitions without a bag go as the others do.
+    // Empty partitions get the same hook calls as the others.
     let times = |line: &str| ended.printed.matches(line).count();
     assert_eq!(times("starting handoff"), 32, "{}", ended.printed);
     assert_eq!(times("handoff finished"), 32, "{}", ended.printed);
 }
 
 #[test]
-fn guests_hear_that_their_partition_stays_after_all() {
+fn guests_are_notified_when_a_handoff_is_cancelled() {
     let guest = tests::guest("traveller").display().to_string();
     let slow = ["--transfers-bytes-per-second", "1KiB"];
     let flags = [MEMORY, &["--n", "1", "--vnode", &guest], &slow[..]].concat();
@@ -280,11 +283,11 @@ fn guests_hear_that_their_partition_stays_after_all() {
     cluster.join(2);
     cluster.node(1).must(&["cluster", "plan"]);
     cluster.node(1).must(&["cluster", "commit"]);
-    eventually("rows to flow", || {
+    eventually("a transfer to start copying rows", || {
         let mut all = transfers(cluster.node(1)).into_iter();
         all.find(|one| one["phase"] == "copying" && one["moved_bytes"] != 0)
     });
-    // What it got already may go back at once.
+    // Lift node 2's rate limit, so that it quickly returns the rows it has received.
     cluster
         .node(2)
         .must(&["transfers", "limit", "--rate", "0", "--here"]);
@@ -293,14 +296,14 @@ fn guests_hear_that_their_partition_stays_after_all() {
     assert_eq!(cluster.take(2).ended().status.code(), Some(0));
     let mut client = cluster.node(1).client();
     for n in 0..100 {
-        let bag = insist(&mut client, &format!("UNPACK bag-{n}"));
+        let bag = retry_until_ok(&mut client, &format!("UNPACK bag-{n}"));
         assert_eq!(bag, "things ".repeat(100).as_str().into());
     }
     let line = "handoff cancelled: not to node2@test";
     cluster.node(1).await_printed(line, 1);
 }
 
-/// Ends the writers, also when the test fails meanwhile.
+/// Stops the writers on drop, even if the test panics.
 struct Stop<'a>(&'a AtomicBool);
 
 impl Drop for Stop<'_> {
@@ -310,17 +313,18 @@ impl Drop for Stop<'_> {
 }
 
 #[test]
-fn nodes_come_and_go_and_no_client_notices() {
+fn nodes_join_and_leave_without_client_errors() {
     come_and_go(3);
 }
 
 #[test]
 #[ignore = "soak"]
-fn twenty_nodes_come_and_go_and_no_client_notices() {
+fn twenty_nodes_join_and_leave_without_client_errors() {
     come_and_go(20);
 }
 
-/// Nodes join and leave in turn, and no client of the two that stay sees an error or a wrong answer.
+/// Adds and removes `nodes` nodes in turn. Clients of the two permanent nodes must see no error or
+/// wrong reply.
 fn come_and_go(nodes: usize) {
     let mut cluster = Cluster::of(2, &[MEMORY, &["--transfers-retention", "1s"]].concat());
     fill(&mut cluster.node(1).client(), 300);
@@ -335,7 +339,7 @@ fn come_and_go(nodes: usize) {
                 while !stop.load(Ordering::Relaxed) {
                     let reply = client.run(&format!("INCR visits-{writer}"));
                     counted += 1;
-                    assert_eq!(reply, Reply::Int(counted), "of writer {writer}");
+                    assert_eq!(reply, Reply::Int(counted), "wrong count for writer {writer}");
                     let n = counted % 300;
                     let value = format!("{n:08}").repeat(128);
                     assert_eq!(client.run(&format!("GET k{n}")), value.as_str().into());
@@ -359,7 +363,7 @@ fn come_and_go(nodes: usize) {
         stop.store(true, Ordering::Relaxed);
         let mut client = cluster.node(1).client();
         for (writer, counted) in clients.into_iter().enumerate() {
-            let counted = counted.join().expect("a client");
+            let counted = counted.join().expect("the client thread does not panic");
             assert_eq!(
                 client.run(&format!("COUNT visits-{writer}")),
                 Reply::Int(counted)

@@ -57,7 +57,7 @@ impl Unit {
     }
 }
 
-/// What the Dockerfile says about running a container.
+/// The run-time settings in the Dockerfile.
 pub(super) struct Image {
     pub(super) entrypoint: Vec<String>,
     pub(super) cmd: Vec<String>,

@@ -1,5 +1,5 @@
-//! Stands in for a machine or a container: its addresses become loopback ports, and its paths lie in
-//! a temporary directory.
+//! Emulates a machine or container: its addresses map to loopback ports, and its paths to a
+//! temporary directory.
 
 use std::fs;
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ const PORTS: std::ops::Range<u16> = 7379..7382;
 const DIRECTORIES: [&str; 3] = ["/data/", "/etc/", "/var/"];
 
 pub(super) struct Machine {
-    /// Its host name.
+    /// The machine's host name.
     pub(super) name: String,
     first_port: u16,
     /// The name and first port of every machine in the network.
@@ -28,7 +28,7 @@ fn local_address(first_port: u16, port: u16) -> String {
 }
 
 impl Machine {
-    /// Machines that reach each other by these names.
+    /// Creates machines that can reach each other by these names.
     pub(super) fn network(names: &[impl AsRef<str>]) -> Vec<Machine> {
         let host = |name: &str| (name.to_owned(), Starter::reserve_ports());
         let hosts: Vec<_> = names.iter().map(|name| host(name.as_ref())).collect();
@@ -47,7 +47,7 @@ impl Machine {
         hosts.iter().cloned().map(machine).collect()
     }
 
-    /// Where one of its ports really is.
+    /// The loopback address to which `port` of this machine is mapped.
     pub(super) fn address(&self, port: u16) -> String {
         local_address(self.first_port, port)
     }
@@ -62,7 +62,7 @@ impl Machine {
         fs::write(path, bytes).unwrap();
     }
 
-    /// Replaces the addresses in a text.
+    /// Replaces machine addresses in `text` with their loopback addresses.
     pub(super) fn localize(&self, text: &str) -> String {
         let own = ["0.0.0.0", "127.0.0.1"].map(|host| (host.to_owned(), self.first_port));
         let mut text = text.to_owned();
@@ -74,7 +74,7 @@ impl Machine {
         text
     }
 
-    /// Replaces the addresses or the path in an argument or a variable.
+    /// Maps the addresses or the path in an argument or environment value to local ones.
     fn localize_word(&self, word: &str) -> String {
         let (flag, value) = word.split_at(word.find('=').map_or(0, |at| at + 1));
         if DIRECTORIES
@@ -91,7 +91,7 @@ impl Machine {
         local
     }
 
-    /// A command line of `vnode-host` on this machine.
+    /// Builds a `vnode-host` command that runs on this machine.
     pub(super) fn command(&self, words: &[String], env: &[(String, String)]) -> Command {
         assert_eq!(words[0], "vnode-host");
         let mut command = tests::command();
@@ -101,7 +101,8 @@ impl Machine {
             env.iter()
                 .map(|(name, value)| (name, self.localize_word(value))),
         );
-        // A busy machine must not fail a command, and a small ring settles sooner.
+        // Long timeouts keep a loaded test machine from failing commands. A small ring settles
+        // faster.
         command
             .env("VNODE_REQUEST_TIMEOUT", "20s")
             .env("VNODE_COMMAND_BUDGET", "10s");
@@ -130,17 +131,17 @@ impl Process {
         self.0.id().to_string()
     }
 
-    /// Sends SIGTERM, as every engine does, and expects a clean exit.
+    /// Sends SIGTERM, as systemd and container engines do, and asserts a clean exit.
     pub(super) fn stop(mut self) {
         signal("TERM", &self.pid());
-        let status = eventually("the node to end", || self.0.try_wait().unwrap());
+        let status = eventually("the node to exit", || self.0.try_wait().unwrap());
         assert!(status.success(), "{status}");
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         drop(self.0.kill());
         drop(self.0.wait());
     }

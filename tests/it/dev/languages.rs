@@ -26,7 +26,7 @@ fn assert_fails(output: &Output, code: i32, words: &str) {
 }
 
 #[test]
-fn a_project_brings_its_sdk_and_names_the_tool_that_is_missing() {
+fn a_new_project_includes_its_sdk_and_build_names_a_missing_tool() {
     for (language, manifest, tool) in [
         ("python", "pyproject.toml", "python3"),
         ("typescript", "package.json", "npm"),
@@ -57,9 +57,9 @@ fn a_project_brings_its_sdk_and_names_the_tool_that_is_missing() {
     }
 }
 
-/// Serves a new project, runs its own tests, then replaces `counted` in `source` by `fails`, which
-/// must print "about to fail" and raise an exception on one line.
-fn lives(language: &str, test: &[&str], source: &str, [counted, fails]: [&str; 2]) {
+/// Serves a new project and runs its own tests. Then replaces `counted` in `source` with `fails`,
+/// and checks the swap. `fails` must print "about to fail" and raise an exception, on one line.
+fn build_test_and_swap(language: &str, test: &[&str], source: &str, [counted, fails]: [&str; 2]) {
     let folder = tempfile::tempdir().unwrap();
     let project = new(folder.path(), language);
     let dev = Dev::start(&[arg(&project), "--port", "0"]);
@@ -73,12 +73,12 @@ fn lives(language: &str, test: &[&str], source: &str, [counted, fails]: [&str; 2
     let code = fs::read_to_string(project.join(source)).unwrap();
     let (before, after) = code.rsplit_once(counted).unwrap();
     fs::write(project.join(source), [before, fails, after].concat()).unwrap();
-    dev.says_within(5 * PATIENCE, 1, &["swapped to sha256 "]);
+    dev.await_output_within(5 * PATIENCE, 1, &["swapped to sha256 "]);
     let failed = client.run("COUNT a");
     let place = format!("{source}:{}", before.matches('\n').count() + 1);
     assert!(failed.is_error("ERR"), "{failed:?}");
     assert!(failed.text().contains(&place), "{place}: {failed:?}");
-    dev.says(1, &["about to fail"]);
+    dev.await_output(1, &["about to fail"]);
     assert_eq!(client.run("INCR a"), Reply::Int(2));
 }
 
@@ -89,7 +89,7 @@ fn a_python_project_is_built_tested_and_swapped() {
         "return store.get_int(key)",
         "print('about to fail'); open('/etc/hostname')",
     ];
-    lives("python", &[".venv/bin/pytest"], "src/app.py", edit);
+    build_test_and_swap("python", &[".venv/bin/pytest"], "src/app.py", edit);
 }
 
 #[test]
@@ -99,5 +99,5 @@ fn a_typescript_project_is_built_tested_and_swapped() {
         "store.getInteger(key) ?? 0",
         "{ console.log('about to fail'); throw new RangeError(key.toString()); }",
     ];
-    lives("typescript", &["npm", "test"], "src/index.ts", edit);
+    build_test_and_swap("typescript", &["npm", "test"], "src/index.ts", edit);
 }

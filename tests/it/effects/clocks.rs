@@ -17,7 +17,7 @@ fn has_right_time(node: &Node) -> bool {
     seconds.abs_diff(UNIX_EPOCH.elapsed().unwrap().as_secs()) < 600
 }
 
-/// Gives each key an hour to live, a timer in an hour, and one that repeats.
+/// Gives each key a one-hour TTL, a timer due in an hour, and a repeating timer.
 fn prepare(node: &Node) {
     node.must(&[
         "service",
@@ -55,14 +55,14 @@ fn assert_unharmed(node: &Node) {
 }
 
 fn await_report(node: &Node, is_reported: bool) {
-    eventually("the status to change", || {
+    eventually("the clock problem to appear in or leave the status", || {
         let problems = node.json("/v1/status")["problems"].to_string();
         (problems.contains("the system clock is") == is_reported).then_some(())
     });
 }
 
 #[test]
-fn a_member_whose_clock_leaps_or_starts_wrong_uses_the_time_of_the_others() {
+fn a_member_whose_clock_jumps_or_starts_wrong_uses_its_peers_time() {
     let mut cluster = Cluster::of(3, SMALL);
     let distortion = cluster.distort();
     deploy(cluster.node(1), "courier", &[]);

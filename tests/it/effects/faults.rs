@@ -1,4 +1,5 @@
-//! Between strong services nothing is lost or doubled, through kills, a join, a rollout and a resize.
+//! No message between strong services is lost or duplicated across kills, a join, a rollout and a
+//! resize.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,9 +13,9 @@ use tests::{Cluster, eventually};
 use crate::strong::{PACE, SMALL, await_in_sync, connect, deploy, retry};
 
 const WALLETS: [&str; 4] = ["ann", "bob", "cy", "di"];
-const EACH: i64 = 1_000;
+const INITIAL_BALANCE: i64 = 1_000;
 
-/// What the client has had acknowledged.
+/// Counts of the client's acknowledged commands.
 #[derive(Default)]
 struct Progress {
     commands: AtomicI64,
@@ -37,7 +38,7 @@ fn work(address: SocketAddr, progress: &Progress) {
 
 fn await_transfers(progress: &Progress) {
     let wanted = progress.transfers.load(Ordering::Relaxed) + 20;
-    eventually("more transfers", || {
+    eventually("20 more wallet transfers to be acknowledged", || {
         (progress.transfers.load(Ordering::Relaxed) >= wanted).then_some(())
     });
 }
@@ -53,7 +54,7 @@ fn the_total_of_all_wallets_is_exact_after_kills_a_join_a_rollout_and_a_resize()
     for wallet in WALLETS {
         retry(
             cluster.node(1),
-            &format!("VNODE.WITH ID {wallet} -- DEPOSIT {wallet} {EACH}"),
+            &format!("VNODE.WITH ID {wallet} -- DEPOSIT {wallet} {INITIAL_BALANCE}"),
         );
     }
     let (progress, address) = (Arc::<Progress>::default(), cluster.node(1).resp);
@@ -75,7 +76,7 @@ fn the_total_of_all_wallets_is_exact_after_kills_a_join_a_rollout_and_a_resize()
     cluster.commit();
     await_transfers(&progress);
 
-    // A custom section makes another version of the same code.
+    // Appending a custom section gives the same code a new digest, and so a new version.
     let (wallet, next) = (tests::guest("wallet"), cluster.folder().join("next.wasm"));
     std::fs::write(
         &next,
@@ -97,7 +98,7 @@ fn the_total_of_all_wallets_is_exact_after_kills_a_join_a_rollout_and_a_resize()
     client.join().unwrap();
 
     let node = cluster.node(fourth);
-    eventually("every timer and message", || {
+    eventually("every timer and message to be delivered", || {
         let states = couriers::KEYS.map(|key| retry(node, &format!("STATE {key}")));
         couriers::has_settled(states.into(), progress.commands.load(Ordering::Relaxed))
             .then_some(())
@@ -108,7 +109,7 @@ fn the_total_of_all_wallets_is_exact_after_kills_a_join_a_rollout_and_a_resize()
         0.0,
     );
     let balance = |wallet| retry(node, &format!("BALANCE {wallet}")).items()[0].int();
-    eventually("the exact total", || {
-        (WALLETS.map(balance).iter().sum::<i64>() == 4 * EACH).then_some(())
+    eventually("the wallets to sum to their initial total", || {
+        (WALLETS.map(balance).iter().sum::<i64>() == 4 * INITIAL_BALANCE).then_some(())
     });
 }

@@ -10,7 +10,8 @@ use tests::resp::Reply;
 
 use super::{MODES, await_dead_letters, await_note, couriers, ok};
 
-/// A server that gives these answers in turn. Returns its URL and the requests, in lower case.
+/// Starts a server that sends `answers` in order. Returns its URL and a channel of the requests, in
+/// lower case.
 fn endpoint(answers: &'static [&'static str]) -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (url, (seen, requests)) = (
@@ -41,7 +42,7 @@ fn idempotency_key(request: &str) -> &str {
 }
 
 #[test]
-fn a_request_is_repeated_with_its_key_and_no_redirect_is_followed() {
+fn a_request_is_retried_with_its_idempotency_key_and_follows_no_redirect() {
     let (url, requests) = endpoint(&["503 Later", "201 Created", "307 Moved\r\nlocation: /other"]);
     let cluster = couriers(1, &["--allow-http", &format!("{url}/hooks")]);
     let node = cluster.node(1);
@@ -116,7 +117,7 @@ fn a_dead_letter_is_not_sent_to_an_endpoint_that_was_removed() {
 }
 
 #[test]
-fn a_conflict_is_retried_after_an_earlier_attempt_until_it_has_lasted() {
+fn status_409_is_retried_only_after_an_earlier_attempt_and_up_to_the_limit() {
     let (url, requests) = endpoint(&[
         "409 First",
         "504 Unknown",
@@ -128,7 +129,8 @@ fn a_conflict_is_retried_after_an_earlier_attempt_until_it_has_lasted() {
     ]);
     let cluster = couriers(1, &["--allow-http", &url, "--delivery-attempts", "3"]);
     let node = cluster.node(1);
-    // Requests from before the node led the range would count as repeats.
+    // Wait until the node is the range's primary: requests queued before then would count as
+    // retries.
     ok(node, "TIMER k t 0 0 NOTE k led");
     await_note(node, "k", "led");
     (0..3).for_each(|_| ok(node, &format!("HOOK k {url}/")));
@@ -137,7 +139,7 @@ fn a_conflict_is_retried_after_an_earlier_attempt_until_it_has_lasted() {
 }
 
 #[test]
-fn a_retry_waits_as_long_as_the_endpoint_asks() {
+fn a_retry_honours_retry_after() {
     let (url, _requests) = endpoint(&["429 Slower\r\nretry-after: 1", "200 OK"]);
     let cluster = couriers(1, &["--allow-http", &url]);
     let begun = Instant::now();
@@ -147,7 +149,7 @@ fn a_retry_waits_as_long_as_the_endpoint_asks() {
 }
 
 #[test]
-fn a_restore_can_leave_effects_paused_and_their_requests_keep_their_keys() {
+fn a_restore_can_pause_effects_and_keeps_their_idempotency_keys() {
     for mode in MODES {
         let (url, requests) = endpoint(&["200 OK"; 6]);
         let live = couriers(1, &["--consistency", mode, "--allow-http", &url]);

@@ -1,4 +1,4 @@
-//! Messages reach other services in order, push back, and end as dead letters.
+//! Messages between services: ordering, backpressure and dead letters.
 
 use tests::eventually;
 use tests::resp::{Reply, line};
@@ -25,13 +25,13 @@ fn messages_keep_their_order_between_services_of_either_mode() {
             replies.iter().all(|reply| *reply == Reply::ok()),
             "{replies:?}"
         );
-        let notes = eventually("the last message", || {
+        let notes = eventually("the last message to be delivered", || {
             match node.client().run(&format!("{to}.NOTES {key}")) {
                 Reply::Bulk(notes) if notes.ends_with(b"29;") => String::from_utf8(notes).ok(),
                 _ => None,
             }
         });
-        // At least once: a copy may follow its original.
+        // Delivery is at least once, so a duplicate may follow its original.
         let mut notes: Vec<_> = notes.split_inclusive(';').collect();
         notes.dedup();
         assert_eq!(notes.concat(), expected);
@@ -39,7 +39,7 @@ fn messages_keep_their_order_between_services_of_either_mode() {
 }
 
 #[test]
-fn a_rejected_message_holds_its_queue_until_it_is_a_dead_letter() {
+fn a_rejected_message_blocks_its_queue_until_it_becomes_a_dead_letter() {
     let cluster = couriers(3, &["--set", "broken=yes", "--delivery-attempts", "3"]);
     let node = cluster.node(1);
     for message in [
@@ -52,7 +52,7 @@ fn a_rejected_message_holds_its_queue_until_it_is_a_dead_letter() {
     assert_eq!(await_note(node, "r", "second"), "second;");
     let dead = await_dead_letters(cluster.node(2), 2);
     await_total(&cluster, r#"vnode_dead_letters{service="courier"}"#, 2.0);
-    eventually("the status to report them", || {
+    eventually("the status to report the dead letters", || {
         let problems = node.json("/v1/status")["problems"].to_string();
         problems
             .contains("host service dead-letters courier")
@@ -103,7 +103,7 @@ fn a_rejected_message_holds_its_queue_until_it_is_a_dead_letter() {
 }
 
 #[test]
-fn a_full_queue_refuses_its_sender_and_no_other() {
+fn a_full_message_queue_refuses_only_its_own_sender() {
     let cluster = couriers(1, &["--set", "broken=yes", "--delivery-attempts", "1000"]);
     let node = cluster.node(1);
     ok(node, "TELL k courier FRAGILE r x");

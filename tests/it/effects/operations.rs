@@ -1,4 +1,4 @@
-//! Operations on a service keep its pending effects, or say what becomes of them.
+//! Operations on a service either keep its pending effects or report what happens to them.
 
 use serde_json::Value;
 use tests::resp::Reply;
@@ -23,18 +23,18 @@ fn await_problem(node: &Node, words: &str, exists: bool) {
     });
 }
 
-/// Runs a command that must succeed and say these words.
-fn says(node: &Node, args: &[&str], words: &str) {
+/// Runs a CLI command, and asserts that it succeeds and prints `words`.
+fn assert_prints(node: &Node, args: &[&str], words: &str) {
     let output = node.cli(args);
     let text = text(&output);
     assert!(output.status.success() && text.contains(words), "{text}");
 }
 
 #[test]
-fn paused_effects_outlast_a_restart_a_removal_and_a_conversion_and_then_run_once() {
+fn paused_effects_survive_a_restart_removal_and_conversion_then_run_once() {
     let mut cluster = Cluster::of(1, SMALL);
     deploy(cluster.node(1), "courier", &["--consistency", "causal"]);
-    says(cluster.node(1), &["effects", "pause", "courier"], "paused");
+    assert_prints(cluster.node(1), &["effects", "pause", "courier"], "paused");
     ok(cluster.node(1), "TIMER k t 0 0 NOTE k timer");
     ok(cluster.node(1), "TELL k courier NOTE r message");
     cluster.stop(1);
@@ -43,15 +43,15 @@ fn paused_effects_outlast_a_restart_a_removal_and_a_conversion_and_then_run_once
     let (node, pending) = (cluster.node(1), "1 timers, 1 messages and 0 requests");
     await_problem(node, "host effects resume courier", true);
     assert_eq!(counts(node), [1, 1]);
-    says(node, &["export", "courier"], pending);
+    assert_prints(node, &["export", "courier"], pending);
     node.refuses(&["service", "remove", "courier", "--purge"], &[pending]);
-    says(node, &["service", "remove", "courier"], pending);
+    assert_prints(node, &["service", "remove", "courier"], pending);
     deploy(node, "courier", &[]);
     node.must(&["service", "set", "courier", "--consistency", "strong"]);
     assert_eq!(counts(node), [1, 1]);
     assert_eq!(notes(node, "k") + &notes(node, "r"), "");
 
-    says(node, &["effects", "resume", "courier"], "running");
+    assert_prints(node, &["effects", "resume", "courier"], "running");
     assert_eq!(await_note(node, "k", "timer"), "timer;");
     assert_eq!(await_note(node, "r", "message"), "message;");
     await_problem(node, "effects_paused", false);
@@ -59,7 +59,7 @@ fn paused_effects_outlast_a_restart_a_removal_and_a_conversion_and_then_run_once
 }
 
 #[test]
-fn a_purge_ends_a_pause() {
+fn purging_a_service_clears_its_effects_pause() {
     let cluster = couriers(1, &[]);
     let node = cluster.node(1);
     node.must(&["effects", "pause", "courier"]);
@@ -70,7 +70,7 @@ fn a_purge_ends_a_pause() {
 }
 
 #[test]
-fn whatever_takes_a_command_away_names_the_pending_effects_that_call_it() {
+fn removing_a_command_reports_the_pending_effects_that_call_it() {
     let cluster = couriers(1, &[]);
     let (node, older) = (cluster.node(1), tests::guest("clerk"));
     deploy(node, "clerk-two", &[]);
@@ -83,7 +83,7 @@ fn whatever_takes_a_command_away_names_the_pending_effects_that_call_it() {
     let upgrade = ["guest", "upgrade", arg(&older), "--service", "clerk"];
     let stranded = "2 pending timers, messages or requests call clerk.DOUBLE";
     node.refuses(&upgrade, &[stranded]);
-    says(
+    assert_prints(
         node,
         &[&upgrade[..], &["--force", "--soak", "1h"]].concat(),
         stranded,
@@ -92,9 +92,9 @@ fn whatever_takes_a_command_away_names_the_pending_effects_that_call_it() {
     node.must(&["guest", "rollback", "--service", "clerk"]);
     await_problem(node, "effects_stranded", false);
 
-    says(node, &["service", "remove", "clerk"], "call clerk.ADD");
+    assert_prints(node, &["service", "remove", "clerk"], "call clerk.ADD");
     deploy(node, "clerk-two", &[]);
     node.must(&["effects", "resume", "courier"]);
-    eventually("the messages", || (counts(node) == [0, 0]).then_some(()));
+    eventually("the pending messages to be delivered", || (counts(node) == [0, 0]).then_some(()));
     assert_eq!(retry(node, "CLERK.BALANCE k"), Reply::Int(12));
 }

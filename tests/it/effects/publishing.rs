@@ -1,4 +1,4 @@
-//! Subscribers on any node get what a command publishes.
+//! Subscribers on any node receive the messages that a command publishes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -95,7 +95,7 @@ fn a_subscriber_that_reads_nothing_is_dropped_and_delays_no_other() {
         client
     });
     let say = format!("SAY k c {} 16", "x".repeat(60_000));
-    eventually("the stalled one to be dropped", || {
+    eventually("the stalled subscriber to be dropped", || {
         ok(node, &say);
         (0..16).for_each(|_| assert_eq!(next(&mut reading)[2].len(), 60_000));
         (total(&cluster, "vnode_subscribers_dropped_total") == 1.0).then_some(())

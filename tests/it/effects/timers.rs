@@ -29,7 +29,7 @@ fn a_timer_is_replaced_or_cancelled_by_its_name_within_its_tag() {
             .clone();
         let own = vnodes.iter().filter(|vnode| vnode["service"] == "courier");
         let keys: u64 = own.filter_map(|vnode| vnode["objects"].as_u64()).sum();
-        assert_eq!(keys, 1, "a timer is no key in a {mode} service");
+        assert_eq!(keys, 1, "a timer must not count as a key in a {mode} service");
     }
 }
 
@@ -39,7 +39,7 @@ fn a_timer_repeats_until_it_is_cancelled_even_by_itself() {
         let cluster = couriers(1, &["--consistency", mode]);
         let node = cluster.node(1);
         ok(node, "TIMER k tick 0 10 NOTE k x");
-        eventually("three runs", || {
+        eventually("the timer to fire three times", || {
             notes(node, "k").contains("x;x;x;").then_some(())
         });
         ok(node, "TIMER k tick 0 10 CANCEL k tick");
@@ -80,7 +80,7 @@ fn a_timer_that_keeps_failing_is_a_dead_letter_that_survives_a_restart() {
 }
 
 #[test]
-fn a_node_whose_only_data_is_a_timer_does_not_give_it_up_by_joining() {
+fn a_node_whose_only_data_is_a_strong_timer_is_refused_a_join() {
     let cluster = Cluster::apart(2, SMALL);
     cluster
         .nodes()
@@ -93,7 +93,7 @@ fn a_node_whose_only_data_is_a_timer_does_not_give_it_up_by_joining() {
 }
 
 #[test]
-fn causal_timers_fire_when_their_coordinator_is_dead() {
+fn causal_timers_fire_when_their_coordinating_replica_is_dead() {
     let mut cluster = couriers(
         3,
         &["--consistency", "causal", "--w", "3", "--set", "broken=yes"],
@@ -107,7 +107,7 @@ fn causal_timers_fire_when_their_coordinator_is_dead() {
     }
     cluster.kill(3);
     let node = cluster.node(1);
-    eventually("the setting", || {
+    eventually("`service set` to succeed with a node down", || {
         let set = node.cli(&["service", "set", "courier", "--unset", "broken"]);
         set.status.success().then_some(())
     });

@@ -1,4 +1,5 @@
-//! A command waits for its tag on its client's node, and holds no vnode.
+//! Blocking commands wait for a change to their tag on the receiving node, without occupying a
+//! vnode.
 
 use tests::resp::{Client, Reply, line};
 use tests::{Cluster, Node};
@@ -19,7 +20,7 @@ fn await_waiters(cluster: &Cluster, count: u32) {
 }
 
 #[test]
-fn each_change_goes_to_one_of_the_waiters_on_any_node() {
+fn each_write_is_taken_by_exactly_one_waiter_on_any_node() {
     for mode in MODES {
         let cluster = couriers(3, &["--consistency", mode]);
         let mut waiters: Vec<_> = cluster
@@ -37,7 +38,7 @@ fn each_change_goes_to_one_of_the_waiters_on_any_node() {
 }
 
 #[test]
-fn a_wait_ends_at_its_timeout_and_a_client_that_left_takes_nothing() {
+fn a_blocking_command_times_out_and_a_disconnected_waiter_consumes_nothing() {
     let cluster = couriers(1, &[]);
     let node = cluster.node(1);
     assert_eq!(node.client().run("TAKE k 30"), Reply::Nil);
@@ -53,14 +54,14 @@ fn a_wait_ends_at_its_timeout_and_a_client_that_left_takes_nothing() {
     };
     assert!(shows_blocked(0));
     let leaving = waiter(node, "TAKE k 0");
-    tests::eventually("a blocked client", || shows_blocked(1).then_some(()));
+    tests::eventually("INFO to count one blocked client", || shows_blocked(1).then_some(()));
     await_waiters(&cluster, 1);
     drop(leaving);
     await_waiters(&cluster, 0);
     ok(node, "NOTE k kept");
     assert_eq!(notes(node, "k"), "kept;");
 
-    // As `nc` does. A command that need not wait is still answered.
+    // Half-close the connection, as `nc` does. A command that need not wait is still answered.
     let mut closing = waiter(node, "TAKE k 0");
     closing
         .stream()
@@ -70,7 +71,7 @@ fn a_wait_ends_at_its_timeout_and_a_client_that_left_takes_nothing() {
 }
 
 #[test]
-fn a_token_remembers_the_final_reply_and_not_the_wait() {
+fn an_idempotency_token_stores_the_final_reply_of_a_blocking_command() {
     let cluster = couriers(1, &[]);
     let (node, take) = (cluster.node(1), "VNODE.WITH ID t1 -- TAKE k 0");
     let mut client = waiter(node, take);
@@ -81,7 +82,7 @@ fn a_token_remembers_the_final_reply_and_not_the_wait() {
 }
 
 #[test]
-fn a_wait_outlasts_its_primary_and_does_not_delay_a_stop() {
+fn a_blocking_command_survives_a_failover_and_does_not_delay_a_shutdown() {
     let mut cluster = couriers(3, &[]);
     let keys: Vec<_> = (0..8).map(|nth| format!("k{nth}")).collect();
     let take = |key| waiter(cluster.node(1), &format!("TAKE {key} 0"));

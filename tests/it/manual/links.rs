@@ -10,7 +10,7 @@ const SKIPPED: [&str; 4] = ["target", "node_modules", "data", "templates"];
 
 fn markdown_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder).expect("a folder") {
+    for entry in fs::read_dir(folder).expect("the directory is readable") {
         let entry = entry.expect("an entry");
         let name = entry.file_name().to_string_lossy().into_owned();
         if name.starts_with('.') || SKIPPED.contains(&name.as_str()) {
@@ -70,7 +70,7 @@ fn resolves(page: &Path, link: &str) -> bool {
 fn every_relative_link_resolves() {
     let (mut checked, mut broken) = (0, Vec::new());
     for page in markdown_files(&repository()) {
-        let markdown = fs::read_to_string(&page).expect("a page");
+        let markdown = fs::read_to_string(&page).expect("the file is readable");
         for link in relative_links(&markdown) {
             checked += 1;
             if !resolves(&page, link) {
@@ -84,12 +84,12 @@ fn every_relative_link_resolves() {
 
 #[test]
 fn a_missing_file_or_heading_is_a_broken_link() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let page = folder.path().join("page.md");
     let markdown = "# Changing `n`\n\
         [a](page.md) [b](#changing-n) [c](gone.md) [d](page.md#comment) [e](https://rustup.rs)\n\
         ```sh\n# comment\n[f](code.md)\n```\n";
-    fs::write(&page, markdown).expect("a page");
+    fs::write(&page, markdown).expect("the file can be written");
     let mut broken = relative_links(markdown);
     broken.retain(|link| !resolves(&page, link));
     assert_eq!(broken, ["gone.md", "page.md#comment"]);

@@ -1,4 +1,4 @@
-//! A reader's terminal: one bash process, with free ports in place of the documented ones.
+//! Emulates a reader's terminal: one bash process, with the documented ports replaced by free ones.
 
 use std::collections::HashMap;
 use std::fs;
@@ -14,17 +14,17 @@ use tests::{PATIENCE, Starter, arg};
 
 use super::transcript::{self, Step};
 
-/// The ports in the manual. Each node has three in a row, and nodes are ten apart.
+/// The ports in the manual. Each node has three consecutive ports, and nodes are ten apart.
 const DOCUMENTED_PORTS: RangeInclusive<u16> = 7379..=7499;
 
 const PROFILE: &str = r#"
-# If the test process dies, the shell's input ends and its nodes must not outlive it.
+# If the test process dies, stdin closes and the shell exits. Kill its nodes too.
 trap 'kill -KILL 0' EXIT
 unset "${!VNODE_@}"
 export NO_COLOR=1 no_proxy='*'
 # The defaults, spelled out so that their ports are replaced too.
 export VNODE_PORT=7379 VNODE_ENDPOINT=http://127.0.0.1:7380
-# The load of the machine must not decide a command.
+# Long timeouts keep the results independent of machine load.
 export VNODE_REQUEST_TIMEOUT=20s VNODE_COMMAND_BUDGET=10s
 # Replies as redis-cli prints them on a terminal.
 redis-cli() { command redis-cli --no-raw "$@"; }
@@ -32,11 +32,11 @@ redis-cli() { command redis-cli --no-raw "$@"; }
 
 pub(super) struct Shell {
     bash: Child,
-    /// One exit status for each command.
+    /// Receives the exit status of each command.
     statuses: Receiver<String>,
-    /// What the latest command printed.
+    /// The output of the latest command.
     output: NamedTempFile,
-    /// The first real port of each node, by its first documented port.
+    /// Maps each node's first documented port to its first real port.
     ports: HashMap<u16, u16>,
 }
 
@@ -49,7 +49,7 @@ impl Shell {
             .stdout(Stdio::piped())
             .spawn()
             .expect("bash starts");
-        let stdout = BufReader::new(bash.stdout.take().expect("a pipe"));
+        let stdout = BufReader::new(bash.stdout.take().expect("the stream is piped"));
         let (sender, statuses) = channel();
         std::thread::spawn(move || {
             let mut lines = stdout.lines().map_while(Result::ok);
@@ -58,14 +58,14 @@ impl Shell {
         let mut shell = Shell {
             bash,
             statuses,
-            output: NamedTempFile::new().expect("a file"),
+            output: NamedTempFile::new().expect("a temporary file can be created"),
             ports: HashMap::new(),
         };
         shell.run(PROFILE);
         shell
     }
 
-    /// Runs a command, which must succeed, and returns what it printed.
+    /// Runs a command, which must succeed, and returns its output.
     pub(super) fn run(&mut self, command: &str) -> String {
         let command = self.with_real_ports(command);
         let output = self.output.path();
@@ -73,11 +73,11 @@ impl Shell {
             "{{ {command}\n}} < /dev/null > '{}' 2>&1; echo $?\n",
             arg(&output)
         );
-        let stdin = self.bash.stdin.as_mut().expect("a pipe");
+        let stdin = self.bash.stdin.as_mut().expect("the stream is piped");
         stdin.write_all(script.as_bytes()).expect("bash runs");
-        // A guest's build may wait for those of other tests.
+        // Allow extra time: a guest build may wait for the builds of other tests.
         let status = self.statuses.recv_timeout(5 * PATIENCE);
-        let printed = fs::read_to_string(output).expect("the output");
+        let printed = fs::read_to_string(output).expect("the file is readable");
         assert_eq!(status.as_deref(), Ok("0"), "$ {command}\n{printed}");
         // Bash reports a killed background job during whichever command runs next.
         let lines = printed.split_inclusive('\n');
@@ -119,7 +119,7 @@ impl Shell {
 }
 
 impl Drop for Shell {
-    /// Kills the shell's process group, which has everything that the commands started.
+    /// Kills the shell's process group, which includes every process that the commands started.
     fn drop(&mut self) {
         let group = format!("-{}", self.bash.id());
         drop(Command::new("kill").args(["-KILL", "--", &group]).status());

@@ -17,7 +17,7 @@ fn hostile() -> Node {
     Starter::new(&[&["--vnode", arg(&guest)], SMALL].concat()).start()
 }
 
-/// Ends the process when the test ends, however it does.
+/// A `host logs --follow` process, killed on drop.
 struct Follower(Child);
 
 impl Drop for Follower {
@@ -28,7 +28,7 @@ impl Drop for Follower {
 }
 
 #[test]
-fn following_shows_each_line_of_every_node_once_also_after_a_restart() {
+fn logs_follow_shows_each_line_of_every_node_once_across_a_restart() {
     let guest = guest("hostile");
     let mut cluster = Cluster::of(2, &["--vnode", arg(&guest), "--ring-size", "8"]);
     let output = cluster.folder().join("followed");
@@ -43,7 +43,7 @@ fn following_shows_each_line_of_every_node_once_also_after_a_restart() {
             .unwrap(),
     );
 
-    // What node2 has logged before its restart.
+    // The entries that node2 logged before its restart.
     let mut lost = Vec::new();
     for restarts in [true, false] {
         for key in 0..20 {
@@ -57,7 +57,7 @@ fn following_shows_each_line_of_every_node_once_also_after_a_restart() {
         let nodes = logged.iter().map(|one| one["node"].as_str().unwrap());
         assert_eq!(nodes.collect::<BTreeSet<_>>().len(), 2, "{logged:?}");
         logged.append(&mut lost);
-        let lines = eventually("the follower to catch up", || {
+        let lines = eventually("`logs --follow` to print all entries", || {
             let text = std::fs::read_to_string(&output).unwrap();
             (text.matches('\n').count() >= logged.len()).then_some(text)
         });
@@ -85,7 +85,7 @@ fn following_shows_each_line_of_every_node_once_also_after_a_restart() {
 }
 
 #[test]
-fn a_trap_refuse_a_command_with_its_message_and_counted() {
+fn a_trap_is_logged_with_its_message_and_counted() {
     let node = hostile();
     assert!(node.client().run("PANIC k").is_error("GUESTTRAP"));
     let body = node.json(&format!("{LOGS}?limit=1"));
@@ -107,7 +107,7 @@ fn a_trap_refuse_a_command_with_its_message_and_counted() {
 }
 
 #[test]
-fn a_flood_is_bounded_and_a_reader_learns_what_it_missed() {
+fn a_guest_log_flood_is_bounded_and_readers_get_the_missed_count() {
     let node = hostile();
     let start = node.json(LOGS)["next"].as_str().unwrap().to_owned();
     for _ in 0..4 {
@@ -115,7 +115,8 @@ fn a_flood_is_bounded_and_a_reader_learns_what_it_missed() {
     }
     let body = node.json(&format!("{LOGS}?limit=1000&after={start}"));
     let kept = items(&body["entries"]).len() as u64;
-    // Each command logs 64 lines of 4 KiB and one about the rest, and more if it has to run again.
+    // Each command logs 64 lines of 4 KiB and one line about the dropped rest, and more if it is
+    // rerun.
     assert!(kept + body["missed"].as_u64().unwrap() >= 4 * 65);
     assert!((100..140).contains(&kept), "{kept}");
 

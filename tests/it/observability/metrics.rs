@@ -1,4 +1,4 @@
-//! Metrics follow what happens to a node and its cluster.
+//! Metrics reflect the state of a node and its cluster.
 
 use tests::{Cluster, Node, Starter, eventually, text};
 
@@ -11,7 +11,7 @@ fn await_value(node: &Node, series: &str, value: f64) {
 }
 
 #[test]
-fn a_node_that_is_down_shows_in_peers_fallbacks_hints_and_quorums() {
+fn a_down_node_shows_in_peer_fallback_hint_and_quorum_metrics() {
     let mut cluster = Cluster::of(3, SMALL);
     cluster.seated();
     let peer = r#"vnode_peer_up{peer="node3@test"}"#;
@@ -54,7 +54,7 @@ fn a_node_that_is_down_shows_in_peers_fallbacks_hints_and_quorums() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_wrong_clock_is_measured_and_is_a_problem_until_it_is_corrected() {
+fn clock_skew_is_measured_and_reported_until_it_is_corrected() {
     let mut cluster = Cluster::of(2, &["--ring-size", "8"]);
     let distortion = cluster.distort();
     let node = cluster.node(1);
@@ -65,18 +65,18 @@ fn a_wrong_clock_is_measured_and_is_a_problem_until_it_is_corrected() {
             .any(|one| one["code"] == "clock_skew")
     };
     distortion.shift_clock(2, -3600);
-    eventually("the skew", || {
+    eventually("the clock skew to be measured and reported", || {
         let skew = node.metric(r#"vnode_peer_clock_skew_seconds{peer="node2@test"}"#)?;
         let status = text(&node.cli(&["status"]));
-        let is_told = status.contains("the clock of node2@test is") && status.contains("behind");
-        ((skew + 3600.0).abs() < 2.0 && is_told && has_problem()).then_some(())
+        let is_reported = status.contains("the clock of node2@test is") && status.contains("behind");
+        ((skew + 3600.0).abs() < 2.0 && is_reported && has_problem()).then_some(())
     });
     distortion.shift_clock(2, 0);
-    eventually("the problem to end", || (!has_problem()).then_some(()));
+    eventually("the clock skew problem to clear", || (!has_problem()).then_some(()));
 }
 
 #[test]
-fn one_node_reports_its_disk_guests_and_clients() {
+fn a_single_node_exports_disk_guest_and_client_metrics() {
     let flags = ["--vnode", "kv", "--ring-size", "8", "--metrics-per-vnode"];
     let node = Starter::new(&flags).start();
     node.client().run("SET k v");

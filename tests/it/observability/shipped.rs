@@ -9,7 +9,7 @@ use tests::{Cluster, arg, eventually, finish, run, text, tool};
 use super::items;
 use crate::strong::{await_in_sync, deploy, retry};
 
-/// Cargo runs a test in the folder of its package.
+/// Relative to the package's folder, where Cargo runs tests.
 const FOLDER: &str = "../host/deploy/monitoring";
 
 fn read(name: &str) -> String {

@@ -17,7 +17,7 @@ use self::generator::Generator;
 use self::wire::Connection;
 
 const STEPS: usize = 2500;
-/// The contents of all keys are compared after so many steps.
+/// The number of steps between comparisons of all keys' contents.
 const STEPS_PER_AUDIT: usize = 500;
 
 fn seeds() -> Range<u64> {
@@ -37,8 +37,8 @@ fn sorts_by_bytes(server: &RedisServer) -> bool {
 }
 
 #[test]
-fn random_commands_get_the_replies_of_redis() {
-    // Redis notices a timeout only `hz` times a second.
+fn random_commands_get_the_same_replies_as_from_redis() {
+    // Raise `hz`, because Redis checks timeouts only that many times a second.
     let Some(server) = RedisServer::start(&["--hz", "500"]) else {
         return;
     };

@@ -9,7 +9,7 @@ use tests::{Gate, Node, RedisServer, eventually, text};
 use super::{primary, run, sharded, single};
 use crate::strong::retry;
 
-/// The items that an import reads from a list at once.
+/// The number of list items that an import reads per request.
 const PAGE: i64 = 1000;
 
 fn start(node: &Node, url: &str, flags: &[&str]) -> Child {
@@ -31,7 +31,7 @@ fn import(node: &Node, url: &str, flags: &[&str], exit_code: i32) -> Value {
     summary(&output, exit_code)
 }
 
-/// The names in one part of a summary, sorted.
+/// The sorted key names in one section of an import summary.
 fn names(part: &Value) -> Vec<&str> {
     let keys = part["keys"].as_array().into_iter().flatten();
     let mut names: Vec<&str> = keys.map(|key| key["key"].as_str().unwrap()).collect();
@@ -96,15 +96,15 @@ fn assert_same(source: &RedisServer, node: &Node) {
     }
 }
 
-/// An import of one list with an expiry, which is held after its first page.
-struct Held {
+/// An import of one list with a TTL, paused after its first page.
+struct PausedImport {
     source: RedisServer,
     gate: Gate,
     import: Child,
 }
 
-impl Held {
-    fn begin(node: &Node) -> Option<Held> {
+impl PausedImport {
+    fn begin(node: &Node) -> Option<PausedImport> {
         let source = RedisServer::start(&[])?;
         let mut client = source.client();
         (0..3).for_each(|page| append_page(&mut client, page));
@@ -113,18 +113,18 @@ impl Held {
         gate.allow(1);
         let url = format!("redis://{}", gate.address);
         let import = start(node, &url, &["--timeout", "180s"]);
-        // The import asks for a page once it has written the previous one.
+        // The import requests a page only after it has written the previous one.
         gate.await_held();
         assert_eq!(retry(node, "LLEN long"), Reply::Int(PAGE));
-        Some(Held {
+        Some(PausedImport {
             source,
             gate,
             import,
         })
     }
 
-    /// Sends SIGINT and waits for the import to exit. It handles the signal on another thread at
-    /// some later time, so the list grows by a page for each one that it may read.
+    /// Sends SIGINT and waits for the import to exit. The signal is handled asynchronously, so this
+    /// appends a page for each page that the import may read, to keep it from finishing first.
     fn interrupt(&mut self) {
         tests::signal("INT", &self.import.id().to_string());
         let mut client = self.source.client();
@@ -148,7 +148,7 @@ fn append_page(client: &mut Client, page: i64) {
 }
 
 #[test]
-fn every_type_arrives_with_its_bytes_scores_and_expiry_and_the_source_is_only_read() {
+fn import_copies_every_type_with_its_expiry_and_does_not_modify_the_source() {
     let Some(source) = RedisServer::start(&[]) else {
         return;
     };
@@ -208,7 +208,7 @@ fn every_type_arrives_with_its_bytes_scores_and_expiry_and_the_source_is_only_re
 }
 
 #[test]
-fn what_is_skipped_is_named_and_only_replace_overwrites() {
+fn import_lists_skipped_keys_and_overwrites_only_with_replace() {
     let Some(source) = RedisServer::start(&[]) else {
         return;
     };
@@ -217,7 +217,7 @@ fn what_is_skipped_is_named_and_only_replace_overwrites() {
     run(&mut from, "XADD events * a 1; RPUSH taken new; SET fine 1");
     from.call(&["SET", "huge", &huge]);
     from.call(&["SET", &long_key, "1"]);
-    // Its first pages are written before the last one turns out to be too large.
+    // The first pages of this list are written before its last item is found to be too large.
     let items = (0..1500).map(|n| n.to_string()).chain([huge]);
     fill(&mut from, "RPUSH", "late", items);
     run(&mut from, "SELECT 3; SET elsewhere 1");
@@ -256,10 +256,10 @@ fn what_is_skipped_is_named_and_only_replace_overwrites() {
 }
 
 #[test]
-fn a_list_is_copied_exactly_when_its_primary_and_the_connection_die() {
+fn a_list_import_survives_losing_the_primary_and_the_connection() {
     let mut cluster = single(3);
     let victim = primary(&cluster, "long");
-    let Some(held) = Held::begin(cluster.node(victim)) else {
+    let Some(held) = PausedImport::begin(cluster.node(victim)) else {
         return;
     };
     cluster.kill(victim);
@@ -269,10 +269,10 @@ fn a_list_is_copied_exactly_when_its_primary_and_the_connection_die() {
 }
 
 #[test]
-fn the_next_import_redoes_the_key_that_a_killed_one_left() {
+fn the_next_import_recopies_a_key_left_incomplete_by_a_killed_import() {
     let cluster = single(1);
     let node = cluster.node(1);
-    let Some(mut first) = Held::begin(node) else {
+    let Some(mut first) = PausedImport::begin(node) else {
         return;
     };
     first.import.kill().unwrap();
@@ -289,7 +289,7 @@ fn the_next_import_redoes_the_key_that_a_killed_one_left() {
 }
 
 #[test]
-fn a_key_that_cannot_be_finished_is_removed() {
+fn a_key_that_cannot_be_copied_completely_is_removed() {
     let cluster = single(1);
     let node = cluster.node(1);
     for (action, exit_code, reason) in [
@@ -298,7 +298,7 @@ fn a_key_that_cannot_be_finished_is_removed() {
         ("CONFIG SET requirepass x; CLIENT KILL TYPE normal", 1, None),
         ("interrupt", 1, None),
     ] {
-        let Some(mut held) = Held::begin(node) else {
+        let Some(mut held) = PausedImport::begin(node) else {
             return;
         };
         match action {
@@ -317,17 +317,17 @@ fn a_key_that_cannot_be_finished_is_removed() {
 #[test]
 fn a_half_copied_key_is_reported_when_the_target_is_gone() {
     let mut cluster = single(1);
-    let Some(mut held) = Held::begin(cluster.node(1)) else {
+    let Some(mut held) = PausedImport::begin(cluster.node(1)) else {
         return;
     };
     cluster.kill(1);
-    // Otherwise it would retry for minutes.
+    // Interrupt the import, which would otherwise retry for minutes.
     held.interrupt();
     assert_eq!(names(&held.finish(1).0["incomplete"]), ["long"]);
 }
 
 #[test]
-fn unfit_sources_and_targets_are_refused_and_no_password_is_printed() {
+fn invalid_sources_and_targets_are_refused_and_no_password_is_printed() {
     let Some(source) = RedisServer::start(&["--requirepass", "se/cret"]) else {
         return;
     };

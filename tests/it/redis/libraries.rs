@@ -1,4 +1,5 @@
-//! Unmodified libraries work through the loss of a primary. `tests/libraries/` has the scenarios.
+//! Unmodified Redis client libraries keep working when a primary is killed. The scenarios are in
+//! `tests/libraries/`.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -8,7 +9,7 @@ use tests::{Cluster, Node, eventually, finish, root, text};
 
 use super::{sharded, single};
 
-/// These touch several keys in a transaction, and so need single placement.
+/// Scenarios whose transactions span several keys, and so need single placement.
 const ACROSS_KEYS: [&str; 2] = ["django-cache", "pipeline"];
 const WITHIN_KEYS: [&str; 6] = [
     "django-sessions",
@@ -76,7 +77,7 @@ impl Scenario {
 
 impl Drop for Scenario {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         drop(self.child.kill());
         drop(self.child.wait());
     }
@@ -105,6 +106,6 @@ fn with_single_placement_no_library_loses_a_write_when_the_primary_is_killed() {
 
 #[test]
 #[ignore = "soak"]
-fn with_sharded_placement_neither_do_those_that_keep_transactions_to_one_key() {
+fn with_sharded_placement_single_key_libraries_survive_a_primary_kill() {
     survive_a_kill(sharded(3), &WITHIN_KEYS);
 }

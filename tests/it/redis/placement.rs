@@ -5,7 +5,7 @@ use tests::{Cluster, Node, Starter, eventually};
 use super::{run, serving, shown, single};
 use crate::strong::{SMALL, await_in_sync, retry};
 
-/// Writes keys that no `{tag}` can stand for, each with a set of many pages.
+/// Writes multi-page sets, including under keys that cannot be written as a `{tag}`.
 fn fill(node: &Node) {
     let members: Vec<_> = (0..500).map(|nth| format!("member-number-{nth}")).collect();
     for key in ["a}b", "{}", "plain"] {
@@ -60,7 +60,7 @@ fn a_node_without_the_setting_takes_the_placement_of_its_cluster() {
         .named("second@test")
         .data(&data)
         .start();
-    eventually("the second node to follow", || {
+    eventually("the second node to adopt single placement", || {
         (second.json("/v1/services/redis")["placement"] == "single").then_some(())
     });
     await_in_sync(&cluster);
@@ -69,7 +69,7 @@ fn a_node_without_the_setting_takes_the_placement_of_its_cluster() {
 }
 
 #[test]
-fn a_placement_is_fixed_and_needs_a_strong_service() {
+fn placement_cannot_change_and_single_placement_needs_a_strong_service() {
     let cluster = single(1);
     let (node, counter) = (cluster.node(1), tests::guest("counter"));
     node.refuses(

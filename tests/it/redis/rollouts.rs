@@ -4,7 +4,8 @@ use tests::{Cluster, eventually};
 
 use super::{run, single};
 
-/// Rolls out the same code as another version, in which these commands may differ.
+/// Rolls out the same code as a new version, and declares that the commands in `declared` may
+/// diverge.
 fn upgrade(cluster: &Cluster, declared: &str) {
     let (node, next) = (cluster.node(1), cluster.folder().join("next.wasm"));
     let custom_section = b"\0\x02\x01v".to_vec();
@@ -32,7 +33,7 @@ fn restore(cluster: &Cluster) {
 }
 
 #[test]
-fn a_restore_does_not_undo_half_of_a_move() {
+fn rollback_with_restore_does_not_undo_half_of_an_lmove() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();
     run(client, "RPUSH todo job1 job2");
@@ -46,7 +47,7 @@ fn a_restore_does_not_undo_half_of_a_move() {
 }
 
 #[test]
-fn a_restore_brings_back_no_collection_whose_pages_are_gone() {
+fn rollback_with_restore_does_not_revive_a_collection_whose_pages_were_freed() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();
     let members: Vec<_> = (0..500).map(|nth| format!("member-number-{nth}")).collect();
@@ -56,7 +57,7 @@ fn a_restore_brings_back_no_collection_whose_pages_are_gone() {
             .node(1)
             .metric(r#"vnode_tasks_pending{service="redis",kind="timer"}"#)
     };
-    eventually("its timer", || (timers() == Some(1.0)).then_some(()));
+    eventually("the large set's timer to be pending", || (timers() == Some(1.0)).then_some(()));
     upgrade(&cluster, "SET");
     run(client, "SET big replaced");
     eventually("the pages to be freed", || {
@@ -67,7 +68,7 @@ fn a_restore_brings_back_no_collection_whose_pages_are_gone() {
 }
 
 #[test]
-fn a_transaction_with_an_undeclared_command_stays_with_the_old_version() {
+fn a_transaction_with_an_undeclared_command_uses_the_old_versions_result() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();
     upgrade(&cluster, "SET");

@@ -15,7 +15,8 @@ fn keys_of_different_tags_fan_out_or_are_refused() {
     assert_eq!(run(client, "MSET a 1 b 2; MGET a b c"), "[1 2 nil]");
     assert_eq!(run(client, "DEL a b c"), "2");
     assert_eq!(run(client, "RANDOMKEY"), "nil");
-    // Some of these share a range by chance, which a resize would end.
+    // Some of these pairs happen to share a range. They are refused too, because a resize could
+    // separate them.
     for nth in 0..64 {
         assert_eq!(run(client, &format!("MSETNX a 1 k{nth} 1")), "CROSSSLOT");
         assert_eq!(run(client, &format!("ZUNION 2 a k{nth}")), "CROSSSLOT");
@@ -118,7 +119,7 @@ fn transfers_under_watch_keep_their_total_through_a_kill() {
     };
     let await_progress = || {
         let enough = done.load(Ordering::Relaxed) + 50;
-        eventually("transfers", || {
+        eventually("50 more transfers to commit", || {
             (done.load(Ordering::Relaxed) > enough).then_some(())
         });
     };
@@ -147,7 +148,7 @@ fn transfers_under_watch_keep_their_total_through_a_kill() {
     let (done, unknown) = (done.into_inner(), unknown.into_inner());
     assert!(
         (done..=done + unknown).contains(&a),
-        "{a} of {done} and {unknown} unknown"
+        "a is {a} after {done} acknowledged and {unknown} unknown transfers"
     );
 }
 
@@ -156,7 +157,7 @@ fn publications_and_pops_reach_clients_of_other_nodes() {
     let cluster = single(2);
     let (writer, reader) = (&mut cluster.node(1).client(), &mut cluster.node(2).client());
     reader.send(&line("BLMPOP 0 3 x y z LEFT"));
-    eventually("the pop to wait", || {
+    eventually("BLMPOP to block", || {
         (cluster.node(2).metric("vnode_waiting_commands") == Some(1.0)).then_some(())
     });
     run(writer, "RPUSH z job");

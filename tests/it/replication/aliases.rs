@@ -9,7 +9,7 @@ use super::{ALWAYS, MEMORY, seen_down};
 const KEYS: usize = 400;
 const RING: &[&str] = &["--ring-size", "16"];
 
-/// Separate nodes, of which the first has the keys.
+/// Starts `nodes` separate one-node clusters, and writes the keys to the first.
 fn filled(nodes: usize, flags: &[&str], value: &str) -> Cluster {
     let cluster = Cluster::apart(nodes, &[RING, flags].concat());
     expect(
@@ -65,7 +65,7 @@ fn each_of_two_nodes_has_every_row_once_and_serves_without_the_other() {
     let mut cluster = filled(2, ALWAYS, "v");
     cluster.join(2);
     cluster.commit();
-    // Strict quorums are met while aliases are filled, and again when they are retired.
+    // Strict quorums are met both while aliases are being filled and after they are retired.
     for round in 1..=3 {
         expect(cluster.node(1), "VNODE.WITH PR 2 -- GET k#", 0..KEYS, "v");
         expect(cluster.node(2), "INCR c#", 0..KEYS, round);
@@ -92,7 +92,7 @@ fn each_of_two_nodes_has_every_row_once_and_serves_without_the_other() {
 }
 
 #[test]
-fn a_node_that_takes_over_from_a_lost_one_hides_no_key_and_ends_with_one_copy() {
+fn taking_over_from_a_lost_node_hides_no_key_and_leaves_one_copy_per_node() {
     let mut cluster = filled(3, ALWAYS, "v");
     (2..=3).for_each(|number| cluster.join(number));
     cluster.commit();
@@ -113,7 +113,7 @@ fn a_node_that_takes_over_from_a_lost_one_hides_no_key_and_ends_with_one_copy() 
 }
 
 #[test]
-fn a_node_without_room_for_more_copies_grows_and_takes_writes_afterwards() {
+fn a_node_with_room_for_one_copy_can_be_joined_and_then_accepts_writes() {
     let value = "v".repeat(1500);
     let cluster = filled(2, &[MEMORY, &["--memory-max", "1MiB"]].concat(), &value);
     cluster.join(2);
@@ -133,7 +133,7 @@ fn a_node_without_room_for_more_copies_grows_and_takes_writes_afterwards() {
 }
 
 #[test]
-fn the_rows_that_a_node_brings_have_all_their_replicas_when_its_join_is_settled() {
+fn a_joining_nodes_rows_are_fully_replicated_once_the_join_settles() {
     let mut cluster = Cluster::of(3, &[RING, MEMORY].concat());
     let joiner = cluster.add(&[]);
     expect(cluster.node(joiner), "SET k# v", 0..KEYS, Reply::ok());

@@ -1,4 +1,4 @@
-//! Writes that did not know of each other, and deletions that an owner missed.
+//! Concurrent writes, and deletes that an owner missed.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use tests::resp::{Client, Reply};
 use tests::{Cluster, eventually};
 
 use super::{
-    ALWAYS, Held, MEMORY, all_equal, equal, hints, hints_gone, replicas, seen_down, settle,
+    ALWAYS, ReplicaValues, MEMORY, all_equal, equal, hints, await_no_hints, replicas, seen_down, set_on_all_replicas,
     with_all,
 };
 
@@ -21,7 +21,7 @@ fn set<const N: usize>(values: [&str; N]) -> BTreeSet<String> {
 }
 
 #[test]
-fn writers_that_did_not_know_of_each_other_are_all_heard_through_every_node() {
+fn concurrent_writes_are_visible_as_siblings_through_every_node() {
     let cluster = Cluster::of(3, MEMORY);
     let mut clients: Vec<Client> = cluster.nodes().map(|node| node.client()).collect();
     for (nth, client) in clients.iter_mut().enumerate() {
@@ -34,12 +34,13 @@ fn writers_that_did_not_know_of_each_other_are_all_heard_through_every_node() {
     for client in &mut clients {
         assert_eq!(versions(client, "k").1, all);
     }
-    // One who has seen all takes their place; one with the same context stands beside it.
+    // A write whose context covers all siblings replaces them. A second write with the same context
+    // becomes its sibling.
     clients[1].call(&["VPUT", "k", "second", &context]);
     assert_eq!(versions(&mut clients[2], "k").1, set(["second"]));
     clients[2].call(&["VPUT", "k", "late", &context]);
     assert_eq!(versions(&mut clients[0], "k").1, set(["second", "late"]));
-    // A plain write supersedes what its coordinator sees.
+    // A plain write supersedes every sibling that its coordinating replica sees.
     assert_eq!(clients[0].run("SET k plain"), Reply::ok());
     assert_eq!(versions(&mut clients[1], "k").1, set(["plain"]));
     let held = replicas(&mut clients[0], "k", "kv");
@@ -47,7 +48,7 @@ fn writers_that_did_not_know_of_each_other_are_all_heard_through_every_node() {
 }
 
 #[test]
-fn writers_at_once_through_all_nodes_lose_nothing_that_nobody_superseded() {
+fn parallel_writes_without_context_through_all_nodes_all_survive() {
     let cluster = Cluster::of(3, MEMORY);
     let nodes: Vec<_> = cluster.nodes().collect();
     std::thread::scope(|scope| {
@@ -68,18 +69,18 @@ fn writers_at_once_through_all_nodes_lose_nothing_that_nobody_superseded() {
     }
 }
 
-/// Three nodes with keys that all replicas hold.
+/// Starts three nodes and writes `count` keys to all their replicas.
 fn settled(count: usize) -> Cluster {
     let cluster = Cluster::of(3, ALWAYS);
     let mut client = cluster.node(1).client();
     for n in 0..count {
-        settle(&mut client, &format!("k{n}"), "old");
+        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
     }
     cluster
 }
 
-/// Asserts that each node says so of each key, and that no replica holds anything else.
-fn everywhere(cluster: &Cluster, count: usize, value: Option<&str>) {
+/// Asserts that every node returns `value` for each key, and that no replica holds anything else.
+fn assert_everywhere(cluster: &Cluster, count: usize, value: Option<&str>) {
     let expected = value.map_or(Reply::Nil, Reply::from);
     for node in cluster.nodes() {
         let mut client = node.client();
@@ -93,15 +94,15 @@ fn everywhere(cluster: &Cluster, count: usize, value: Option<&str>) {
     for n in 0..count {
         let held = replicas(&mut client, &format!("k{n}"), "kv");
         let right =
-            |held: &Held| held.values == value.map(Vec::from).into_iter().collect::<Vec<_>>();
+            |held: &ReplicaValues| held.values == value.map(Vec::from).into_iter().collect::<Vec<_>>();
         assert!(held.iter().all(right), "{held:?}");
     }
-    let size = i64::try_from(value.map_or(0, |_| count)).expect("a small number");
+    let size = i64::try_from(value.map_or(0, |_| count)).expect("the number is in range");
     assert_eq!(client.run("DBSIZE"), size.into());
 }
 
 #[test]
-fn what_is_deleted_while_an_owner_is_down_stays_deleted() {
+fn a_key_deleted_while_an_owner_is_down_stays_deleted() {
     let mut cluster = settled(60);
     cluster.kill(3);
     seen_down(&cluster, &[3]);
@@ -112,12 +113,12 @@ fn what_is_deleted_while_an_owner_is_down_stays_deleted() {
     }
     cluster.restart(3);
     cluster.agree();
-    hints_gone(&cluster);
-    everywhere(&cluster, 60, None);
+    await_no_hints(&cluster);
+    assert_everywhere(&cluster, 60, None);
 }
 
 #[test]
-fn what_is_deleted_and_written_again_while_an_owner_is_down_is_the_new_one() {
+fn a_key_deleted_and_rewritten_while_an_owner_is_down_has_the_new_value() {
     let mut cluster = settled(60);
     cluster.kill(3);
     seen_down(&cluster, &[3]);
@@ -128,13 +129,14 @@ fn what_is_deleted_and_written_again_while_an_owner_is_down_is_the_new_one() {
     }
     cluster.restart(3);
     cluster.agree();
-    hints_gone(&cluster);
-    everywhere(&cluster, 60, Some("new"));
+    await_no_hints(&cluster);
+    assert_everywhere(&cluster, 60, Some("new"));
 }
 
-/// The doomstone: a tombstone that a fallback kept comes home after the key was written again.
+/// Riak's "doomstone" problem: a fallback hands off a tombstone after the key has been written
+/// again.
 #[test]
-fn a_tombstone_that_comes_home_late_does_not_eat_what_was_written_since() {
+fn a_late_hinted_tombstone_does_not_delete_a_newer_write() {
     let mut cluster = settled(60);
     cluster.kill(3);
     seen_down(&cluster, &[3]);
@@ -142,7 +144,7 @@ fn a_tombstone_that_comes_home_late_does_not_eat_what_was_written_since() {
     for n in 0..60 {
         assert_eq!(client.run(&format!("DEL k{n}")), 1.into(), "k{n}");
     }
-    // The owner comes back while those that hold its tombstones are away, one after the other.
+    // Both other nodes hold hinted tombstones. The owner returns while one of them is down.
     assert!(
         [1, 2]
             .iter()
@@ -151,7 +153,7 @@ fn a_tombstone_that_comes_home_late_does_not_eat_what_was_written_since() {
     cluster.kill(1);
     seen_down(&cluster, &[1]);
     cluster.restart(3);
-    eventually("the third to be seen", || {
+    eventually("node2 to see node3 as up", || {
         let view = cluster.node(2).json("/v1/cluster");
         tests::up(&view).contains(&"node3@test").then_some(())
     });
@@ -162,6 +164,6 @@ fn a_tombstone_that_comes_home_late_does_not_eat_what_was_written_since() {
     }
     cluster.restart(1);
     cluster.agree();
-    hints_gone(&cluster);
-    everywhere(&cluster, 60, Some("new"));
+    await_no_hints(&cluster);
+    assert_everywhere(&cluster, 60, Some("new"));
 }

@@ -1,4 +1,4 @@
-//! A replica that may lack rows says so, until it has been refilled.
+//! A replica that may lack rows is reported as incomplete until it has been refilled.
 
 use tests::resp::Reply;
 use tests::{Cluster, eventually};
@@ -27,7 +27,7 @@ fn pause_transfers(cluster: &Cluster) {
 }
 
 #[test]
-fn a_rolling_restart_by_readiness_keeps_every_key_of_a_memory_store() {
+fn rolling_restart_gated_on_readiness_keeps_every_key_of_a_memory_store() {
     let mut cluster = filled(MEMORY, 3000);
     for number in 1..=3 {
         stop(&mut cluster, number);
@@ -39,14 +39,14 @@ fn a_rolling_restart_by_readiness_keeps_every_key_of_a_memory_store() {
 }
 
 #[test]
-fn an_interrupted_refill_shows_in_readiness_status_and_settled() {
+fn an_interrupted_refill_is_reported_by_readyz_status_and_cluster_wait() {
     let mut cluster = filled(&[], KEYS);
     pause_transfers(&cluster);
     stop(&mut cluster, 3);
     std::fs::remove_dir_all(cluster.node(3).data.join("store")).unwrap();
     cluster.restart(3);
     cluster.agree();
-    // Now the store has rows, though not the old ones.
+    // Write new rows, so that the store is not empty but still lacks the old ones.
     expect(
         cluster.node(3),
         "VNODE.WITH DW 3 -- SET new# v",
@@ -57,10 +57,10 @@ fn an_interrupted_refill_shows_in_readiness_status_and_settled() {
     cluster.restart(3);
     cluster.agree();
     let (first, third) = (cluster.node(1), cluster.node(3));
-    eventually("the reason", || {
+    eventually("the node to report replicas_incomplete", || {
         problem(third, "replicas_incomplete").filter(|hint| hint.contains("paused"))
     });
-    eventually("the others to hear", || problem(first, "member_degraded"));
+    eventually("a peer to report member_degraded", || problem(first, "member_degraded"));
     assert_eq!(
         third.get("/readyz"),
         (503, "[-]replicas failed\nnot ready\n".into())
@@ -108,7 +108,7 @@ fn two_empty_replicas_do_not_outvote_the_complete_one() {
 }
 
 #[test]
-fn an_empty_replica_alone_refuses_to_call_a_key_absent() {
+fn an_isolated_empty_replica_refuses_reads_instead_of_returning_nil() {
     let mut cluster = Cluster::of(2, &[]);
     expect(
         cluster.node(1),
@@ -121,7 +121,7 @@ fn an_empty_replica_alone_refuses_to_call_a_key_absent() {
     cluster.restart(2);
     seen_down(&cluster, &[1]);
     let second = cluster.node(2);
-    eventually("the reason", || {
+    eventually("the node to report replicas_incomplete", || {
         problem(second, "replicas_incomplete").filter(|hint| hint.contains("node1@test may have"))
     });
     for reply in for_each(second, "GET k#", 0..KEYS) {
@@ -134,7 +134,7 @@ fn an_empty_replica_alone_refuses_to_call_a_key_absent() {
 }
 
 #[test]
-fn a_whole_cluster_that_starts_cold_becomes_ready() {
+fn a_memory_cluster_becomes_ready_after_all_nodes_restart_empty() {
     let mut cluster = filled(MEMORY, KEYS);
     (1..=3).for_each(|number| cluster.kill(number));
     (1..=3).for_each(|number| cluster.restart(number));
@@ -151,7 +151,7 @@ fn a_node_that_kept_its_disk_is_ready_once_it_has_the_writes_that_it_missed() {
     expect(cluster.node(1), "SET k# v", 0..KEYS, Reply::ok());
     cluster.restart(3);
     cluster.agree();
-    eventually("the reason", || {
+    eventually("the node to report replicas_incomplete", || {
         problem(cluster.node(3), "replicas_incomplete")
     });
     assert_eq!(cluster.node(3).get("/readyz").0, 503);
@@ -176,7 +176,7 @@ fn a_node_that_became_ready_alone_waits_for_the_hints_of_peers_that_appear() {
     await_ready(cluster.node(3));
     (1..=2).for_each(|number| cluster.restart(number));
     cluster.agree();
-    eventually("the reason", || {
+    eventually("the node to report replicas_incomplete", || {
         problem(cluster.node(3), "replicas_incomplete")
     });
     assert_eq!(cluster.node(3).get("/readyz").0, 503);

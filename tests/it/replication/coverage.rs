@@ -1,16 +1,17 @@
-//! KEYS, VALUES, DBSIZE, SCAN and CLEAR see each key once however many replicas it has, with a node gone and after its return.
+//! KEYS, VALUES, DBSIZE, SCAN and CLEAR see each key once regardless of its replicas, while a node
+//! is down and after it returns.
 
 use std::collections::BTreeSet;
 
 use tests::Cluster;
 use tests::resp::{Client, Reply};
 
-use super::{ALWAYS, hints_gone, replicas, seen_down, settle};
+use super::{ALWAYS, await_no_hints, replicas, seen_down, set_on_all_replicas};
 
-/// The texts of a reply, each of them once.
+/// Returns the items as a set of strings, and asserts that there are no duplicates.
 fn distinct(reply: &[Reply], what: &str) -> BTreeSet<String> {
     let texts: BTreeSet<String> = reply.iter().map(Reply::text).collect();
-    assert_eq!(texts.len(), reply.len(), "{what}: something came twice");
+    assert_eq!(texts.len(), reply.len(), "{what}: the reply contains a duplicate");
     texts
 }
 
@@ -26,7 +27,8 @@ fn scanned(client: &mut Client) -> Vec<Reply> {
     }
 }
 
-/// Asserts that each node counts, lists and scans exactly these keys, each of which has its own name as its value.
+/// Asserts that every node counts, lists and scans exactly these keys. Each key's value must equal
+/// its name.
 fn covered(cluster: &Cluster, keys: &BTreeSet<String>, when: &str) {
     for node in cluster.alive() {
         let mut client = node.client();
@@ -39,7 +41,7 @@ fn covered(cluster: &Cluster, keys: &BTreeSet<String>, when: &str) {
         let scan = scanned(&mut client);
         let found = distinct(&scan, &what("SCAN"));
         assert!(found == *keys, "{}: {} keys", what("SCAN"), found.len());
-        let size = i64::try_from(keys.len()).expect("a small number");
+        let size = i64::try_from(keys.len()).expect("the number is in range");
         assert_eq!(client.run("DBSIZE"), size.into(), "{}", what("DBSIZE"));
     }
 }
@@ -49,18 +51,18 @@ fn names(begin: &str, count: usize) -> BTreeSet<String> {
 }
 
 #[test]
-fn each_key_is_covered_once_with_a_node_dead_and_after_its_return() {
+fn coverage_sees_each_key_once_while_a_node_is_down_and_after_it_returns() {
     for nodes in [3, 5] {
         let mut cluster = Cluster::of(nodes, ALWAYS);
         let mut client = cluster.node(1).client();
         let mut keys = names("old", 300);
         for key in &keys {
-            settle(&mut client, key, key);
+            set_on_all_replicas(&mut client, key, key);
         }
-        covered(&cluster, &keys, "before");
+        covered(&cluster, &keys, "before the kill");
         cluster.kill(3);
         seen_down(&cluster, &[3]);
-        covered(&cluster, &keys, "without the third");
+        covered(&cluster, &keys, "with node3 down");
         let new = names("new", 100);
         for key in &new {
             assert_eq!(client.call(&["SET", key, key]), Reply::ok());
@@ -71,22 +73,22 @@ fn each_key_is_covered_once_with_a_node_dead_and_after_its_return() {
         }
         keys.extend(new);
         keys.retain(|key| !gone.contains(key));
-        covered(&cluster, &keys, "after writes without the third");
+        covered(&cluster, &keys, "after writes with node3 down");
         cluster.restart(3);
         cluster.agree();
-        hints_gone(&cluster);
-        covered(&cluster, &keys, "after its return");
+        await_no_hints(&cluster);
+        covered(&cluster, &keys, "after node3 returned");
     }
 }
 
 #[test]
-fn what_is_cleared_is_gone_from_every_replica_also_from_one_that_was_down() {
+fn clear_empties_every_replica_including_one_that_was_down() {
     let mut cluster = Cluster::of(3, ALWAYS);
     let mut client = cluster.node(1).client();
     let keys = names("k", 200);
     let fill = |client: &mut Client| {
         for key in &keys {
-            settle(client, key, key);
+            set_on_all_replicas(client, key, key);
         }
     };
     fill(&mut client);
@@ -96,29 +98,29 @@ fn what_is_cleared_is_gone_from_every_replica_also_from_one_that_was_down() {
     cluster.kill(3);
     seen_down(&cluster, &[3]);
     assert_eq!(client.run("CLEAR"), Reply::ok());
-    covered(&cluster, &BTreeSet::new(), "cleared without the third");
+    covered(&cluster, &BTreeSet::new(), "after CLEAR with node3 down");
     cluster.restart(3);
     cluster.agree();
-    hints_gone(&cluster);
+    await_no_hints(&cluster);
     emptied(&cluster, &keys);
 }
 
 /// Asserts that no replica holds a value under any of these keys.
 fn emptied(cluster: &Cluster, keys: &BTreeSet<String>) {
-    covered(cluster, &BTreeSet::new(), "cleared");
+    covered(cluster, &BTreeSet::new(), "after CLEAR");
     let mut client = cluster.node(1).client();
     for key in keys {
-        // A replica that was not waited for may still be at it.
+        // A replica outside the write quorum may still be applying the delete.
         tests::eventually(&format!("{key} to be gone"), || {
             let held = replicas(&mut client, key, "kv");
-            let empty = |held: &super::Held| held.error.is_none() && held.values.is_empty();
+            let empty = |held: &super::ReplicaValues| held.error.is_none() && held.values.is_empty();
             (held.len() == 3 && held.iter().all(empty)).then_some(())
         });
     }
 }
 
 #[test]
-fn a_partial_scan_ends_though_nobody_has_the_last_keys() {
+fn a_partial_scan_terminates_when_its_last_range_is_unavailable() {
     let mut cluster = Cluster::of(
         2,
         &[super::MEMORY, &["--n", "1", "--r", "1", "--w", "1"]].concat(),
@@ -127,9 +129,9 @@ fn a_partial_scan_ends_though_nobody_has_the_last_keys() {
     for key in names("k", 300) {
         assert_eq!(client.call(&["SET", &key, &key]), Reply::ok());
     }
-    // Whoever has the end of the ring goes.
+    // Kill the node that owns the last range of the scan.
     let ring = cluster.node(1).json("/v1/ring");
-    let owner = ring["owners"][0].as_str().expect("an owner");
+    let owner = ring["owners"][0].as_str().expect("the JSON field is a string");
     let (gone, stays) = match owner {
         "node1@test" => (1, 2),
         _ => (2, 1),
@@ -147,6 +149,6 @@ fn a_partial_scan_ends_though_nobody_has_the_last_keys() {
             break;
         }
     }
-    assert_eq!(cursor, "0", "the scan does not end");
+    assert_eq!(cursor, "0", "the scan does not terminate");
     assert!((1..300).contains(&found), "{found} of 300 keys");
 }

@@ -1,5 +1,5 @@
-//! The fault-tolerance chapter of the tutorial with a hundred keys: their owner is killed, others stand in for it, and what they
-//! wrote for it goes home when it is back, whoever else is killed meanwhile.
+//! The tutorial's fault-tolerance chapter with a hundred keys: an owner is killed, fallbacks accept
+//! its writes, and hinted handoff returns them to it, even if other nodes are killed meanwhile.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,26 +7,26 @@ use std::time::Duration;
 use tests::resp::{Client, Reply};
 use tests::{Cluster, Node, eventually, signal};
 
-use super::healing::judge;
-use super::sessions::{Run, kept};
+use super::healing::check_history;
+use super::sessions::{Run, lossless_workloads};
 use super::{
-    ALWAYS, MEMORY, all_equal, healed, healed_by_all, hints, hints_gone, replicas, seen_down,
-    settle, through_all, with_all,
+    ALWAYS, MEMORY, all_equal, healed, healed_by_all, hints, await_no_hints, replicas, seen_down,
+    set_on_all_replicas, assert_values_everywhere, with_all,
 };
 
-/// Three nodes with a hundred keys, the third of which is gone and missed.
+/// Starts three nodes with a hundred keys, kills node 3 and waits until it is seen as down.
 fn without_the_third() -> Cluster {
     let mut cluster = Cluster::of(3, ALWAYS);
     let mut client = cluster.node(1).client();
     for n in 0..100 {
-        settle(&mut client, &format!("k{n}"), "old");
+        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
     }
     cluster.kill(3);
     seen_down(&cluster, &[3]);
     cluster
 }
 
-/// Gives the first of so many keys their values through each of these nodes in turn, none of which may refuse.
+/// Sets the first `count` keys, using the nodes in `through` in turn. Every write must succeed.
 fn write(cluster: &Cluster, through: &[usize], count: usize) {
     let clients = through.iter().map(|number| cluster.node(*number).client());
     let mut clients: Vec<_> = clients.collect();
@@ -37,76 +37,80 @@ fn write(cluster: &Cluster, through: &[usize], count: usize) {
     }
 }
 
-/// A node that was stopped finds in its sockets what others have long given up. Run then, it would undo what was written since.
+/// A resumed node finds commands in its sockets that timed out long ago. Running them would undo
+/// later writes.
 #[test]
-fn what_was_given_up_is_not_run_by_a_node_that_goes_on() {
+fn a_resumed_node_does_not_run_commands_that_timed_out() {
     let soon = ["--request-timeout", "1s", "--command-budget", "1s"];
     let cluster = Cluster::of(3, &[MEMORY, &soon].concat());
     let mut client = cluster.node(1).client();
     for n in 0..100 {
-        settle(&mut client, &format!("k{n}"), "old");
+        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
     }
     let stopped = cluster.node(3).pid().to_string();
     signal("STOP", &stopped);
-    delete_in_vain(&cluster, &mut client);
+    send_failing_deletes(&cluster, &mut client);
     for n in 0..100 {
-        settle(&mut client, &format!("k{n}"), "new");
+        set_on_all_replicas(&mut client, &format!("k{n}"), "new");
     }
     signal("CONT", &stopped);
     cluster.agree();
-    hints_gone(&cluster);
+    await_no_hints(&cluster);
     through_all_hold(&cluster, "new");
 }
 
-/// What was on its way to a node when the network was cut is what its system has not got rid of, and would deliver in the end.
+/// Data sent to a node during a partition stays in the sender's kernel, which would deliver it once
+/// the partition heals.
 #[test]
-fn what_was_given_up_is_not_run_when_the_network_is_whole_again() {
+fn commands_that_timed_out_in_a_partition_do_not_run_after_it_heals() {
     let soon = ["--request-timeout", "1s", "--command-budget", "1s"];
     let Some(cluster) = Cluster::in_network(3, &[MEMORY, &soon].concat()) else {
         return;
     };
     let mut client = cluster.node(1).client();
     for n in 0..100 {
-        settle(&mut client, &format!("k{n}"), "old");
+        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
     }
     cluster.network().cut(&[3], &[1, 2]);
-    delete_in_vain(&cluster, &mut client);
+    send_failing_deletes(&cluster, &mut client);
     for n in 0..100 {
         let reply = client.run(&format!("SET k{n} new"));
         assert_eq!(reply, Reply::ok(), "k{n}");
     }
-    // The longer nobody answers, the later the system tries again. By then the node is to see what the others have.
+    // TCP backs off its retransmissions. Wait until the next one is so late that node 3 will have
+    // caught up before it arrives.
     let patient = |left: &Duration| *left > Duration::from_secs(4);
-    eventually("the system to try again later", || {
-        left_behind(cluster.node(1))
+    eventually("the TCP retransmission backoff to exceed 4 s", || {
+        pending_retransmissions(cluster.node(1))
             .iter()
             .all(patient)
             .then_some(())
     });
     cluster.network().heal();
-    eventually("the system to have sent all that it will", || {
-        left_behind(cluster.node(1)).is_empty().then_some(())
+    eventually("the kernel to finish with the closed connections", || {
+        pending_retransmissions(cluster.node(1)).is_empty().then_some(())
     });
     cluster.agree();
-    hints_gone(&cluster);
+    await_no_hints(&cluster);
     through_all_hold(&cluster, "new");
 }
 
-/// Deletes the hundred keys while the third node does not answer, which some of them need. Returns when that is missed.
-fn delete_in_vain(cluster: &Cluster, client: &mut Client) {
+/// Sends deletes for the hundred keys while node 3 is unresponsive, so that some of them fail.
+/// Returns once node 3 is seen as down.
+fn send_failing_deletes(cluster: &Cluster, client: &mut Client) {
     let deletes: String = (0..100).map(|n| format!("DEL k{n}\r\n")).collect();
     client.send(deletes.as_bytes());
     let given_up = (0..100).filter(|_| matches!(client.reply(), Reply::Error(_)));
-    assert!(given_up.count() > 0, "it coordinates some");
+    assert!(given_up.count() > 0, "the deletes that node3 coordinates must fail");
     seen_down(cluster, &[3]);
 }
 
-/// The connections that the node has closed and that have bytes which the other side has not got: the time until the system sends
-/// those again.
-fn left_behind(node: &Node) -> Vec<Duration> {
+/// The time until the next retransmission, for each connection that the node has closed with
+/// unacknowledged data.
+fn pending_retransmissions(node: &Node) -> Vec<Duration> {
     const CLOSED: &str = "04";
     let connections = std::fs::read_to_string(format!("/proc/{}/net/tcp", node.pid()));
-    let connections = connections.expect("Linux tells");
+    let connections = connections.expect("/proc lists the TCP connections");
     let closed = connections.lines().filter_map(|line| {
         let mut fields = line.split_whitespace().skip(3);
         let (state, _queues, timer) = (fields.next()?, fields.next()?, fields.next()?);
@@ -117,7 +121,7 @@ fn left_behind(node: &Node) -> Vec<Duration> {
     closed.collect()
 }
 
-/// All hundred keys have this value, whoever is asked.
+/// Asserts that every node returns `value` for all hundred keys.
 fn through_all_hold(cluster: &Cluster, value: &str) {
     for node in cluster.nodes() {
         let mut client = node.client();
@@ -129,7 +133,7 @@ fn through_all_hold(cluster: &Cluster, value: &str) {
 }
 
 #[test]
-fn a_hundred_keys_outlive_their_owner_and_its_hints_go_home() {
+fn keys_stay_available_while_an_owner_is_down_and_hints_return_to_it() {
     let mut cluster = without_the_third();
     for number in [1, 2] {
         let mut client = cluster.node(number).client();
@@ -139,7 +143,7 @@ fn a_hundred_keys_outlive_their_owner_and_its_hints_go_home() {
         }
     }
     write(&cluster, &[1, 2], 120);
-    through_all(&cluster, "k", 120);
+    assert_values_everywhere(&cluster, "k", 120);
     let waiting: Vec<_> = [1, 2].map(|number| hints(cluster.node(number))).concat();
     assert!(!waiting.is_empty());
     for hint in &waiting {
@@ -149,23 +153,24 @@ fn a_hundred_keys_outlive_their_owner_and_its_hints_go_home() {
         assert!(hint["objects"].as_u64() > Some(0), "{hint}");
         assert!(hint["bytes"].as_u64() > Some(0), "{hint}");
     }
-    let told = cluster.node(1).must(&["transfers"]);
-    assert!(told.contains("node3@test"), "{told}");
+    let listing = cluster.node(1).must(&["transfers"]);
+    assert!(listing.contains("node3@test"), "{listing}");
     let status = cluster.node(1).client().run("VNODE.STATUS");
     assert_eq!(status.at("verdict"), Some(&"degraded".into()), "{status:?}");
-    let objects = |hint: &serde_json::Value| hint["objects"].as_u64().expect("a number");
+    let objects = |hint: &serde_json::Value| hint["objects"].as_u64().expect("the JSON field is a number");
     let objects: u64 = waiting.iter().map(objects).sum();
     assert_eq!(
         healed_by_all(&cluster, "hint"),
         0,
-        "nobody was there to take them"
+        "no hint can be delivered while node3 is down"
     );
     cluster.restart(3);
-    hints_gone(&cluster);
+    await_no_hints(&cluster);
     assert_eq!(healed_by_all(&cluster, "hint"), objects);
     all_equal(&cluster, "k", 120);
-    through_all(&cluster, "k", 120);
-    // It has them itself, except for two of the 64 ranges where the ring does not close evenly: the others may go.
+    assert_values_everywhere(&cluster, "k", 120);
+    // Node 3 now has the keys itself, so it can serve them alone. It has no replica of two of the
+    // 64 ranges, where the ring wraps unevenly.
     let mut client = cluster.node(1).client();
     let its = |n: &usize| {
         let held = replicas(&mut client, &format!("k{n}"), "kv");
@@ -184,18 +189,18 @@ fn a_hundred_keys_outlive_their_owner_and_its_hints_go_home() {
 }
 
 #[test]
-fn a_replica_and_a_fallback_that_both_missed_a_write_hide_it_from_nobody() {
+fn a_write_missed_by_a_replica_and_a_fallback_is_still_read() {
     let mut cluster = Cluster::of(3, UNSYNCED);
     cluster.kill(2);
     seen_down(&cluster, &[2]);
     write(&cluster, &[1, 3], 5000);
     cluster.kill(3);
     cluster.restart(2);
-    // Of each key node 1 has the write, node 2 has not, and whoever stands in for node 3 was not there.
+    // For each key, node 1 has the write, node 2 missed it, and node 3's fallback is empty.
     for number in [2, 1] {
         let mut client = cluster.node(number).client();
         for n in 0..5000 {
-            let value = eventually("enough replicas", || {
+            let value = eventually("a read to reach its quorum", || {
                 let reply = client.run(&format!("GET k{n}"));
                 (!matches!(reply, Reply::Error(_))).then_some(reply)
             });
@@ -205,14 +210,14 @@ fn a_replica_and_a_fallback_that_both_missed_a_write_hide_it_from_nobody() {
 }
 
 #[test]
-fn the_death_of_a_node_costs_at_most_what_it_was_asked_just_then() {
+fn killing_a_node_fails_at_most_the_command_in_flight() {
     let mut cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     for n in 0..300 {
-        settle(&mut client, &format!("k{n}"), "old");
+        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
     }
     cluster.kill(3);
-    // It asks one after the other, so one may have been under way when the link broke.
+    // The client sends one command at a time, so at most one was in flight when the link broke.
     let mut refused = Vec::new();
     for n in 0..300 {
         for words in [format!("SET k{n} new"), format!("GET k{n}")] {
@@ -229,14 +234,15 @@ fn the_death_of_a_node_costs_at_most_what_it_was_asked_just_then() {
 }
 
 #[test]
-fn nobody_waits_for_a_replica_whose_node_cannot_be_reached() {
+fn a_write_does_not_wait_for_an_unreachable_replica() {
     let mut cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     for n in 0..300 {
-        settle(&mut client, &format!("k{n}"), "old");
+        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
     }
     cluster.kill(3);
-    // All three are asked for, so before the third is missed no write can have them, and it is known at once why.
+    // Until node 3 is seen as down, a write with `W 3` cannot succeed. It must fail at once instead
+    // of timing out.
     for n in 0..300 {
         let reply = client.run(&format!("VNODE.WITH W 3 -- SET k{n} new"));
         if let Reply::Error(text) = reply {
@@ -245,20 +251,20 @@ fn nobody_waits_for_a_replica_whose_node_cannot_be_reached() {
     }
 }
 
-/// R01: riak did not start the vnodes that held hints when their node started again.
+/// Riak had this bug: after a restart it did not start the vnodes that held hints.
 #[test]
-fn hints_outlive_a_restart_of_their_holder() {
+fn hints_survive_a_restart_of_their_holder() {
     let mut cluster = without_the_third();
     write(&cluster, &[1, 2], 100);
     for holder in [1, 2] {
         let before = hints(cluster.node(holder));
-        assert!(!before.is_empty(), "node {holder} stands in for the third");
+        assert!(!before.is_empty(), "node {holder} should hold hints for node3");
         cluster.kill(holder);
         cluster.restart(holder);
         let partitions = |hints: Vec<serde_json::Value>| -> BTreeSet<(String, u64)> {
             let place = |hint: &serde_json::Value| {
-                let service = hint["service"].as_str().expect("a name").to_owned();
-                (service, hint["partition"].as_u64().expect("a number"))
+                let service = hint["service"].as_str().expect("the JSON field is a string").to_owned();
+                (service, hint["partition"].as_u64().expect("the JSON field is a number"))
             };
             hints.iter().map(place).collect()
         };
@@ -267,14 +273,14 @@ fn hints_outlive_a_restart_of_their_holder() {
     }
     cluster.restart(3);
     cluster.agree();
-    hints_gone(&cluster);
+    await_no_hints(&cluster);
     all_equal(&cluster, "k", 100);
-    through_all(&cluster, "k", 100);
+    assert_values_everywhere(&cluster, "k", 100);
 }
 
-/// R02: riak gave up after a hinted handoff that had failed once.
+/// Riak had this bug: it abandoned a hinted handoff after one failure.
 #[test]
-fn hints_go_home_although_their_owner_is_killed_again_while_it_takes_them() {
+fn hinted_handoff_resumes_after_the_owner_is_killed_while_receiving() {
     let mut cluster = without_the_third();
     let mut client = cluster.node(1).client();
     let value = "x".repeat(60_000);
@@ -287,12 +293,12 @@ fn hints_go_home_although_their_owner_is_killed_again_while_it_takes_them() {
         }
         let before = healed_by_all(&cluster, "hint");
         cluster.restart(3);
-        eventually("the first hint to go home", || {
+        eventually("the first hint to be handed off", || {
             (healed_by_all(&cluster, "hint") > before).then_some(())
         });
         cluster.kill(3);
         seen_down(&cluster, &[3]);
-        // What was on its way is still here.
+        // Hints that remain show that the kill interrupted the handoff.
         interrupted += usize::from(!hints(cluster.node(1)).is_empty());
         if interrupted == 2 {
             break;
@@ -300,22 +306,22 @@ fn hints_go_home_although_their_owner_is_killed_again_while_it_takes_them() {
     }
     assert!(
         interrupted > 0,
-        "all hints were home before the owner was killed"
+        "no kill interrupted a hinted handoff"
     );
     write(&cluster, &[1, 2], 100);
     cluster.restart(3);
     cluster.agree();
-    hints_gone(&cluster);
+    await_no_hints(&cluster);
     all_equal(&cluster, "large", 150);
     all_equal(&cluster, "k", 100);
-    through_all(&cluster, "k", 100);
+    assert_values_everywhere(&cluster, "k", 100);
     assert!(healed(cluster.node(1), "hint") > 0);
 }
 
-/// A fallback that has handed its rows back knows nothing of them when it stands in again. What it writes then must not pass for
-/// something that has seen what it wrote before.
+/// A fallback that has handed off its rows starts empty the next time. Its new writes must not
+/// appear to have seen its earlier ones.
 #[test]
-fn a_fallback_that_stands_in_twice_supersedes_nothing_that_it_has_forgotten() {
+fn a_fallback_used_twice_does_not_overwrite_its_earlier_writes() {
     let mut cluster = Cluster::of(5, ALWAYS);
     cluster.seated();
     let mut client = cluster.node(1).client();
@@ -326,7 +332,7 @@ fn a_fallback_that_stands_in_twice_supersedes_nothing_that_it_has_forgotten() {
             let nodes: BTreeSet<_> = held.iter().map(|held| held.node.clone()).collect();
             nodes == BTreeSet::from([3, 4, 5].map(|number| format!("node{number}@test")))
         };
-        keys.find(away).expect("a key of the other three")
+        keys.find(away).expect("some key has its replicas on nodes 3, 4 and 5")
     };
     let (key, counted) = (far(&mut client, "kv"), far(&mut client, "counter"));
     for turn in ["1", "2"] {
@@ -340,7 +346,7 @@ fn a_fallback_that_stands_in_twice_supersedes_nothing_that_it_has_forgotten() {
                 Some(client.call(words)).filter(|reply| !reply.is_error("TRYAGAIN"))
             })
         };
-        // Whoever runs it holds nothing of either key.
+        // The coordinating fallback has no data for either key.
         let siblings = call(&["VGET", &key]).items()[1].clone();
         assert_eq!(siblings, Reply::Array(vec![]), "turn {turn}");
         let reply = call(&["VPUT", &key, turn, ""]);
@@ -353,7 +359,7 @@ fn a_fallback_that_stands_in_twice_supersedes_nothing_that_it_has_forgotten() {
             cluster.restart(number);
         }
         cluster.agree();
-        hints_gone(&cluster);
+        await_no_hints(&cluster);
     }
     let versions = with_all(&mut client, &["VGET", &key]).items();
     let found: BTreeSet<String> = versions[1]
@@ -367,7 +373,7 @@ fn a_fallback_that_stands_in_twice_supersedes_nothing_that_it_has_forgotten() {
     assert_eq!(reply, 6.into());
 }
 
-/// Nothing is on disk before a node ends in good order.
+/// Flags under which nothing is synced to disk before a clean shutdown.
 const UNSYNCED: &[&str] = &[
     "--sync",
     "interval",
@@ -379,15 +385,16 @@ const UNSYNCED: &[&str] = &[
     "10s",
 ];
 
-/// riak_kv 679 again: a node that was killed has lost what was not on disk yet, and its next write to such a key must not pass for
-/// something that has seen what was lost.
+/// The bug of riak_kv issue 679: a killed node loses its unsynced writes, and its next write to
+/// such a key must not appear to have seen them.
 #[test]
-fn a_node_that_lost_its_last_writes_supersedes_nothing_that_it_does_not_know() {
+fn a_node_that_lost_unsynced_writes_does_not_overwrite_them_on_other_replicas() {
     let mut cluster = Cluster::of(3, UNSYNCED);
     let mut client = cluster.node(1).client();
     let key = first_of(&mut client, "kv", "node3@test");
     let counted = first_of(&mut client, "counter", "node3@test");
-    // A node that starts with nothing at all is filled at once, and might know again before it is asked.
+    // Make one row durable. A node that restarts empty is refilled at once, and could regain the
+    // lost writes before the test checks.
     let durable = ["VNODE.WITH", "W", "3", "DW", "3", "--"];
     call(&mut client, &durable, &["SET", &format!("{{{key}}}"), "v"]);
     call(&mut client, ALL, &["VPUT", &key, "one", ""]);
@@ -402,10 +409,11 @@ fn a_node_that_lost_its_last_writes_supersedes_nothing_that_it_does_not_know() {
         assert_eq!(
             has,
             [false, true, true],
-            "the killed node has lost it: {held:?}"
+            "only the killed node should have lost the write: {held:?}"
         );
     }
-    // At the node itself: another one may not have its link to it back, and would ask the next replica.
+    // Connect to node 3 itself: another node may not have reconnected to it yet, and would use the
+    // next replica.
     let mut client = cluster.node(3).client();
     call(&mut client, ALONE, &["VPUT", &key, "two", ""]);
     assert_eq!(call(&mut client, ALONE, &["INCR", &counted]), 1.into());
@@ -420,13 +428,13 @@ fn a_node_that_lost_its_last_writes_supersedes_nothing_that_it_does_not_know() {
     assert_eq!(call(&mut client, ALL, &["COUNT", &counted]), 3.into());
 }
 
-/// A command that hears and is heard by all replicas.
+/// Request options that read from and write to all replicas.
 const ALL: &[&str] = &["VNODE.WITH", "R", "3", "W", "3", "--"];
-/// A command that hears no other replica before it runs.
+/// Request options that read no other replica before the command runs.
 const ALONE: &[&str] = &["VNODE.WITH", "R", "1", "--"];
 
 fn call(client: &mut Client, quorum: &[&str], words: &[&str]) -> Reply {
-    let reply = eventually("a node that is back to be reached", || {
+    let reply = eventually("the restarted node to be reachable", || {
         let reply = client.call(&[quorum, words].concat());
         let away = matches!(&reply, Reply::Error(text) if text.contains("cannot be reached"));
         (!away).then_some(reply)
@@ -435,7 +443,7 @@ fn call(client: &mut Client, quorum: &[&str], words: &[&str]) -> Reply {
     reply
 }
 
-/// A key with replicas on three nodes the first of which is this one.
+/// Finds a key whose replicas are on three different nodes, the first on `node`.
 fn first_of(client: &mut Client, service: &str, node: &str) -> String {
     let mut keys = (0..1_000).map(|n| format!("k{n}"));
     let first = |key: &String| {
@@ -444,25 +452,25 @@ fn first_of(client: &mut Client, service: &str, node: &str) -> String {
         held[0].node == node && nodes.len() == 3
     };
     keys.find(first)
-        .expect("every node is the first of some keys")
+        .expect("every node has the first replica of some key")
 }
 
 #[test]
-fn clients_lose_and_repeat_nothing_while_each_node_is_killed_and_started_again() {
+fn killing_each_node_in_turn_loses_and_duplicates_no_write() {
     let mut cluster = Cluster::of(3, ALWAYS);
     cluster.seated();
     let addresses = cluster.nodes().map(|node| node.resp).collect();
-    let run = Run::new(addresses, kept(), 1);
-    let history = run.meanwhile(2, "each node in turn".into(), || {
+    let run = Run::new(addresses, lossless_workloads(), 1);
+    let history = run.record_during(2, "each node in turn".into(), || {
         for number in 1..=3 {
-            run.go_on(200);
+            run.await_operations(200);
             cluster.kill(number);
             seen_down(&cluster, &[number]);
-            run.go_on(200);
+            run.await_operations(200);
             cluster.restart(number);
             cluster.agree();
         }
-        run.go_on(200);
+        run.await_operations(200);
     });
-    judge(&cluster, &history);
+    check_history(&cluster, &history);
 }

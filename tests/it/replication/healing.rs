@@ -1,4 +1,5 @@
-//! The end of a run with faults: waits until replicas are equal, and tells what the keys hold.
+//! The final phase of a fault test: waits for the replicas to converge, reads all keys and runs the
+//! history checkers.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,16 +12,16 @@ use tests::resp::{Client, Reply, encode};
 use tests::workload::commands::{End, keys};
 use tests::{Cluster, eventually};
 
-use super::{Held, equal, hints, hints_gone, replicas};
+use super::{ReplicaValues, equal, hints, await_no_hints, replicas};
 
-/// Longest time from the heal until replicas are equal.
+/// The time limit for replicas to converge after the faults stop.
 const HEALED_WITHIN: Duration = Duration::from_secs(30);
-/// Keys that are read in one pipeline.
+/// The number of keys read in one pipeline.
 const READ_AT_ONCE: usize = 100;
 const COPIES: usize = 3;
 
-/// Waits until the cluster has healed, and judges.
-pub(super) fn judge(cluster: &Cluster, history: &History) {
+/// Waits until the cluster has converged, then checks `history` against the final values.
+pub(super) fn check_history(cluster: &Cluster, history: &History) {
     let (convergence, took) = healed(cluster, &keys(history));
     let End {
         sets,
@@ -37,7 +38,8 @@ pub(super) fn judge(cluster: &Cluster, history: &History) {
     ];
     println!("{}", outcomes(history));
     println!("healed in {took:?}");
-    // These clients ask both sides of a split, so they may miss what they have seen: this tells how often.
+    // Informational only: these clients use both sides of a partition, so session guarantees need
+    // not hold.
     println!("{}", Sessions::check(history));
     for verdict in verdicts {
         println!("{verdict}");
@@ -45,7 +47,7 @@ pub(super) fn judge(cluster: &Cluster, history: &History) {
     require(history, &verdicts);
 }
 
-/// How many operations ended how.
+/// Summarizes how many operations succeeded, failed or have an unknown outcome.
 fn outcomes(history: &History) -> String {
     let all = &history.operations;
     let count = |is: fn(&Operation) -> bool| all.iter().filter(|one| is(one)).count();
@@ -57,26 +59,26 @@ fn outcomes(history: &History) -> String {
     )
 }
 
-/// Waits until hints have gone home, reads every key once so that replicas which differ are repaired, and waits until all are
-/// equal. Returns how long that took.
+/// Waits for hinted handoff, reads every key once to trigger read repair, and waits until all
+/// replicas are equal. Returns the verdict and the time taken.
 fn healed(cluster: &Cluster, keys: &[(&'static str, String)]) -> (Convergence, Duration) {
     let begun = Instant::now();
     let passed = |what: &str| println!("{what} after {:.1} s", begun.elapsed().as_secs_f64());
     cluster.agree();
     passed("the nodes agree");
-    hints_gone(cluster);
-    passed("the hints are home");
+    await_no_hints(cluster);
+    passed("all hints are handed off");
     let mut client = cluster.node(1).client();
     read_all(&mut client, keys);
     passed(&format!("all {} keys are read", keys.len()));
-    let mut held: BTreeMap<&str, Vec<Held>> = BTreeMap::new();
+    let mut held: BTreeMap<&str, Vec<ReplicaValues>> = BTreeMap::new();
     loop {
         for (service, key) in keys {
             if held.get(key.as_str()).is_none_or(|held| !equal(held)) {
                 held.insert(key, replicas(&mut client, key, service));
             }
         }
-        let verdict = look(cluster, &held);
+        let verdict = check_convergence(cluster, &held);
         let over = begun.elapsed() > HEALED_WITHIN;
         if over || verdict.judgement() == Judgement::Holds {
             for held in held.iter().filter(|(_, held)| !equal(held)).take(10) {
@@ -98,7 +100,7 @@ fn read_all(client: &mut Client, keys: &[(&'static str, String)]) {
     };
     for some in keys.chunks(READ_AT_ONCE) {
         let mut left: Vec<Vec<u8>> = some.iter().map(read).collect();
-        // A link that was cut may take a moment more until it is used again.
+        // Retry, because a link that was cut may need a moment to reconnect.
         eventually("all replicas to answer", || {
             let replies = client.pipeline(&left);
             let failed = |reply: &Reply| matches!(reply, Reply::Error(_));
@@ -112,8 +114,8 @@ fn read_all(client: &mut Client, keys: &[(&'static str, String)]) {
     }
 }
 
-/// Judges what the nodes hold.
-fn look(cluster: &Cluster, held: &BTreeMap<&str, Vec<Held>>) -> Convergence {
+/// Checks whether the nodes agree on the ring and their replicas have converged.
+fn check_convergence(cluster: &Cluster, held: &BTreeMap<&str, Vec<ReplicaValues>>) -> Convergence {
     let mut contents: BTreeMap<(u32, u32), String> = BTreeMap::new();
     for (key, held) in held {
         for replica in held {
@@ -124,11 +126,11 @@ fn look(cluster: &Cluster, held: &BTreeMap<&str, Vec<Held>>) -> Convergence {
     }
     let owners = cluster.node(1).json("/v1/ring")["owners"].clone();
     let ring_size = owners.as_array().map_or(0, Vec::len);
-    let ring_size = u32::try_from(ring_size).expect("a small ring");
-    let owner = |partition: u32| owners[partition as usize].as_str().expect("a name");
+    let ring_size = u32::try_from(ring_size).expect("the number is in range");
+    let owner = |partition: u32| owners[partition as usize].as_str().expect("the JSON field is a string");
     let state = |node: &tests::Node| {
         let ring = node.json("/v1/ring");
-        let bytes = |hint: &serde_json::Value| hint["bytes"].as_u64().expect("a number");
+        let bytes = |hint: &serde_json::Value| hint["bytes"].as_u64().expect("the JSON field is a number");
         let mut replicas = Vec::new();
         for range in 0..ring_size {
             for partition in (range..range + 3).map(|partition| partition % ring_size) {
@@ -158,7 +160,7 @@ fn look(cluster: &Cluster, held: &BTreeMap<&str, Vec<Held>>) -> Convergence {
     Convergence::check(expected, &states)
 }
 
-/// Reads every key through another node than the one that healed them.
+/// Reads every key's final value through node 2, because node 1 ran the read repairs.
 fn end(cluster: &Cluster, history: &History) -> End {
     let mut client = cluster.node(2).client();
     let mut end = End::default();

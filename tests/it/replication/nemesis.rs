@@ -1,7 +1,9 @@
-//! Five nodes that are killed, stopped and cut off while clients write and the ring is resized, and what is left of the writes.
+//! Five nodes are killed, paused and partitioned while clients write and the ring is resized.
+//! Checks that the writes survive.
 //!
-//! `NEMESIS_SEED` runs one seed in place of the fixed ones and `NEMESIS_SECONDS` makes a run longer; for a campaign, run it
-//! with one seed after the other. A history that is judged bad is written to a file that the test names.
+//! `NEMESIS_SEED` runs one seed instead of the fixed ones, and `NEMESIS_SECONDS` makes a run
+//! longer. For a longer campaign, run the test with one seed after another. A history that fails a
+//! check is written to a file, whose path the test prints.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -15,18 +17,18 @@ use tests::workload::{Kind, Plan};
 use tests::{Cluster, Node, eventually, signal, up};
 
 use super::ALWAYS;
-use super::healing::judge;
-use super::sessions::{Run, kept};
+use super::healing::check_history;
+use super::sessions::{Run, lossless_workloads};
 
-/// Seeds of the ordinary run.
+/// The seeds used unless `NEMESIS_SEED` is set.
 const SEEDS: [u64; 2] = [3, 11];
 const SECONDS: u64 = 10;
 const NODES: u32 = 5;
-/// Of each workload.
+/// The number of clients per workload.
 const CLIENTS: u32 = 2;
 
 #[test]
-fn nothing_acknowledged_is_lost_or_done_twice_whatever_happens_to_the_nodes() {
+fn random_faults_lose_and_duplicate_no_acknowledged_write() {
     for seed in seeds() {
         campaign(seed);
     }
@@ -34,30 +36,32 @@ fn nothing_acknowledged_is_lost_or_done_twice_whatever_happens_to_the_nodes() {
 
 fn number(variable: &str) -> Option<u64> {
     let text = std::env::var(variable).ok()?;
-    Some(text.parse().expect("a number"))
+    Some(text.parse().expect("the text is a number"))
 }
 
 pub(crate) fn seeds() -> Vec<u64> {
     number("NEMESIS_SEED").map_or(SEEDS.to_vec(), |seed| vec![seed])
 }
 
-/// The ring of the beginning has 64 partitions. Of these sizes each is asked for in turn, until the cluster takes it.
+/// The ring starts with 64 partitions. Each of these sizes is requested in turn, until the cluster
+/// accepts it.
 const SIZES: [u16; 4] = [128, 64, 32, 64];
 
 fn campaign(seed: u64) {
     let (mut cluster, cuts) = cluster(ALWAYS);
     let schedule = Schedule::new(seed, &limits(cuts));
     println!("{schedule}");
-    let run = Run::new(addresses(&cluster), kept(), seed);
+    let run = Run::new(addresses(&cluster), lossless_workloads(), seed);
     let note = format!("seed {seed}\n{schedule}");
-    let history = run.meanwhile(CLIENTS, note, || {
-        follow(&schedule, &run, &mut cluster, &SIZES);
+    let history = run.record_during(CLIENTS, note, || {
+        run_schedule(&schedule, &run, &mut cluster, &SIZES);
     });
     resized(&cluster);
-    judge(&cluster, &history);
+    check_history(&cluster, &history);
 }
 
-/// Nodes in a network of their own if this test may make one, and whether it may.
+/// Starts the nodes, in a network that can be partitioned if the machine allows it. The flag is
+/// true if it does.
 pub(crate) fn cluster(args: &[&str]) -> (Cluster, bool) {
     let nodes = index(NODES);
     let networked = Cluster::in_network(nodes, args);
@@ -81,8 +85,9 @@ pub(crate) fn limits(cuts: bool) -> Limits {
     }
 }
 
-/// Does what the schedule says, each at its time, and has the ring resized meanwhile to one of these sizes after the other.
-fn follow(schedule: &Schedule, run: &Run, cluster: &mut Cluster, sizes: &[u16]) {
+/// Injects each fault of the schedule at its time, and meanwhile resizes the ring to each of
+/// `sizes` in turn.
+fn run_schedule(schedule: &Schedule, run: &Run, cluster: &mut Cluster, sizes: &[u16]) {
     let mut sizes = sizes.iter().cycle().copied().peekable();
     let mut paused = BTreeSet::new();
     for step in &schedule.steps {
@@ -91,7 +96,7 @@ fn follow(schedule: &Schedule, run: &Run, cluster: &mut Cluster, sizes: &[u16]) 
         if let Some(size) = sizes.peek()
             && resize(cluster, &paused, *size)
         {
-            println!("{:?}: the ring is to have {size} partitions", run.now());
+            println!("{:?}: resizing the ring to {size} partitions", run.now());
             sizes.next();
         }
         inflict(step.fault, cluster);
@@ -103,8 +108,8 @@ fn follow(schedule: &Schedule, run: &Run, cluster: &mut Cluster, sizes: &[u16]) 
     }
 }
 
-/// Asks for a ring of that size at a node that runs. Whether the cluster takes it: nobody may decide just now, or the last resize
-/// may not be over.
+/// Requests a resize through a running node, and returns whether it was accepted. It is refused
+/// while there is no claimant or the previous resize is in progress.
 fn resize(cluster: &Cluster, paused: &BTreeSet<u32>, size: u16) -> bool {
     let runs = |number: &u32| !paused.contains(number) && !cluster.node(index(*number)).is_killed();
     let Some(number) = (1..=NODES).find(runs) else {
@@ -119,20 +124,20 @@ fn resize(cluster: &Cluster, paused: &BTreeSet<u32>, size: u16) -> bool {
     let size_text = size.to_string();
     let steps = [&["resize", &size_text][..], &["plan"], &["commit"]];
     let taken = |words: &[&str]| node.cli(&[&["cluster"], words].concat()).status.success();
-    // It may have been taken when nobody was there to say so.
+    // An earlier attempt may have been committed without a reply.
     *to_be == size || steps.into_iter().all(taken)
 }
 
-/// Waits until the last resize is over.
+/// Waits until the last resize has finished.
 fn resized(cluster: &Cluster) {
-    eventually("the resize to be over", || {
+    eventually("the resize to finish", || {
         let over = |node: &Node| node.json("/v1/cluster")["resize"] == Value::Null;
         cluster.nodes().all(over).then_some(())
     });
 }
 
 fn index(node: u32) -> usize {
-    usize::try_from(node).expect("a small number")
+    usize::try_from(node).expect("the number is in range")
 }
 
 pub(crate) fn inflict(fault: Fault, cluster: &mut Cluster) {
@@ -146,7 +151,7 @@ pub(crate) fn inflict(fault: Fault, cluster: &mut Cluster) {
         Fault::Cut { one, other } => cluster.network().cut(&[number(one)], &[number(other)]),
         Fault::CutOneWay { from, to } => cluster.network().cut_way(number(from), number(to)),
         Fault::Heal { one, other } => cluster.network().mend(number(one), number(other)),
-        Fault::ClockStep { .. } => panic!("no clock of a process can be moved here"),
+        Fault::ClockStep { .. } => panic!("clock faults are not supported with real processes"),
     }
 }
 
@@ -154,18 +159,19 @@ fn addresses(cluster: &Cluster) -> Vec<SocketAddr> {
     cluster.nodes().map(|node| node.resp).collect()
 }
 
-/// A file of settings, and the folder that it is in.
+/// Writes a config file. Returns its folder and its path.
 fn settings(text: &str) -> (TempDir, String) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let path = folder.path().join("host.toml");
-    std::fs::write(&path, text).expect("it is written");
+    std::fs::write(&path, text).expect("the config file is written");
     let path = path.to_str().expect("a path in UTF-8").to_owned();
     (folder, path)
 }
 
-/// Two primaries of three that answer a read have one in common with any two that took a write. The ring is not resized here.
+/// With `pr = pw = 2` of three owners, every read quorum overlaps every write quorum. This test
+/// does not resize the ring.
 #[test]
-fn clients_of_primaries_see_their_own_writes_and_never_less_than_before() {
+fn strict_quorums_give_read_your_writes_and_monotonic_reads_under_faults() {
     let demands = "pr = 2\npw = 2\n";
     let (_folder, config) = settings(&format!(
         "[service.kv]\n{demands}[service.counter]\n{demands}"
@@ -175,37 +181,38 @@ fn clients_of_primaries_see_their_own_writes_and_never_less_than_before() {
     let seed = seeds()[0];
     let schedule = Schedule::new(seed, &limits(cuts));
     println!("{schedule}");
-    let mut plans: Vec<Plan> = kept().into_iter().map(|plan| plan.reading(5)).collect();
+    let mut plans: Vec<Plan> = lossless_workloads().into_iter().map(|plan| plan.reading(5)).collect();
     plans.push(Plan::new(Kind::Register));
     let run = Run::new(addresses(&cluster), plans, seed);
-    let history = run.meanwhile(CLIENTS, schedule.to_string(), || {
-        follow(&schedule, &run, &mut cluster, &[]);
+    let history = run.record_during(CLIENTS, schedule.to_string(), || {
+        run_schedule(&schedule, &run, &mut cluster, &[]);
     });
     let sessions = Sessions::check(&history);
     println!("{sessions}");
     require(&history, &[&sessions]);
 }
 
-/// What shows that the faults and the judges are worth something: a mode that promises less is found out.
+/// Validates the fault injection and the checkers: they must detect the violations of a weaker
+/// mode.
 #[test]
-fn where_the_last_write_wins_a_split_network_is_seen_not_to_hold_one_copy() {
+fn checker_detects_that_last_write_wins_is_not_linearizable_in_a_partition() {
     let (_folder, config) = settings("[service.kv]\nlast_write_wins = true\n");
     let Some(cluster) = Cluster::in_network(3, &["--storage", "memory", "--config", &config])
     else {
         return;
     };
     let run = Run::new(addresses(&cluster), vec![Plan::new(Kind::Register)], 1);
-    let history = run.meanwhile(4 * CLIENTS, String::new(), || {
-        run.go_on(200);
+    let history = run.record_during(4 * CLIENTS, String::new(), || {
+        run.await_operations(200);
         cluster.network().cut(&[1], &[2, 3]);
-        eventually("the sides to miss each other", || {
+        eventually("each side of the partition to see the other as down", || {
             let seen = |number: usize| up(&cluster.node(number).json("/v1/cluster")).len();
             (seen(1) == 1 && seen(2) == 2).then_some(())
         });
-        // Both sides serve, and neither sees what the other acknowledges.
-        run.go_on(500);
+        // Both sides keep serving, and neither sees the other's writes.
+        run.await_operations(500);
         cluster.network().heal();
-        run.go_on(200);
+        run.await_operations(200);
     });
     let verdict = Linearizable::check(&history);
     println!("{verdict}");

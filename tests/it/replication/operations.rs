@@ -1,4 +1,5 @@
-//! A seeded sequence of ordinary operations on three nodes under load, judged by the checkers.
+//! A seeded sequence of routine operator actions on three nodes under load, verified by the history
+//! checkers.
 //!
 //! All nodes share one command line, and between two steps on single nodes the operator waits for
 //! nothing but `/readyz`. `OPERATIONS_SEED` runs one seed.
@@ -11,9 +12,9 @@ use std::path::PathBuf;
 use tests::dice::Dice;
 use tests::{Cluster, Starter};
 
-use super::healing::judge;
+use super::healing::check_history;
 use super::operator::{await_settled, back_up, replace, stop};
-use super::sessions::{Run, kept};
+use super::sessions::{Run, lossless_workloads};
 
 const NODES: [usize; 3] = [1, 2, 3];
 
@@ -31,18 +32,18 @@ enum Action {
 
 #[test]
 #[ignore = "soak"]
-fn ordinary_operations_lose_no_acknowledged_write() {
+fn routine_operations_lose_no_acknowledged_write() {
     seeds(1..2).for_each(campaign);
 }
 
 #[test]
 #[ignore = "soak"]
-fn ordinary_operations_in_many_orders() {
+fn routine_operations_in_many_orders_lose_no_acknowledged_write() {
     seeds(2..12).for_each(campaign);
 }
 
 fn seeds(usual: Range<u64>) -> Range<u64> {
-    let chosen = std::env::var("OPERATIONS_SEED").map(|seed| seed.parse().expect("a number"));
+    let chosen = std::env::var("OPERATIONS_SEED").map(|seed| seed.parse().expect("the text is a number"));
     chosen.map_or(usual, |seed| seed..seed + 1)
 }
 
@@ -60,19 +61,19 @@ fn campaign(seed: u64) {
     let mut operator = Operator::new();
     let ports = operator.ports.iter().chain(&operator.spare_ports);
     let addresses = ports.map(|port| SocketAddr::from(([127, 0, 0, 1], *port)));
-    let run = Run::new(addresses.collect(), kept(), seed);
-    let history = run.meanwhile(1, format!("seed {seed}"), || {
+    let run = Run::new(addresses.collect(), lossless_workloads(), seed);
+    let history = run.record_during(1, format!("seed {seed}"), || {
         while !actions.is_empty() {
             let action = actions.swap_remove(dice.index(actions.len()));
             let node = NODES[dice.index(NODES.len())];
-            run.go_on(100);
+            run.await_operations(100);
             println!("seed {seed}, {:.1?}: {action:?}, node {node}", run.now());
             operator.perform(action, node, &run);
         }
-        run.go_on(100);
+        run.await_operations(100);
     });
     await_settled(&operator.cluster);
-    judge(&operator.cluster, &history);
+    check_history(&operator.cluster, &history);
 }
 
 struct Operator {
@@ -114,21 +115,21 @@ impl Operator {
             }
             Action::RestoreCopy => {
                 self.restart(&[node], &[]);
-                run.go_on(300);
+                run.await_operations(300);
                 stop(&mut self.cluster, node);
                 replace(&self.cluster.node(node).data, &self.backups[&node]);
                 self.start(&[node], &[]);
             }
             Action::ChangeStorage => {
                 self.restart(&[node], &["--storage", "memory"]);
-                run.go_on(100);
+                run.await_operations(100);
                 self.restart(&[node], &[]);
             }
             Action::ChangeReplicas => {
                 for n in ["2", "3"] {
                     self.restart(&NODES, &["--n", n]);
                     await_settled(&self.cluster);
-                    run.go_on(100);
+                    run.await_operations(100);
                 }
             }
             Action::ChangeAddresses => {

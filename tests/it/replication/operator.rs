@@ -1,4 +1,4 @@
-//! What an operator does to the nodes of a cluster, and bulk commands to check the outcome.
+//! Helpers for operator actions on a cluster's nodes, and bulk commands to check the outcome.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ pub(super) fn await_ready(node: &Node) {
     node.must(&["cluster", "wait", "--for", "ready", "--timeout", "90s"]);
 }
 
-/// Waits until nothing moves and every node that runs is ready.
+/// Waits until no transfer is pending and every running node is ready.
 pub(super) fn await_settled(cluster: &Cluster) {
     cluster.agree();
     cluster
@@ -52,7 +52,7 @@ pub(super) fn problem(node: &Node, code: &str) -> Option<String> {
     Some(found["hint"].as_str()?.to_owned())
 }
 
-/// Runs a command once for each number, which replaces `#`.
+/// Runs `command` once for each of `numbers`, with `#` replaced by the number.
 pub(super) fn for_each(node: &Node, command: &str, numbers: Range<usize>) -> Vec<Reply> {
     let request = |number: usize| {
         let line = command.replace('#', &number.to_string());
@@ -65,8 +65,8 @@ pub(super) fn for_each(node: &Node, command: &str, numbers: Range<usize>) -> Vec
         .collect()
 }
 
-/// The same, repeating what is safe to repeat. Only for the time in which a test's own fault is
-/// active: nodes that are ready must not refuse.
+/// Like [`for_each`], but retries failed commands that are safe to repeat. Use it only while a
+/// test's own fault is active: ready nodes must not refuse commands.
 pub(super) fn retrying(node: &Node, command: &str, numbers: Range<usize>) -> Vec<Reply> {
     let is_final = |reply: &Reply| {
         let refusals = ["NOREPLICAS", "TRYAGAIN", "CLUSTERDOWN"];
@@ -79,7 +79,7 @@ pub(super) fn retrying(node: &Node, command: &str, numbers: Range<usize>) -> Vec
     let replies = for_each(node, command, numbers.clone())
         .into_iter()
         .zip(numbers);
-    let settle = |(reply, number): (Reply, usize)| match is_final(&reply) {
+    let retry_one = |(reply, number): (Reply, usize)| match is_final(&reply) {
         true => reply,
         false => eventually(&format!("{command} for {number}, after {reply:?}"), || {
             for_each(node, command, number..number + 1)
@@ -87,10 +87,11 @@ pub(super) fn retrying(node: &Node, command: &str, numbers: Range<usize>) -> Vec
                 .filter(is_final)
         }),
     };
-    replies.map(settle).collect()
+    replies.map(retry_one).collect()
 }
 
-/// Runs a command once for each number, and every first reply must be `expected`.
+/// Runs `command` once for each number, without retries, and asserts that every reply is
+/// `expected`.
 #[track_caller]
 pub(super) fn expect(
     node: &Node,
@@ -103,12 +104,12 @@ pub(super) fn expect(
     let (count, first) = (replies.len(), replies.first());
     assert!(
         first.is_none(),
-        "{command} on {}: {count} are like {first:?}",
+        "{command} on {}: {count} unexpected replies, the first is {first:?}",
         node.name
     );
 }
 
-/// The live rows of a service in all replicas together.
+/// The number of live rows of a service, summed over all replicas.
 pub(super) fn stored(cluster: &Cluster, service: &str) -> usize {
     let vnodes = cluster.nodes().flat_map(|node| {
         node.json("/v1/vnodes")["vnodes"]
@@ -122,12 +123,12 @@ pub(super) fn stored(cluster: &Cluster, service: &str) -> usize {
     objects.sum::<u64>().try_into().unwrap()
 }
 
-/// Asserts that kv has at least so many rows now, and waits until it has no more.
+/// Asserts that `kv` has at least `copies` rows now, and waits until it has exactly that many.
 #[track_caller]
 pub(super) fn assert_stored(cluster: &Cluster, copies: usize) {
     let found = stored(cluster, "kv");
     assert!(found >= copies, "{found} of {copies} rows");
-    eventually("the redundant rows to go", || {
+    eventually("the redundant rows to be removed", || {
         (stored(cluster, "kv") == copies).then_some(())
     });
 }

@@ -1,4 +1,4 @@
-//! Changes of `--n` and `--vnode` account for every row.
+//! Changing `--n` or `--vnode` loses no row.
 
 use tests::resp::Reply;
 use tests::{Cluster, Starter, eventually};
@@ -17,7 +17,7 @@ fn restart_all(cluster: &mut Cluster, flags: &[&str]) {
 }
 
 #[test]
-fn replicas_are_filled_and_trimmed_before_settled() {
+fn changing_n_fills_or_trims_replicas_before_the_cluster_is_settled() {
     for nodes in [1, 3] {
         let mut cluster = Cluster::apart(0, &[]);
         cluster.add(ONE_COPY);
@@ -43,7 +43,7 @@ fn replicas_are_filled_and_trimmed_before_settled() {
 }
 
 #[test]
-fn a_trim_keeps_writes_that_the_remaining_replica_had_missed() {
+fn lowering_n_keeps_writes_that_the_remaining_replica_had_missed() {
     let mut cluster = Cluster::of(3, &[]);
     stop(&mut cluster, 3);
     seen_down(&cluster, &[3]);
@@ -62,7 +62,7 @@ fn a_node_that_stores_rows_of_a_service_it_does_not_run_cannot_leave() {
     expect(cluster.node(1), "INCR c#", 0..KEYS, 1);
     stop(&mut cluster, 2);
     let (first, second) = (cluster.node(1), cluster.node(2));
-    // It cannot get the component, from its own disk or from the other node.
+    // Delete the component from both nodes, so that node 2 can neither load nor fetch it.
     for node in [first, second] {
         std::fs::remove_dir_all(node.data.join("guests")).unwrap();
     }
@@ -74,7 +74,7 @@ fn a_node_that_stores_rows_of_a_service_it_does_not_run_cannot_leave() {
         .data(&second.data)
         .start();
     tests::agree(&[first, &without]);
-    eventually("the problem", || problem(&without, "service_missing"));
+    eventually("the node to report service_missing", || problem(&without, "service_missing"));
     first.must(&["cluster", "leave", "node2@test"]);
     let reason = "node2@test stores rows of counter but does not run it";
     let plan = first.must(&["cluster", "plan"]);

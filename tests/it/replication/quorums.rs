@@ -1,4 +1,4 @@
-//! Where a key's replicas are, what a client may ask of them, and what it is told when there are too few.
+//! Replica placement, per-request quorum options, and the errors when a quorum cannot be met.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use tests::resp::{Client, Reply, line};
 use tests::{Cluster, Node, signal};
 
-use super::{ALWAYS, Held, MEMORY, replicas, seen_down, settle, steps, through_all};
+use super::{ALWAYS, ReplicaValues, MEMORY, replicas, seen_down, set_on_all_replicas, steps, assert_values_everywhere};
 
 #[test]
-fn each_key_has_n_replicas_where_the_ring_says_and_is_read_through_every_node() {
+fn each_key_has_n_replicas_on_its_ring_owners_and_is_readable_from_every_node() {
     for (nodes, on) in [(1, 1), (3, 3), (5, 3)] {
         let cluster = match nodes {
             1 => Cluster::apart(1, MEMORY),
@@ -21,7 +21,7 @@ fn each_key_has_n_replicas_where_the_ring_says_and_is_read_through_every_node() 
         let mut distinct = 0;
         for n in 0..100 {
             let key = format!("k{n}");
-            settle(&mut client, &key, &format!("v{n}"));
+            set_on_all_replicas(&mut client, &key, &format!("v{n}"));
             let held = replicas(&mut client, &key, "kv");
             let first = held[0].partition;
             assert_eq!(held.len(), 3, "{held:?}");
@@ -35,25 +35,27 @@ fn each_key_has_n_replicas_where_the_ring_says_and_is_read_through_every_node() 
             let apart: BTreeSet<&str> = held.iter().map(|held| held.node.as_str()).collect();
             distinct += usize::from(apart.len() == on);
         }
-        // With three nodes and 64 partitions the ring does not close evenly: two of its ranges have two replicas on one node.
+        // With three nodes and 64 partitions the ring wraps unevenly: two ranges have two replicas
+        // on one node.
         assert!(distinct >= 90, "{distinct} of 100 keys are on {on} nodes");
-        through_all(&cluster, "k", 100);
+        assert_values_everywhere(&cluster, "k", 100);
     }
 }
 
-/// What each replica did: node, partition, kind, outcome.
+/// Runs a traced command. Returns its reply, and the node, partition, kind and outcome of each
+/// replica.
 fn traced(client: &mut Client, words: &str) -> (Reply, Vec<(String, i64, String, String)>) {
     let mut parts = client.run(words).items();
-    let steps = steps(parts.pop().expect("two parts"));
-    (parts.pop().expect("two parts"), steps)
+    let steps = steps(parts.pop().expect("a traced reply has a result and steps"));
+    (parts.pop().expect("a traced reply has a result and steps"), steps)
 }
 
 #[test]
-fn a_trace_has_one_step_for_each_replica_that_was_asked() {
+fn a_trace_has_one_step_for_each_replica_contacted() {
     let cluster = Cluster::of(3, MEMORY);
     for node in cluster.nodes() {
         let mut client = node.client();
-        settle(&mut client, "k", "v");
+        set_on_all_replicas(&mut client, "k", "v");
         let held = replicas(&mut client, "k", "kv");
         let all: Vec<_> = held.iter().map(step_of).collect();
         for (words, reply, asked) in [
@@ -65,9 +67,9 @@ fn a_trace_has_one_step_for_each_replica_that_was_asked() {
             ("VNODE.WITH R 3 -- VNODE.TRACE GET k", "v".into(), 3),
             ("VNODE.WITH N 2 -- VNODE.TRACE GET k", "v".into(), 2),
             ("VNODE.TRACE VNODE.WITH N 1 -- SET k v", Reply::ok(), 1),
-            // One that needs nobody else asks nobody else.
+            // A read with `R 1` contacts only one replica.
             ("VNODE.WITH R 1 -- VNODE.TRACE GET k", "v".into(), 1),
-            // What stands nearer to the command counts.
+            // The innermost option wins.
             (
                 "VNODE.WITH N 1 -- VNODE.WITH N 2 -- VNODE.TRACE SET k v",
                 Reply::ok(),
@@ -80,13 +82,13 @@ fn a_trace_has_one_step_for_each_replica_that_was_asked() {
     }
 }
 
-fn step_of(held: &Held) -> (String, i64, String, String) {
+fn step_of(held: &ReplicaValues) -> (String, i64, String, String) {
     let partition = i64::from(held.partition);
     (held.node.clone(), partition, held.kind.clone(), "ok".into())
 }
 
 #[test]
-fn quorums_that_nobody_can_meet_are_refused_with_their_names() {
+fn impossible_quorum_options_are_refused_and_named_in_the_error() {
     let node = Node::in_memory();
     let mut client = node.client();
     let knows = "it takes N R W PR PW DW NODE_CONFIRMS TIMEOUT, each with a number";
@@ -159,11 +161,11 @@ fn quorums_that_nobody_can_meet_are_refused_with_their_names() {
         ),
     ] {
         let Reply::Error(text) = client.run(words) else {
-            panic!("{words} is not refused")
+            panic!("{words} was not refused")
         };
         assert!(text.contains(error), "{words}: {text}");
     }
-    // A node has three replicas of each key on itself, but is not three nodes.
+    // A single node has all three replicas of each key, but counts as one node for `NODE_CONFIRMS`.
     assert_eq!(
         client.run("VNODE.WITH W 3 PW 3 DW 3 -- SET k v"),
         Reply::ok()
@@ -177,15 +179,15 @@ fn quorums_that_nobody_can_meet_are_refused_with_their_names() {
     );
 }
 
-/// Runs a command by HTTP.
+/// Runs a command over HTTP.
 fn post(node: &Node, command: &str, body: &Value) -> (u16, Value) {
     let path = format!("/v1/services/kv/commands/{command}");
     let (status, body) = node.post(&path, &body.to_string());
-    (status, serde_json::from_str(&body).expect("JSON"))
+    (status, serde_json::from_str(&body).expect("the text is valid JSON"))
 }
 
 #[test]
-fn wishes_go_by_http_too() {
+fn quorum_options_work_over_http() {
     let cluster = Cluster::of(3, MEMORY);
     let node = cluster.node(2);
     let held = |body: &Value| body["replicas"].as_array().map_or(0, Vec::len);
@@ -221,7 +223,8 @@ fn wishes_go_by_http_too() {
     assert_eq!(body["detail"], "r=4: it has to be from 1 to n=3");
 }
 
-/// The keys of which one node holds exactly one replica, by the place of it, with the nodes of the others.
+/// Finds keys with replicas on three different nodes, one for each position that node `name` can
+/// have in the preflist.
 fn keys_with_one_at(client: &mut Client, name: &str) -> BTreeMap<usize, String> {
     let mut found = BTreeMap::new();
     for n in 0..200 {
@@ -236,7 +239,7 @@ fn keys_with_one_at(client: &mut Client, name: &str) -> BTreeMap<usize, String> 
 }
 
 #[test]
-fn what_needs_a_dead_primary_is_refused_at_once_and_nothing_is_written() {
+fn a_quorum_that_needs_a_dead_owner_fails_at_once_and_writes_nothing() {
     let mut cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     let keys = keys_with_one_at(&mut client, "node3@test");
@@ -259,7 +262,7 @@ fn what_needs_a_dead_primary_is_refused_at_once_and_nothing_is_written() {
         ] {
             let asked = Instant::now();
             let text = client.run(&command).text();
-            // Nobody waited for the node's request timeout.
+            // The refusal must not wait for the request timeout.
             assert!(
                 asked.elapsed() < Duration::from_secs(10),
                 "{command}: {:?}",
@@ -269,7 +272,7 @@ fn what_needs_a_dead_primary_is_refused_at_once_and_nothing_is_written() {
                 text.starts_with(&format!("NOREPLICAS wanted {wanted}, ")),
                 "{command}: {text}"
             );
-            assert!(!text.contains("timeout"), "nobody was waited for: {text}");
+            assert!(!text.contains("timeout"), "the refusal must not be due to a timeout: {text}");
             let all = text.contains("(fallback, node3@test is down)")
                 && text.contains("node1@test")
                 && text.contains("node2@test");
@@ -277,7 +280,7 @@ fn what_needs_a_dead_primary_is_refused_at_once_and_nothing_is_written() {
             let written = command.contains("SET");
             assert_eq!(text.ends_with("; nothing was written"), written, "{text}");
         }
-        // Without a promise about primaries the fallback counts.
+        // Unless `PW` excludes it, the fallback counts towards the quorum.
         for command in [
             "VNODE.WITH W 3 -- SET",
             "VNODE.WITH PW 2 W 3 -- SET",
@@ -290,7 +293,7 @@ fn what_needs_a_dead_primary_is_refused_at_once_and_nothing_is_written() {
             client.run(&format!("VNODE.WITH R 3 PR 2 -- GET {key}")),
             "v".into()
         );
-        // Who is refused may ask again: it must not count twice.
+        // A refused write must have no effect, so that a retry is not applied twice.
         for _ in 0..3 {
             let refused = client.run(&format!("VNODE.WITH PW 3 -- INCR {key}"));
             assert!(refused.is_error("NOREPLICAS"), "{refused:?}");
@@ -312,12 +315,13 @@ fn what_needs_a_dead_primary_is_refused_at_once_and_nothing_is_written() {
 }
 
 #[test]
-fn a_write_that_is_said_not_to_have_reached_its_node_is_nowhere() {
+fn a_write_reported_as_undelivered_is_not_applied() {
     let mut cluster = Cluster::of(3, ALWAYS);
     let mut client = cluster.node(1).client();
     cluster.kill(2);
     cluster.kill(3);
-    // Until the others are missed, some keys have a coordinator that is gone, and some too few replicas.
+    // Until the dead nodes are seen as down, some keys have an unreachable coordinating replica,
+    // and others too few replicas.
     let mut refused = Vec::new();
     for n in 0..300 {
         match client.run(&format!("SET early{n} v")) {
@@ -336,9 +340,9 @@ fn a_write_that_is_said_not_to_have_reached_its_node_is_nowhere() {
     }
 }
 
-/// All primaries first, wherever one is asked.
+/// Every interface lists the owners first, then the fallbacks.
 #[test]
-fn everybody_lists_the_replicas_of_a_key_in_the_same_order() {
+fn all_interfaces_list_a_keys_replicas_in_the_same_order() {
     let mut cluster = Cluster::of(4, MEMORY);
     cluster.kill(4);
     seen_down(&cluster, &[4]);
@@ -354,39 +358,39 @@ fn everybody_lists_the_replicas_of_a_key_in_the_same_order() {
             .collect();
         let entry = |entry: Reply| {
             let parts = entry.items();
-            let partition = u64::try_from(parts[0].int()).expect("a partition");
+            let partition = u64::try_from(parts[0].int()).expect("the number is in range");
             (partition, parts[1].text(), parts[2].text())
         };
         let listed = client.run(&format!("VNODE.PREFLIST {key}")).items();
         let listed: Vec<Entry> = listed.into_iter().map(entry).collect();
         assert_eq!(listed, held, "{key}");
         let body = node.json(&format!("/v1/ring/preflist?key={key}"));
-        let text = |value: &Value| value.as_str().expect("text").to_owned();
-        let shown = body["replicas"].as_array().expect("replicas").iter();
+        let text = |value: &Value| value.as_str().expect("the JSON field is a string").to_owned();
+        let shown = body["replicas"].as_array().expect("the JSON field is an array").iter();
         let shown: Vec<Entry> = shown
             .map(|one| {
-                let partition = one["partition"].as_u64().expect("a partition");
+                let partition = one["partition"].as_u64().expect("the JSON field is a number");
                 (partition, text(&one["node"]), text(&one["kind"]))
             })
             .collect();
         assert_eq!(shown, held, "{key}");
         mixed += usize::from(held.iter().any(|(_, _, kind)| kind == "fallback"));
     }
-    assert!(mixed > 0, "nobody stands in for the fourth");
+    assert!(mixed > 0, "no preflist has a fallback for node4");
 }
 
 #[test]
-fn who_stands_in_for_a_frozen_replica_is_no_primary() {
+fn a_fallback_for_a_stalled_owner_does_not_count_towards_pw() {
     let cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
-    // Its commands run on another node, and each node has one of its replicas.
+    // Pick a key that has a replica on each node and is not coordinated by node 3.
     let mut fits = |key: &String| {
         let held = replicas(&mut client, key, "kv");
         let nodes = BTreeSet::from_iter(held.iter().map(|held| &held.node));
         held[0].node != "node3@test" && nodes.len() == 3
     };
     let mut keys = (0..).map(|n| format!("k{n}"));
-    let key = keys.find(|key| fits(key)).expect("a key");
+    let key = keys.find(|key| fits(key)).expect("some key has a matching preflist");
     let frozen = cluster.node(3).pid().to_string();
     signal("STOP", &frozen);
     let reply = client.run(&format!("VNODE.WITH PW 3 TIMEOUT 5000 -- SET {key} v"));
@@ -396,7 +400,7 @@ fn who_stands_in_for_a_frozen_replica_is_no_primary() {
 }
 
 #[test]
-fn a_client_may_ask_how_many_others_have_its_write() {
+fn wait_returns_the_number_of_other_nodes_that_have_the_write() {
     let mut cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     assert_eq!(client.run("WAIT 1 0"), Reply::Int(0));
@@ -405,7 +409,7 @@ fn a_client_may_ask_how_many_others_have_its_write() {
         assert!(client.run("WAIT 1 0").int() >= 1, "{write}");
     }
     assert_eq!(client.run("VNODE.WITH W 1 -- SET k v"), Reply::ok());
-    assert!(client.run("WAIT 1 0").int() >= 1, "it waits for another");
+    assert!(client.run("WAIT 1 0").int() >= 1, "WAIT must wait for a second replica after a write with W 1");
     cluster.kill(2);
     cluster.kill(3);
     seen_down(&cluster, &[2, 3]);
@@ -414,20 +418,21 @@ fn a_client_may_ask_how_many_others_have_its_write() {
         assert_eq!(
             client.run("WAIT 1 100"),
             Reply::Int(0),
-            "{write}: all alone"
+            "{write}: WAIT must count no replica when all peers are down"
         );
     }
 }
 
-/// A node answers its clients itself when it has what they wrote, and whoever sent it that counts them off.
+/// The receiving node answers a forwarded write itself once its own replica has the rows. The
+/// forwarded request must still be released on the link.
 #[test]
-fn a_node_may_send_on_more_writes_than_can_be_under_way() {
+fn forwarded_writes_do_not_leak_a_links_in_flight_slots() {
     let cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
-    let mut is_sent_on = |key: &String| replicas(&mut client, key, "kv")[0].node != "node1@test";
+    let mut is_forwarded = |key: &String| replicas(&mut client, key, "kv")[0].node != "node1@test";
     let mut keys = (0..).map(|n| format!("k{n}"));
-    let key = keys.find(|key| is_sent_on(key)).expect("a key");
-    // A link takes 65 536 at a time.
+    let key = keys.find(|key| is_forwarded(key)).expect("some key has a matching preflist");
+    // A link allows 65 536 requests in flight.
     for round in 0..70 {
         let writes = (0..1000).map(|nth| line(&format!("SET {key} {round}-{nth}")));
         let replies = client.pipeline(&writes.collect::<Vec<_>>());

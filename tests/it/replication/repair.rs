@@ -1,4 +1,4 @@
-//! What a read does for replicas that lack something.
+//! Read repair, and refilling replicas that lost rows.
 
 use std::collections::BTreeSet;
 
@@ -6,25 +6,25 @@ use tests::Cluster;
 use tests::resp::Reply;
 
 use super::{
-    ALWAYS, MEMORY, all_equal, healed_by_all, hints_gone, replicas, seen_down, settle, through_all,
+    ALWAYS, MEMORY, all_equal, healed_by_all, await_no_hints, replicas, seen_down, set_on_all_replicas, assert_values_everywhere,
     with_all,
 };
 
-/// Three nodes, each of which has so many keys.
+/// Starts three nodes and writes `count` keys to all their replicas.
 fn filled(args: &[&str], count: usize) -> Cluster {
     let cluster = Cluster::of(3, args);
     let mut client = cluster.node(1).client();
     for n in 0..count {
-        settle(&mut client, &format!("k{n}"), &format!("v{n}"));
+        set_on_all_replicas(&mut client, &format!("k{n}"), &format!("v{n}"));
     }
     cluster
 }
 
 #[test]
-fn a_replica_that_comes_back_empty_gets_what_is_read() {
+fn read_repair_refills_a_replica_that_restarted_empty() {
     let mut cluster = filled(MEMORY, 100);
     let mut client = cluster.node(1).client();
-    // What it held is gone with its process, and nobody is to bring it back but who reads.
+    // The restart erases node 3's rows. Pause transfers, so that only read repair can restore them.
     cluster.node(1).must(&["transfers", "pause"]);
     cluster.kill(3);
     cluster.restart(3);
@@ -38,7 +38,7 @@ fn a_replica_that_comes_back_empty_gets_what_is_read() {
         .collect();
     assert!(lacking.len() > 90, "{lacking:?}");
     assert_eq!(healed_by_all(&cluster, "read"), 0);
-    // Also through the node that has nothing.
+    // Read repair also works for reads through the empty node.
     let mut third = cluster.node(3).client();
     for n in 0..100 {
         assert_eq!(
@@ -49,26 +49,26 @@ fn a_replica_that_comes_back_empty_gets_what_is_read() {
     }
     all_equal(&cluster, "k", 100);
     let repaired = healed_by_all(&cluster, "read");
-    assert!(repaired > 0, "somebody noticed");
-    through_all(&cluster, "k", 100);
-    assert_eq!(healed_by_all(&cluster, "read"), repaired, "once is enough");
+    assert!(repaired > 0, "no row was read-repaired");
+    assert_values_everywhere(&cluster, "k", 100);
+    assert_eq!(healed_by_all(&cluster, "read"), repaired, "rows were repaired twice");
     assert_eq!(healed_by_all(&cluster, "hint"), 0);
 }
 
-/// Whoever waits after each step finds all replicas before the next one.
+/// Waiting for the cluster to settle after each restart restores all replicas before the next one.
 #[test]
-fn all_nodes_may_lose_their_rows_one_after_the_other() {
+fn no_key_is_lost_when_each_node_in_turn_restarts_empty() {
     let mut cluster = filled(MEMORY, 300);
     for number in 1..=3 {
         cluster.kill(number);
         cluster.restart(number);
         cluster.node(number).must(&["cluster", "wait"]);
     }
-    through_all(&cluster, "k", 300);
+    assert_values_everywhere(&cluster, "k", 300);
 }
 
 #[test]
-fn nodes_may_be_replaced_by_force_one_after_the_other() {
+fn no_key_is_lost_when_nodes_are_force_replaced_in_turn() {
     let mut cluster = filled(MEMORY, 300);
     for number in [2, 3] {
         cluster.kill(number);
@@ -81,20 +81,22 @@ fn nodes_may_be_replaced_by_force_one_after_the_other() {
         first.must(&["cluster", "force-replace", &lost, &by]);
         cluster.commit_on(1);
     }
-    through_all(&cluster, "k", 300);
+    assert_values_everywhere(&cluster, "k", 300);
 }
 
-/// riak_kv 679: whoever has lost his data must not number his writes as before.
+/// The bug of riak_kv issue 679: a node that lost its data must not reuse its write sequence
+/// numbers.
 #[test]
-fn a_node_whose_rows_are_wiped_starts_anew_and_its_first_writes_supersede_nothing_unseen() {
+fn first_writes_after_a_store_is_wiped_do_not_overwrite_unseen_values() {
     let mut cluster = filled(ALWAYS, 60);
     let mut client = cluster.node(1).client();
     cluster.kill(3);
     let store = cluster.folder().join("node3@test").join("store");
-    std::fs::remove_dir_all(store).expect("its rows");
+    std::fs::remove_dir_all(store).expect("the store directory exists");
     cluster.restart(3);
     cluster.agree();
-    // A blind write that hears nobody else, where the node is the first of the key.
+    // On the keys that node 3 coordinates, write without a context and without reading other
+    // replicas.
     let mut third = cluster.node(3).client();
     let mut owned = Vec::new();
     for n in 0..60 {
@@ -129,7 +131,7 @@ fn a_node_whose_rows_are_wiped_starts_anew_and_its_first_writes_supersede_nothin
 }
 
 #[test]
-fn what_fallbacks_wrote_is_read_through_an_owner_that_has_not_got_it_yet() {
+fn writes_made_on_fallbacks_are_readable_through_the_returning_owner() {
     let mut cluster = Cluster::of(3, MEMORY);
     cluster.kill(3);
     seen_down(&cluster, &[3]);
@@ -139,8 +141,8 @@ fn what_fallbacks_wrote_is_read_through_an_owner_that_has_not_got_it_yet() {
     }
     cluster.restart(3);
     cluster.agree();
-    through_all(&cluster, "k", 100);
-    hints_gone(&cluster);
+    assert_values_everywhere(&cluster, "k", 100);
+    await_no_hints(&cluster);
     all_equal(&cluster, "k", 100);
 }
 

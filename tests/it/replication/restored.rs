@@ -13,7 +13,7 @@ use super::seen_down;
 const KEYS: usize = 300;
 const NO_GRACE: &[&str] = &["--tombstone-grace", "1ms"];
 
-/// Takes a copy of the third node between two of its runs.
+/// Stops node 3, copies its data directory and restarts it. Returns the copy.
 fn copy_of_third(cluster: &mut Cluster) -> PathBuf {
     stop(cluster, 3);
     let backup = back_up(cluster.node(3));
@@ -44,12 +44,12 @@ fn fill(node: &Node) {
     }
 }
 
-/// Deletes the keys with these prefixes, and waits until their tombstones are gone.
+/// Deletes the keys with these prefixes, and waits until their tombstones have been collected.
 fn delete_and_reap(cluster: &Cluster, prefixes: &[&str]) {
     for prefix in prefixes {
         expect(cluster.node(1), &format!("DEL {prefix}#"), 0..KEYS, 1);
     }
-    eventually("the tombstones to go", || {
+    eventually("the tombstones to be collected", || {
         let reaped = cluster
             .nodes()
             .filter_map(|node| node.metric("vnode_reaped_tombstones_total"));
@@ -57,7 +57,7 @@ fn delete_and_reap(cluster: &Cluster, prefixes: &[&str]) {
     });
 }
 
-/// Empties the third node and lets it take its old place under a new member number.
+/// Wipes node 3 and rejoins it under its old name with a new member number.
 fn replace_third(cluster: &mut Cluster) {
     cluster.seated();
     cluster.wipe(3);
@@ -77,7 +77,7 @@ fn assert_nothing_came_back(node: &Node) {
 }
 
 #[test]
-fn writes_to_a_copy_that_starts_first_survive() {
+fn writes_to_a_restored_node_that_starts_before_its_peers_survive() {
     let mut cluster = Cluster::of(3, &[]);
     let backup = copy_of_third(&mut cluster);
     for count in 1..=3 {
@@ -98,7 +98,7 @@ fn writes_to_a_copy_that_starts_first_survive() {
 }
 
 #[test]
-fn a_context_from_before_the_restore_covers_no_later_write() {
+fn a_context_from_before_a_restore_does_not_overwrite_later_writes() {
     let mut cluster = Cluster::of(3, &[]);
     let backup = copy_of_third(&mut cluster);
     for _ in 0..3 {
@@ -117,7 +117,7 @@ fn a_context_from_before_the_restore_covers_no_later_write() {
 }
 
 #[test]
-fn a_copy_is_refilled_before_it_is_ready() {
+fn a_restored_node_is_refilled_before_it_is_ready() {
     let mut cluster = Cluster::of(3, &[]);
     let backup = copy_of_third(&mut cluster);
     expect(
@@ -134,7 +134,7 @@ fn a_copy_is_refilled_before_it_is_ready() {
 }
 
 #[test]
-fn a_copy_brings_no_reaped_key_back() {
+fn a_restored_node_does_not_resurrect_deleted_keys() {
     for starts_first in [false, true] {
         let mut cluster = Cluster::of(3, NO_GRACE);
         for prefix in ["gone", "reused", "kept"] {
@@ -178,7 +178,7 @@ fn a_copy_brings_no_reaped_key_back() {
 }
 
 #[test]
-fn a_directory_from_before_a_replacement_is_no_replica() {
+fn a_data_directory_from_before_a_replacement_is_rejected() {
     let mut cluster = Cluster::of(3, NO_GRACE);
     fill(cluster.node(1));
     let backup = copy_of_third(&mut cluster);
@@ -187,7 +187,7 @@ fn a_directory_from_before_a_replacement_is_no_replica() {
     stop(&mut cluster, 3);
     replace(&cluster.node(3).data, &backup);
     cluster.spawn(3, cluster.node(3).resp.port(), &[]);
-    eventually("the old directory to be turned away", || {
+    eventually("the node with the outdated directory to exit", || {
         for reply in for_each(cluster.node(1), "VNODE.WITH R 3 -- GET gone#", 0..KEYS) {
             assert!(matches!(reply, Reply::Nil | Reply::Error(_)), "{reply:?}");
         }
@@ -198,8 +198,8 @@ fn a_directory_from_before_a_replacement_is_no_replica() {
 }
 
 #[test]
-fn a_copy_from_before_the_join_brings_no_reaped_key_back() {
-    // If the member was never replaced, the copy arrives at the same member number.
+fn a_node_restored_from_before_its_join_does_not_resurrect_deleted_keys() {
+    // If the member was never replaced, the restored copy rejoins with the same member number.
     for was_replaced in [false, true] {
         // Rows that a former owner retains would keep the tombstones from being removed.
         let flags = ["--transfers-retention", "0s", "--ring-size", "8"];
@@ -245,7 +245,7 @@ fn a_quarantined_node_does_not_use_its_own_replicas() {
         .named(&second.name)
         .data(&second.data)
         .start();
-    eventually("the quarantine", || problem(&quarantined, "restored_copy"));
+    eventually("the node to report restored_copy", || problem(&quarantined, "restored_copy"));
     for command in ["GET gone#", "VNODE.WITH R 1 W 1 -- SET gone# new"] {
         for reply in for_each(&quarantined, command, 0..KEYS) {
             assert!(matches!(reply, Reply::Error(_)), "{command}: {reply:?}");
@@ -259,7 +259,7 @@ fn a_quarantined_node_does_not_use_its_own_replicas() {
 }
 
 #[test]
-fn a_copy_that_starts_during_a_resize_brings_no_reaped_key_back() {
+fn a_node_restored_during_a_resize_does_not_resurrect_deleted_keys() {
     let mut cluster = Cluster::faulty(3, &[NO_GRACE, &["--ring-size", "8"]].concat());
     (2..=3).for_each(|number| cluster.join(number));
     cluster.commit();

@@ -1,13 +1,14 @@
-//! The first moments of a node that starts again in a cluster that runs: it has heard of nobody yet, and is not alone.
+//! The first moments after a node restarts in a running cluster, before it has contacted its peers.
 
 use tests::resp::{Client, Reply};
 use tests::{Cluster, copy, eventually, signal};
 
-use super::{MEMORY, hints, hints_gone, seen_down, settle};
+use super::{MEMORY, hints, await_no_hints, seen_down, set_on_all_replicas};
 
 const KEYS: usize = 60;
 
-/// Reads these keys over and over until each was there, and takes no other answer than its value or an error.
+/// Reads the keys until each has returned its value. Errors are retried, and any other reply fails
+/// the test.
 fn found_or_refused(client: &mut Client, keys: &[usize]) {
     let mut left = keys.to_vec();
     eventually("every key to be found", || {
@@ -23,11 +24,11 @@ fn found_or_refused(client: &mut Client, keys: &[usize]) {
 }
 
 #[test]
-fn a_node_that_comes_back_empty_never_answers_for_the_others_from_nothing() {
+fn a_node_that_restarts_empty_never_answers_from_empty_fallbacks() {
     let mut cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     for n in 0..KEYS {
-        settle(&mut client, &format!("k{n}"), &format!("v{n}"));
+        set_on_all_replicas(&mut client, &format!("k{n}"), &format!("v{n}"));
     }
     cluster.kill(3);
     cluster.restart(3);
@@ -35,9 +36,9 @@ fn a_node_that_comes_back_empty_never_answers_for_the_others_from_nothing() {
     found_or_refused(&mut third, &Vec::from_iter(0..KEYS));
 }
 
-/// With one copy of each key there is nobody else to ask.
+/// With `n = 1`, no second replica can correct an answer from an empty fallback.
 #[test]
-fn a_node_that_comes_back_leaves_keys_of_one_copy_to_their_owners() {
+fn with_n_1_a_restarted_node_routes_keys_to_their_owners() {
     let mut cluster = Cluster::of(3, &[MEMORY, &["--n", "1", "--r", "1", "--w", "1"]].concat());
     let mut client = cluster.node(1).client();
     let owner = |client: &mut Client, n: usize| {
@@ -59,7 +60,7 @@ fn a_node_that_comes_back_leaves_keys_of_one_copy_to_their_owners() {
 }
 
 #[test]
-fn what_is_written_through_a_node_that_has_just_come_back_is_no_hint() {
+fn writes_through_a_just_restarted_node_create_no_hints() {
     let mut cluster = Cluster::of(3, MEMORY);
     cluster.kill(3);
     cluster.restart(3);
@@ -70,42 +71,44 @@ fn what_is_written_through_a_node_that_has_just_come_back_is_no_hint() {
             wrote += 1;
         }
     }
-    assert_eq!(wrote, KEYS, "the others are there");
+    assert_eq!(wrote, KEYS, "all writes must succeed, because the peers are up");
     assert_eq!(hints(cluster.node(3)), Vec::<serde_json::Value>::new());
 }
 
-/// Others ran the commands of its keys meanwhile, and their hints are not home yet.
+/// While the owner was down, other replicas coordinated its keys, and their hints have not been
+/// handed off yet.
 #[test]
-fn a_plain_write_replaces_what_was_written_while_its_owner_was_away() {
+fn a_plain_write_replaces_values_written_while_the_owner_was_down() {
     let mut cluster = Cluster::of(3, super::ALWAYS);
     cluster.kill(3);
     seen_down(&cluster, &[3]);
     let mut client = cluster.node(1).client();
     for n in 0..600 {
-        settle(&mut client, &format!("k{n}"), "old");
+        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
     }
     let waits = hints(cluster.node(1)).pop().expect("a hint");
     assert_eq!(waits["reason"], "node3@test is not up");
     assert!(waits["since"].is_string(), "{waits}");
     let waited = "vnode_transfer_oldest_wait_seconds";
-    eventually("hints to have an age", || {
+    eventually("the metric of the oldest hint's wait to rise above zero", || {
         (cluster.node(1).metric(waited)? > 0.0).then_some(())
     });
     cluster.restart(3);
     let mut third = cluster.node(3).client();
     for n in 0..600 {
-        settle(&mut third, &format!("k{n}"), "new");
+        set_on_all_replicas(&mut third, &format!("k{n}"), "new");
     }
-    hints_gone(&cluster);
+    await_no_hints(&cluster);
     for n in 0..600 {
         let parts = client.run(&format!("VGET k{n}")).items();
         assert_eq!(parts[1].clone().items(), ["new".into()], "k{n}");
     }
 }
 
-/// Until it has heard of all that may be there it says that it is not ready, and then that it is, whoever is missing.
+/// The node is not ready until it has tried to reach every peer. It then becomes ready even if some
+/// are down.
 #[test]
-fn a_node_that_comes_back_is_ready_when_it_has_looked_for_the_others() {
+fn a_restarted_node_is_ready_once_it_has_probed_its_peers() {
     let mut cluster = Cluster::of(3, MEMORY);
     cluster.kill(2);
     cluster.kill(3);
@@ -122,25 +125,26 @@ fn a_node_that_comes_back_is_ready_when_it_has_looked_for_the_others() {
     assert_eq!(tests::up(&view), ["node1@test", "node3@test"]);
 }
 
-/// How much is left on disk of what has been removed is an estimate, which nobody waits for.
+/// The disk usage of removed rows is only an estimate, and must not keep a finished hint listed.
 #[test]
-fn what_has_gone_home_is_no_hint_any_more() {
+fn hints_stored_in_tables_are_no_longer_listed_after_their_handoff() {
     let mut cluster = Cluster::of(3, &[]);
     cluster.kill(3);
     seen_down(&cluster, &[3]);
     let mut client = cluster.node(1).client();
-    // More than a node keeps in memory before it puts rows into tables.
+    // Write more than the write buffer holds, so that rows reach the on-disk tables.
     let value = "v".repeat(900 << 10);
     for n in 0..120 {
-        settle(&mut client, &format!("k{n}"), &value);
+        set_on_all_replicas(&mut client, &format!("k{n}"), &value);
     }
     cluster.restart(3);
-    hints_gone(&cluster);
+    await_no_hints(&cluster);
 }
 
-/// While an owner does not answer, the node with the hints may be the one that stands in for it: it must not confirm them to itself.
+/// While an owner is unresponsive, the node with the hints may be its fallback. That node must not
+/// acknowledge the hints to itself.
 #[test]
-fn hints_outlive_an_owner_that_freezes_while_they_go_home() {
+fn hints_survive_an_owner_that_stalls_during_their_handoff() {
     let mut cluster = Cluster::of(2, &[MEMORY, &["--n", "1", "--r", "1", "--w", "1"]].concat());
     cluster.kill(2);
     seen_down(&cluster, &[2]);
@@ -149,12 +153,12 @@ fn hints_outlive_an_owner_that_freezes_while_they_go_home() {
     for n in 0..600 {
         assert_eq!(client.call(&["SET", &format!("k{n}"), &value]), Reply::ok());
     }
-    // Several pages go over within the time that it takes to miss a node.
+    // At this rate, several pages are sent in the time it takes to detect that a node is down.
     let first = cluster.node(1);
     first.must(&["transfers", "limit", "1", "--rate", "128KiB", "--here"]);
     let before = hints(first).len();
     cluster.restart(2);
-    eventually("some hints to be home", || {
+    eventually("some hints to be handed off", || {
         (hints(cluster.node(1)).len() + 3 < before).then_some(())
     });
     let frozen = cluster.node(2).pid().to_string();
@@ -164,28 +168,28 @@ fn hints_outlive_an_owner_that_freezes_while_they_go_home() {
     cluster.agree();
     let hurry = ["transfers", "limit", "4", "--rate", "100MiB", "--here"];
     cluster.node(1).must(&hurry);
-    hints_gone(&cluster);
+    await_no_hints(&cluster);
     for n in 0..600 {
         let there = client.run(&format!("GET k{n}"));
         assert_eq!(there, value.as_str().into(), "k{n}");
     }
 }
 
-/// Ends a node in good order.
-fn end(cluster: &mut Cluster, number: usize) {
+/// Shuts a node down cleanly.
+fn stop(cluster: &mut Cluster, number: usize) {
     cluster.node(number).ask_to_end();
-    eventually("the node to end", || {
+    eventually("the node to exit", || {
         cluster.node_mut(number).has_ended().then_some(())
     });
 }
 
-/// The others know what it had written since, and would take its next writes for those.
+/// The peers know the node's later writes, and could mistake its new writes for those.
 #[test]
-fn a_node_whose_rows_are_put_back_from_a_copy_loses_no_new_write() {
+fn a_node_whose_store_is_restored_from_a_copy_loses_no_new_write() {
     let mut cluster = Cluster::of(3, &[]);
     let write = |cluster: &Cluster, value: &str| {
         let mut client = cluster.node(1).client();
-        (0..KEYS).for_each(|n| settle(&mut client, &format!("k{n}"), value));
+        (0..KEYS).for_each(|n| set_on_all_replicas(&mut client, &format!("k{n}"), value));
     };
     let read = |cluster: &Cluster, value: &str| {
         for node in cluster.nodes() {
@@ -194,7 +198,7 @@ fn a_node_whose_rows_are_put_back_from_a_copy_loses_no_new_write() {
         }
     };
     write(&cluster, "first");
-    end(&mut cluster, 3);
+    stop(&mut cluster, 3);
     let (rows, kept) = (
         cluster.node(3).data.join("store"),
         cluster.folder().join("kept"),
@@ -205,8 +209,8 @@ fn a_node_whose_rows_are_put_back_from_a_copy_loses_no_new_write() {
     for value in ["more", "and more", "second"] {
         write(&cluster, value);
     }
-    end(&mut cluster, 3);
-    std::fs::remove_dir_all(&rows).expect("it can go");
+    stop(&mut cluster, 3);
+    std::fs::remove_dir_all(&rows).expect("the store can be deleted");
     copy(&kept, &rows);
     cluster.restart(3);
     cluster.agree();

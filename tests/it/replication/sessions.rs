@@ -1,4 +1,5 @@
-//! Clients that go on while nodes die: each asks a random node what a workload says, and takes down what came of it.
+//! Background clients for fault tests. Each sends a workload's requests to a random node and
+//! records the outcomes.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -14,15 +15,17 @@ use tests::resp::Client;
 use tests::workload::commands::{Session, plans};
 use tests::workload::{Plan, Request, Workload};
 
-/// Longer than a node lets a client wait: whoever is not answered by then asks a node that is stopped or cut off.
+/// Longer than a node's request timeout. A client without a reply by then is connected to a paused
+/// or partitioned node.
 const PATIENCE: Duration = Duration::from_millis(2_500);
-/// Between two turns of a client, so that the clients do not keep the nodes from all else on a machine with few processors.
+/// The pause between a client's turns, so that clients do not starve the nodes on a machine with
+/// few cores.
 const PACE: Duration = Duration::from_millis(3);
 
-/// Turns after which clients go on to other keys.
+/// The number of turns after which clients switch to new keys.
 const TURNS_PER_ROUND: u64 = 150;
 
-/// What all clients of a run share.
+/// The state shared by all clients of a run.
 pub(super) struct Run {
     recorder: Recorder,
     addresses: Vec<SocketAddr>,
@@ -30,12 +33,12 @@ pub(super) struct Run {
     seed: u64,
     begun: Instant,
     stop: AtomicBool,
-    /// Acknowledged operations.
+    /// The number of acknowledged operations.
     served: AtomicUsize,
 }
 
 impl Run {
-    /// A run of these workloads.
+    /// Prepares a run of the workloads in `plans` against the nodes at `addresses`.
     pub(super) fn new(addresses: Vec<SocketAddr>, plans: Vec<Plan>, seed: u64) -> Run {
         Run {
             recorder: Recorder::new(),
@@ -48,36 +51,36 @@ impl Run {
         }
     }
 
-    /// Has so many clients of each workload write while something happens to the cluster. Returns what they saw.
-    pub(super) fn meanwhile(&self, clients: u32, note: String, happens: impl FnOnce()) -> History {
+    /// Runs `clients` clients per workload while `happens` runs, and returns the recorded history.
+    pub(super) fn record_during(&self, clients: u32, note: String, happens: impl FnOnce()) -> History {
         std::thread::scope(|scope| {
             for client in 0..clients {
                 for (nth, plan) in (0..).zip(&self.plans) {
                     scope.spawn(move || self.client(plan, nth * clients + client));
                 }
             }
-            // Clients would write for ever if what happens panicked.
+            // Stop the clients even if `happens` panics.
             let _stop = StopAtEnd(self);
             happens();
         });
         self.recorder.history(note)
     }
 
-    /// Waits until so many more operations have been acknowledged.
-    pub(super) fn go_on(&self, operations: usize) {
+    /// Waits until `operations` more operations have been acknowledged.
+    pub(super) fn await_operations(&self, operations: usize) {
         let served = || self.served.load(Ordering::SeqCst);
         let wanted = served() + operations;
-        eventually("clients to be served", || {
+        eventually("more client operations to be acknowledged", || {
             (served() >= wanted).then_some(())
         });
     }
 
-    /// Ends all clients after their turns.
+    /// Stops all clients after their current turns.
     fn stop(&self) {
         self.stop.store(true, Ordering::SeqCst);
     }
 
-    /// Since the beginning.
+    /// The time since the run started.
     pub(super) fn now(&self) -> Duration {
         self.begun.elapsed()
     }
@@ -86,7 +89,7 @@ impl Run {
         u64::try_from(self.now().as_nanos()).expect("runs are shorter than centuries")
     }
 
-    /// One client of one workload, until the run is stopped.
+    /// Runs one client of one workload until the run is stopped.
     fn client(&self, plan: &Plan, number: u32) {
         let mut client = Connected {
             run: self,
@@ -96,7 +99,8 @@ impl Run {
         };
         let mut workload = Workload::new(plan, self.seed, number);
         while !self.stop.load(Ordering::SeqCst) {
-            // Nobody is asked before somebody listens, so what is unknown was at least sent.
+            // Connect before recording an operation, so that every unknown outcome belongs to a
+            // request that was sent.
             if client.connect().is_some() {
                 let clock = || self.nanos();
                 workload.turn(&self.recorder, clock, |request| {
@@ -111,8 +115,8 @@ impl Run {
     }
 }
 
-/// The workloads of which nothing may be lost, whatever happens.
-pub(super) fn kept() -> Vec<Plan> {
+/// The workloads that must lose no acknowledged write under any fault.
+pub(super) fn lossless_workloads() -> Vec<Plan> {
     plans(TURNS_PER_ROUND).into()
 }
 
@@ -132,7 +136,8 @@ struct Connected<'a> {
 }
 
 impl Connected<'_> {
-    /// A connection to a random node, if that takes clients: now and then another one.
+    /// Connects to a random node if there is no connection, and occasionally switches nodes.
+    /// Returns `None` if connecting fails.
     fn connect(&mut self) -> Option<()> {
         if self.connection.is_none() || self.dice.percent(2) {
             self.connection = None;
@@ -147,7 +152,7 @@ impl Connected<'_> {
     }
 
     fn ask(&mut self, request: &Request) -> Outcome {
-        let mut connection = self.connection.take().expect("it is connected");
+        let mut connection = self.connection.take().expect("the client is connected");
         let mut broken = None;
         let call = async |words: &[&str]| {
             let reply = connection.attempt(words);
@@ -156,10 +161,10 @@ impl Connected<'_> {
         };
         let outcome = {
             let asked = pin!(self.session.ask(request, call));
-            // What is called waits itself.
+            // The call blocks, so one poll completes the future.
             match asked.poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(outcome) => outcome,
-                Poll::Pending => panic!("a reply that is not there was not waited for"),
+                Poll::Pending => panic!("a blocking call returned Pending"),
             }
         };
         self.connection = broken.is_none().then_some(connection);

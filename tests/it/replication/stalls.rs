@@ -1,4 +1,4 @@
-//! Reads around a node that has stalled and missed writes.
+//! Reads through a node that has stalled and missed writes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,8 +10,8 @@ use super::{MEMORY, seen_down};
 
 const KEYS: usize = 200;
 
-/// Two nodes, so that one of them has two replicas of each range. The second has just resumed, and
-/// lacks the value `new` under these keys. No hints are delivered.
+/// Starts two nodes, so that each range has two replicas on one of them. Node 2 has just resumed,
+/// and lacks the value `new` for the keys that match `key`. Hinted handoff is paused.
 fn behind_on(key: &str) -> Cluster {
     let cluster = Cluster::of(2, &[MEMORY, &["--ring-size", "8"]].concat());
     let (first, pid) = (cluster.node(1), cluster.node(2).pid().to_string());
@@ -53,7 +53,7 @@ fn pipelined_reads_keep_their_order_while_other_keys_are_merged() {
                 let numbers = (1..100_000).take_while(|_| !is_done.load(Ordering::Relaxed));
                 numbers.for_each(|number: u64| drop(client.run(&format!("SET {key} {number}"))));
             });
-            // More than one fetch holds, and only the first needs a merge.
+            // More reads than fit in one replica fetch. Only the first needs a merge.
             let mut commands = vec![line(&format!("GET {{{tag}}}behind"))];
             commands.extend(std::iter::repeat_n(line(&format!("GET {hot}")), 80));
             let replies = cluster.node(1 + tag % 2).client().pipeline(&commands);

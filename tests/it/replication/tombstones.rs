@@ -1,12 +1,12 @@
-//! The marks of deleted keys, which go when nobody needs them any more.
+//! Tombstone GC: a deleted key's tombstone is removed once no replica needs it.
 
 use tests::resp::Reply;
 use tests::{Cluster, Node, eventually};
 
-use super::{ALWAYS, MEMORY, equal, hints_gone, replicas, seen_down, settle, with_all};
+use super::{ALWAYS, MEMORY, equal, await_no_hints, replicas, seen_down, set_on_all_replicas, with_all};
 
 const KEYS: usize = 60;
-/// As short as can be, so that whatever keeps a tombstone is not its age.
+/// The shortest grace period, so that a tombstone is never kept because of its age.
 const NO_GRACE: [&str; 2] = ["--tombstone-grace", "1ms"];
 
 fn reaped(node: &Node) -> f64 {
@@ -14,21 +14,21 @@ fn reaped(node: &Node) -> f64 {
     metric.expect("a metric")
 }
 
-/// Bytes of rows of the kv service, on all nodes.
+/// The total size of the `kv` service's rows on all nodes.
 fn bytes(cluster: &Cluster) -> u64 {
     let of = |node: &Node| {
         let view = node.json("/v1/vnodes");
-        let vnodes = view["vnodes"].as_array().expect("vnodes").clone();
+        let vnodes = view["vnodes"].as_array().expect("the JSON field is an array").clone();
         let kv = vnodes.iter().filter(|vnode| vnode["service"] == "kv");
-        kv.map(|vnode| vnode["bytes"].as_u64().expect("bytes"))
+        kv.map(|vnode| vnode["bytes"].as_u64().expect("the JSON field is a number"))
             .sum::<u64>()
     };
     cluster.nodes().map(of).sum()
 }
 
-/// Waits until this many tombstones have been removed by the nodes together.
+/// Waits until the nodes have removed `count` tombstones in total.
 fn all_reaped(cluster: &Cluster, count: f64) {
-    eventually("the tombstones to go", || {
+    eventually("the tombstones to be collected", || {
         let reaped: f64 = cluster.nodes().map(reaped).sum();
         (reaped >= count).then_some(())
     });
@@ -36,24 +36,24 @@ fn all_reaped(cluster: &Cluster, count: f64) {
 
 #[test]
 #[allow(clippy::cast_precision_loss, reason = "a small number")]
-fn deleted_keys_leave_nothing_behind_and_can_be_written_again() {
+fn tombstones_are_collected_and_their_keys_can_be_written_again() {
     let cluster = Cluster::of(3, &[MEMORY, &NO_GRACE].concat());
     let mut client = cluster.node(1).client();
     for n in 0..KEYS {
-        settle(&mut client, &format!("k{n}"), "old");
+        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
     }
-    settle(&mut client, "stays", "value");
-    let with_all = bytes(&cluster);
+    set_on_all_replicas(&mut client, "stays", "value");
+    let before_deletes = bytes(&cluster);
     for n in 0..KEYS {
         assert_eq!(client.run(&format!("DEL k{n}")), 1.into());
     }
     all_reaped(&cluster, KEYS as f64);
     let left = bytes(&cluster);
-    assert!(left > 0 && left < with_all / 10, "{left} of {with_all}");
+    assert!(left > 0 && left < before_deletes / 10, "{left} of {before_deletes}");
     for n in 0..KEYS {
         let held = replicas(&mut client, &format!("k{n}"), "kv");
         assert!(held.iter().all(|held| held.values.is_empty()), "{held:?}");
-        settle(&mut client, &format!("k{n}"), "new");
+        set_on_all_replicas(&mut client, &format!("k{n}"), "new");
         let held = replicas(&mut client, &format!("k{n}"), "kv");
         assert!(equal(&held) && held[0].values == [b"new"], "{held:?}");
     }
@@ -62,14 +62,14 @@ fn deleted_keys_leave_nothing_behind_and_can_be_written_again() {
 
 #[test]
 #[allow(clippy::cast_precision_loss, reason = "a small number")]
-fn a_member_that_is_away_keeps_all_tombstones_and_brings_nothing_back() {
+fn a_down_member_blocks_tombstone_gc_and_resurrects_no_key() {
     let mut cluster = Cluster::of(3, &[ALWAYS, &NO_GRACE].concat());
     let mut client = cluster.node(1).client();
     for n in 0..KEYS {
-        settle(&mut client, &format!("k{n}"), "old");
+        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
     }
-    // Those that are deleted first show that somebody looks.
-    settle(&mut client, "first", "old");
+    // Delete one key while all nodes are up, to show that tombstone GC is running.
+    set_on_all_replicas(&mut client, "first", "old");
     assert_eq!(client.run("DEL first"), 1.into());
     all_reaped(&cluster, 1.0);
     cluster.kill(3);
@@ -79,10 +79,10 @@ fn a_member_that_is_away_keeps_all_tombstones_and_brings_nothing_back() {
         assert_eq!(client.run(&format!("DEL k{n}")), 1.into());
     }
     let so_far: f64 = cluster.alive().map(reaped).sum();
-    assert!(so_far <= 1.0, "{so_far} were reaped while a node was away");
+    assert!(so_far <= 1.0, "{so_far} tombstones were collected while a node was down");
     cluster.restart(3);
     cluster.agree();
-    hints_gone(&cluster);
+    await_no_hints(&cluster);
     for node in cluster.nodes() {
         let mut client = node.client();
         for n in 0..KEYS {
@@ -90,7 +90,7 @@ fn a_member_that_is_away_keeps_all_tombstones_and_brings_nothing_back() {
             assert_eq!(read, Reply::Nil, "k{n} through {}", node.name);
         }
     }
-    // Those of the first life of the third node are counted no more.
+    // Node 3's metric no longer includes tombstones collected before its restart.
     all_reaped(&cluster, KEYS as f64);
     for n in 0..KEYS {
         let held = replicas(&mut client, &format!("k{n}"), "kv");
@@ -100,13 +100,13 @@ fn a_member_that_is_away_keeps_all_tombstones_and_brings_nothing_back() {
 
 #[test]
 #[allow(clippy::cast_precision_loss, reason = "a small number")]
-fn a_node_that_was_removed_while_it_was_away_brings_nothing_back() {
-    // What was handed over and is kept for a while would keep tombstones, too.
+fn a_node_removed_while_down_resurrects_no_key() {
+    // Rows retained after a handoff would also block tombstone GC.
     let at_once = ["--transfers-retention", "0s"];
     let mut cluster = Cluster::of(4, &[ALWAYS, &NO_GRACE, &at_once].concat());
     let mut client = cluster.node(1).client();
     for n in 0..KEYS {
-        settle(&mut client, &format!("k{n}"), "old");
+        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
     }
     cluster.kill(4);
     seen_down(&cluster, &[4]);
@@ -117,14 +117,14 @@ fn a_node_that_was_removed_while_it_was_away_brings_nothing_back() {
     for n in 0..KEYS {
         assert_eq!(client.run(&format!("DEL k{n}")), 1.into());
     }
-    eventually("all deleted keys to be forgotten", || {
+    eventually("all tombstones to be collected", || {
         let of = |node: &Node| reaped(node);
         let reaped: f64 = cluster.alive().map(of).sum();
         (reaped >= KEYS as f64).then_some(())
     });
-    // It takes itself for a member until it has asked.
+    // The removed node considers itself a member until it contacts its peers.
     cluster.restart(4);
-    eventually("the removed node to end", || {
+    eventually("the removed node to exit", || {
         cluster.node_mut(4).has_ended().then_some(())
     });
     for n in 0..KEYS {
@@ -135,19 +135,19 @@ fn a_node_that_was_removed_while_it_was_away_brings_nothing_back() {
 
 #[test]
 #[allow(clippy::cast_precision_loss, reason = "a small number")]
-fn a_node_that_forgets_what_was_not_on_its_disk_brings_nothing_back() {
+fn a_node_that_loses_unsynced_writes_resurrects_no_key() {
     let seldom = ["--sync-interval", "5s"];
     let mut cluster = Cluster::of(3, &[&seldom[..], &NO_GRACE].concat());
     let mut client = cluster.node(1).client();
     for n in 0..KEYS {
-        settle(&mut client, &format!("k{n}"), "old");
+        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
     }
-    // What it ends with in good order is on its disk.
+    // A clean shutdown syncs the old values to disk.
     cluster.node(3).ask_to_end();
-    eventually("its end", || cluster.node_mut(3).has_ended().then_some(()));
+    eventually("the node to exit", || cluster.node_mut(3).has_ended().then_some(()));
     cluster.restart(3);
     cluster.agree();
-    hints_gone(&cluster);
+    await_no_hints(&cluster);
     for n in 0..KEYS {
         assert_eq!(client.run(&format!("DEL k{n}")), 1.into());
     }

@@ -1,4 +1,5 @@
-//! Clusters of a released host and this one. `make upgrade-test` runs the ignored tests.
+//! Clusters that mix a released host with the current build. `make upgrade-test` runs the ignored
+//! tests.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -7,10 +8,10 @@ use std::sync::Mutex;
 use tests::resp::Reply;
 use tests::{Cluster, Node, arg, eventually, finish, host, root, text};
 
-use super::healing::judge;
-use super::sessions::{Run, kept};
+use super::healing::check_history;
+use super::sessions::{Run, lossless_workloads};
 
-/// The feature level of this host.
+/// The feature level of the current build.
 const LATEST: u64 = 3;
 const FLAGS: &[&str] = &["--ring-size", "16"];
 /// Operations that must be acknowledged at each stage.
@@ -23,7 +24,7 @@ struct Release {
 }
 
 impl Release {
-    /// Builds its binary unless that is cached.
+    /// Builds the release's binary unless it is cached.
     fn new(version: &'static str, level: u64) -> Release {
         static ONE_BUILD: Mutex<()> = Mutex::new(());
         let _building = ONE_BUILD.lock();
@@ -76,12 +77,12 @@ fn stop(cluster: &mut Cluster, number: usize) {
     });
 }
 
-/// Restarts a stopped node, and checks that the cluster is in one piece and commits changes.
+/// Restarts a stopped node with `program`, and checks that all nodes agree and can commit a change.
 fn start(cluster: &mut Cluster, number: usize, program: &Path) {
     cluster.use_program(program);
     cluster.restart(number);
     let node = cluster.node(number);
-    eventually("readiness", || (node.get("/readyz").0 == 200).then_some(()));
+    eventually("the node to be ready", || (node.get("/readyz").0 == 200).then_some(()));
     let limit = (number + 1).to_string();
     eventually("a change to be committed", || {
         node.cli(&["transfers", "limit", &limit])
@@ -93,7 +94,7 @@ fn start(cluster: &mut Cluster, number: usize, program: &Path) {
 }
 
 fn level(node: &Node) -> u64 {
-    // Host 0.1.0 reports none.
+    // Host 0.1.0 reports no feature level.
     node.json("/v1/cluster")["feature_level"]
         .as_u64()
         .unwrap_or(1)
@@ -115,7 +116,7 @@ fn await_status_line(node: &Node, line: &str) {
     });
 }
 
-/// Runs a released host that must refuse to start, and returns what it prints.
+/// Runs a released host that must refuse to start, and returns its output.
 fn refusal_of(release: &Release, name: &str, data: &Path, flags: &[&str]) -> String {
     let mut command = Command::new(&release.program);
     command.args([
@@ -167,27 +168,27 @@ fn upgrade_one_by_one(release: &Release) {
     let mut cluster = released_cluster(release, 3);
     let vaults = (release.level >= 2).then(|| crate::strong::load_vaults(&cluster));
     let id = cluster.node(1).json("/v1/cluster")["cluster"].clone();
-    let run = Run::new(cluster.nodes().map(|node| node.resp).collect(), kept(), 1);
-    let history = run.meanwhile(2, "rolling upgrade".into(), || {
+    let run = Run::new(cluster.nodes().map(|node| node.resp).collect(), lossless_workloads(), 1);
+    let history = run.record_during(2, "rolling upgrade".into(), || {
         let (old, new) = (&release.program, &host());
         // Node 1 is also downgraded once, which is allowed until the last node is upgraded.
         for (number, program) in [(1, new), (2, new), (1, old), (1, new), (3, new)] {
-            run.go_on(OPERATIONS);
+            run.await_operations(OPERATIONS);
             if number == 3 {
                 let line = format!("Host version {}: node3@test", release.version);
                 await_status_line(cluster.node(2), &line);
             }
             stop(&mut cluster, number);
-            run.go_on(OPERATIONS);
+            run.await_operations(OPERATIONS);
             for other in (1..=3).filter(|other| *other != number) {
                 assert_eq!(level(cluster.node(other)), release.level);
             }
             start(&mut cluster, number, program);
         }
         await_latest_level(&cluster);
-        run.go_on(OPERATIONS);
+        run.await_operations(OPERATIONS);
     });
-    judge(&cluster, &history);
+    check_history(&cluster, &history);
     vaults.into_iter().for_each(|check| check());
     assert_eq!(cluster.node(1).json("/v1/cluster")["cluster"], id);
 
@@ -209,23 +210,23 @@ fn upgrade_one_by_one(release: &Release) {
     assert_eq!(level(cluster.node(3)), LATEST);
 }
 
-/// Two released nodes, which this host and then a third released node join under load.
+/// Starts two released nodes, then joins a current node and a third released node under load.
 fn mixed_cluster(release: &Release) -> Cluster {
     let mut cluster = released_cluster(release, 2);
-    let run = Run::new(cluster.nodes().map(|node| node.resp).collect(), kept(), 2);
-    let history = run.meanwhile(1, "mixed joins".into(), || {
-        // Each joins through a member of the other version.
+    let run = Run::new(cluster.nodes().map(|node| node.resp).collect(), lossless_workloads(), 2);
+    let history = run.record_during(1, "mixed joins".into(), || {
+        // Each node joins through a member of the other version.
         for (program, contact) in [(&host(), 1), (&release.program, 3)] {
-            run.go_on(OPERATIONS);
+            run.await_operations(OPERATIONS);
             cluster.use_program(program);
             let address = cluster.node(contact).peer.to_string();
             cluster.add(&["--join", &address]);
             cluster.agree();
             cluster.commit();
         }
-        run.go_on(OPERATIONS);
+        run.await_operations(OPERATIONS);
     });
-    judge(&cluster, &history);
+    check_history(&cluster, &history);
     assert_eq!(level(cluster.node(3)), release.level);
     assert_scan_crosses_versions([cluster.node(1), cluster.node(3)]);
     cluster
@@ -242,7 +243,7 @@ fn nodes_join_a_mixed_cluster_of_the_second_release_under_load() {
 #[ignore = "needs the released host: make upgrade-test"]
 fn nodes_join_a_mixed_cluster_of_the_first_release_under_load() {
     let cluster = mixed_cluster(&Release::first());
-    // The released host could not read a deadline, so the newer kv must not store one yet.
+    // The released host cannot read expiry times, so the newer kv must not store one yet.
     let mut client = cluster.node(3).client();
     let replies = Vec::from_iter((0..50).map(|n| client.run(&format!("SET e{n} v EX 100"))));
     assert!(
@@ -254,7 +255,7 @@ fn nodes_join_a_mixed_cluster_of_the_first_release_under_load() {
     assert!(format!("{replies:?}").contains(refusal), "{replies:?}");
 }
 
-/// Scans with each page from the other node, which must understand the cursor of the one before.
+/// Runs a scan that alternates between two nodes, so that each must accept the other's cursors.
 fn assert_scan_crosses_versions(nodes: [&Node; 2]) {
     let mut clients = nodes.map(Node::client);
     let keys = Vec::from_iter((0..500).map(|n| format!("scanned:{n:03}")));

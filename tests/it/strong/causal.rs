@@ -1,4 +1,4 @@
-//! What the same workload can rely on in a causal service.
+//! The guarantees that the `vault` workload gets from a causal service.
 
 use tests::checkers::Verdict;
 use tests::resp::{Reply, line};
@@ -14,7 +14,7 @@ fn causal_vaults() -> Cluster {
 }
 
 #[test]
-fn an_orderly_restart_forks_no_history() {
+fn an_orderly_restart_keeps_a_causal_services_history_serial() {
     let mut cluster = causal_vaults();
     let mut load = Load::start(cluster.nodes(), false);
     for number in [1, 2, 3, 1, 2, 3] {
@@ -43,7 +43,7 @@ fn an_orderly_restart_fails_no_command_at_the_other_nodes() {
 }
 
 #[test]
-fn a_node_that_returns_at_another_address_serves_from_its_banner_on() {
+fn a_node_restarted_at_a_new_address_serves_as_soon_as_its_banner_is_printed() {
     let cluster = Cluster::apart(1, SMALL);
     let (seed, data) = (cluster.node(1).peer.to_string(), cluster.folder().join("b"));
     let start = |flags: &[&str]| Starter::new(flags).named("b@test").data(&data).start();
@@ -52,7 +52,7 @@ fn a_node_that_returns_at_another_address_serves_from_its_banner_on() {
     let sets = Vec::from_iter((0..50).map(|n| line(&format!("SET k{n} v"))));
     for _ in 0..3 {
         assert!(node.terminate().status.success());
-        eventually("its peer to miss it", || {
+        eventually("the stopped node to be seen as down", || {
             (up(&cluster.node(1).json("/v1/cluster")).len() == 1).then_some(())
         });
         node = start(&[]);
@@ -62,8 +62,8 @@ fn a_node_that_returns_at_another_address_serves_from_its_banner_on() {
 }
 
 #[test]
-fn a_coordinator_that_missed_writes_reads_undeclared_rows_from_the_quorum() {
-    /// The rows of the first vault take several pages.
+fn a_stale_coordinating_replica_reads_undeclared_rows_from_the_quorum() {
+    /// The number of writes to each vault. The first vault's rows span several pages.
     const WRITES: [i64; 3] = [2000, 1, 1];
     let cluster = causal_vaults();
     let mut client = cluster.node(2).client();
@@ -75,7 +75,7 @@ fn a_coordinator_that_missed_writes_reads_undeclared_rows_from_the_quorum() {
 
     cluster.node(2).must(&["transfers", "pause"]);
     signal("STOP", &cluster.node(1).pid().to_string());
-    eventually("the others to miss it", || {
+    eventually("the other nodes to see the stalled node as down", || {
         let misses = |number: usize| up(&cluster.node(number).json("/v1/cluster")).len() == 2;
         (misses(2) && misses(3)).then_some(())
     });
@@ -87,7 +87,7 @@ fn a_coordinator_that_missed_writes_reads_undeclared_rows_from_the_quorum() {
     cluster.agree();
 
     for (writes, name) in vaults {
-        // Two of the replicas may be on the node that missed the writes.
+        // Use `R 3`, because two of the replicas may be on the node that missed the writes.
         let state = super::retry(cluster.node(1), &format!("VNODE.WITH R 3 -- PEEK {name}"));
         let expected = [writes, writes, writes - 1].map(Reply::Int);
         assert_eq!(state.items()[..3], expected, "{name}");
@@ -95,7 +95,7 @@ fn a_coordinator_that_missed_writes_reads_undeclared_rows_from_the_quorum() {
 }
 
 #[test]
-fn a_forged_cursor_shows_no_row_of_another_range() {
+fn a_guests_forged_cursor_reveals_no_row_of_another_range() {
     let node = Node::in_memory();
     deploy(&node, "hostile", &["--as", "forger"]);
     let for_all_keys = |command: &str, rest: &str| {

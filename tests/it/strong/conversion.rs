@@ -1,4 +1,4 @@
-//! A causal service with data becomes strong, and features that span ranges keep working.
+//! Converting a causal service with data to a strong one. Commands that span ranges keep working.
 
 use tests::resp::{Reply, line};
 use tests::{Cluster, Node};
@@ -28,7 +28,7 @@ fn assert_filled(node: &Node) {
 }
 
 #[test]
-fn a_converted_service_keeps_its_rows_and_cannot_go_back() {
+fn a_converted_service_keeps_its_rows_and_cannot_become_causal_again() {
     let mut cluster = Cluster::of(4, SMALL);
     cluster.seated();
     fill(&cluster);
@@ -52,14 +52,14 @@ fn a_converted_service_keeps_its_rows_and_cannot_go_back() {
     );
 
     cluster.kill(1);
-    tests::eventually("the others to take over", || {
+    tests::eventually("the remaining nodes to serve all ranges", || {
         (cluster.node(2).client().run("CARTS.DBSIZE") == Reply::Int(ROWS)).then_some(())
     });
     assert_filled(cluster.node(2));
 }
 
 #[test]
-fn a_range_whose_only_copy_is_lost_after_the_conversion_is_gathered_again() {
+fn a_range_whose_only_strong_copy_is_lost_is_rebuilt_from_its_causal_replicas() {
     let mut cluster = Cluster::faulty(3, SMALL);
     cluster.join(2);
     cluster.join(3);
@@ -71,7 +71,7 @@ fn a_range_whose_only_copy_is_lost_after_the_conversion_is_gathered_again() {
     let _conversion = cluster
         .node(1)
         .begin("PATCH", "/v1/services/carts", request);
-    tests::eventually("the node to die", || {
+    tests::eventually("the node to exit at its failpoint", || {
         cluster.node_mut(3).has_ended().then_some(())
     });
 

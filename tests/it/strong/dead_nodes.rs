@@ -1,4 +1,5 @@
-//! Nodes die one after another and nobody acts: the others restore their copies and their votes.
+//! Nodes die one after another without operator action. The survivors restore the lost copies and
+//! shrink the Raft voter set.
 
 use tests::checkers::Verdict;
 use tests::resp::Reply;
@@ -14,7 +15,7 @@ fn voters(node: &Node) -> usize {
     members.filter(|member| member["votes"] == true).count()
 }
 
-/// Waits until every node reports so many members as replaced, and nothing else.
+/// Waits until every node reports exactly `dead` members as dead, and no other problem.
 fn await_replaced(cluster: &Cluster, dead: usize) {
     let is_replaced = |node: &Node| {
         let status = node.json("/v1/status");
@@ -35,7 +36,7 @@ fn hinted_keys(cluster: &Cluster) -> usize {
     counts.flatten().sum::<f64>() as usize
 }
 
-/// The number of replicas of the causal keys that fallbacks stand in for.
+/// The number of replicas of the causal keys that are fallbacks.
 fn fallbacks(node: &Node) -> usize {
     let mut client = node.client();
     let lists = (0..KEYS).map(|key| client.run(&format!("VNODE.PREFLIST k{key} SERVICE kv")));
@@ -55,7 +56,7 @@ fn assert_keys(node: &Node, deleted: usize) {
 }
 
 #[test]
-fn two_of_five_nodes_serve_everything_after_three_deaths_and_give_it_back() {
+fn two_of_five_nodes_serve_all_keys_after_three_deaths_and_hand_them_back() {
     let mut cluster = vaults_with(5, &[SMALL, &["--dead-node-timeout", "500ms"]].concat());
     let mut client = cluster.node(1).client();
     for key in 0..KEYS {
@@ -66,7 +67,7 @@ fn two_of_five_nodes_serve_everything_after_three_deaths_and_give_it_back() {
     for (dead, number) in [(1, 5), (2, 4)] {
         cluster.kill(number);
         await_replaced(&cluster, dead);
-        eventually("the substitutes to have the keys", || {
+        eventually("the fallbacks to be filled with the keys", || {
             (hinted_keys(&cluster) >= fallbacks(cluster.node(1))).then_some(())
         });
     }
@@ -78,7 +79,7 @@ fn two_of_five_nodes_serve_everything_after_three_deaths_and_give_it_back() {
     (3..=5).for_each(|number| cluster.restart(number));
     await_replaced(&cluster, 0);
     await_in_sync(&cluster);
-    eventually("the substitutes to return their rows", || {
+    eventually("the fallbacks to hand their rows back", || {
         (hinted_keys(&cluster) == 0).then_some(())
     });
     cluster.nodes().for_each(|node| assert_keys(node, 3));

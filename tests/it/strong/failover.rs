@@ -1,4 +1,4 @@
-//! Nodes of a strong service stop, lose their disks or are cut off.
+//! Failover of a strong service when nodes stop, lose their disks or are partitioned.
 
 use std::io::Write;
 use std::sync::mpsc::{self, TryRecvError};
@@ -87,7 +87,7 @@ fn a_power_loss_of_all_nodes_loses_no_acknowledged_write() {
 }
 
 #[test]
-fn a_restored_disk_brings_back_no_old_state() {
+fn a_restored_disk_does_not_bring_back_old_state() {
     let mut cluster = vaults(3);
     let mut load = Load::start(cluster.nodes(), true);
     let (data, backup) = (
@@ -110,14 +110,14 @@ fn a_restored_disk_brings_back_no_old_state() {
 }
 
 #[test]
-fn a_restored_voter_and_a_stale_one_wait_for_the_third() {
+fn a_restored_voter_and_a_stale_voter_wait_for_the_up_to_date_node() {
     let mut cluster = vaults(3);
     let mut load = Load::start(cluster.nodes(), true);
     let (data, backup) = (
         cluster.node(2).data.clone(),
         cluster.folder().join("backup"),
     );
-    eventually("its first mark", || {
+    eventually("node2 to create its cluster/marks file", || {
         data.join("cluster/marks").exists().then_some(())
     });
     cluster.kill(2);
@@ -142,7 +142,7 @@ fn a_restored_voter_and_a_stale_one_wait_for_the_third() {
 }
 
 #[test]
-fn a_wiped_node_refills_and_then_stands_in_for_another() {
+fn a_wiped_node_is_refilled_so_that_another_node_can_fail() {
     let mut cluster = vaults(3);
     let mut load = Load::start([cluster.node(1)], true);
     cluster.wipe(2);
@@ -157,7 +157,7 @@ fn a_wiped_node_refills_and_then_stands_in_for_another() {
 }
 
 #[test]
-fn the_minority_side_of_a_split_refuses_and_the_majority_serves() {
+fn the_minority_side_of_a_partition_refuses_and_the_majority_serves() {
     let Some(cluster) = Cluster::in_network(3, SMALL) else {
         return;
     };
@@ -167,7 +167,7 @@ fn the_minority_side_of_a_split_refuses_and_the_majority_serves() {
     Load::start([cluster.node(2), cluster.node(3)], true)
         .verdict()
         .require();
-    eventually("the minority to refuse", || {
+    eventually("the minority side to return CLUSTERDOWN", || {
         let reply = cluster.node(1).client().run("PEEK v1");
         assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
         reply.is_error("CLUSTERDOWN").then_some(())

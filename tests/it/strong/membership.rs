@@ -7,7 +7,7 @@ use tests::{Cluster, eventually, signal};
 use super::{Load, await_in_sync, deploy, deploy_vault, in_memory, retry, vaults, vaults_with};
 
 #[test]
-fn one_node_grows_to_three_online_and_then_survives_its_loss() {
+fn a_cluster_grows_from_one_node_to_three_under_load_and_survives_losing_the_first() {
     let mut cluster = Cluster::apart(3, &in_memory());
     deploy_vault(&cluster);
     let load = Load::start([cluster.node(1)], false);
@@ -54,7 +54,7 @@ fn a_write_to_a_node_that_is_joining_is_refused_or_kept() {
     for node in cluster.nodes() {
         deploy(node, "vault", &["--consistency", "strong"]);
     }
-    // The join stays open while its seed is stopped.
+    // The join cannot finish while its seed is paused.
     cluster.end_at(2, "join-begun", 1);
     signal("STOP", &seed.pid().to_string());
     let request = format!(r#"{{"action": "join", "address": "{}"}}"#, seed.peer);
@@ -70,7 +70,7 @@ fn a_write_to_a_node_that_is_joining_is_refused_or_kept() {
 }
 
 #[test]
-fn a_strong_service_without_rows_becomes_causal_like_that_of_the_cluster_it_joins() {
+fn an_empty_strong_service_becomes_causal_on_joining_a_cluster_where_it_is_causal() {
     let cluster = Cluster::apart(2, &in_memory());
     deploy(cluster.node(1), "vault", &[]);
     deploy(cluster.node(2), "vault", &["--consistency", "strong"]);

@@ -1,5 +1,6 @@
-//! Random kills, pauses and cuts of real nodes. `NEMESIS_SEED` and `NEMESIS_SECONDS` choose the
-//! run. The soak adds lost disks, slow disks, clock jumps and operations.
+//! Random kills, pauses and partitions of real nodes. `NEMESIS_SEED` and `NEMESIS_SECONDS` set the
+//! seed and the duration. The soak test adds lost disks, slow disks, clock jumps and operator
+//! actions.
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -12,10 +13,10 @@ use tests::{Cluster, Node, eventually, up};
 use super::{Load, SMALL, deploy, deploy_vault};
 use crate::replication::nemesis::{cluster, inflict, limits, seeds};
 
-/// The node that loses its disk and leaves. Neither clients nor random faults touch it.
+/// The node that loses its disk and leaves. Clients and random faults do not use it.
 const LAST: usize = 5;
 
-fn follow(schedule: &Schedule, cluster: &mut Cluster) {
+fn run_schedule(schedule: &Schedule, cluster: &mut Cluster) {
     println!("{schedule}");
     let begun = Instant::now();
     for step in &schedule.steps {
@@ -25,15 +26,15 @@ fn follow(schedule: &Schedule, cluster: &mut Cluster) {
 }
 
 #[test]
-fn histories_are_linearizable_whatever_happens_to_the_nodes() {
+fn histories_are_linearizable_under_random_kills_pauses_and_partitions() {
     let (mut cluster, cuts) = cluster(SMALL);
     deploy_vault(&cluster);
     let mut load = Load::start(cluster.nodes(), true);
-    follow(&Schedule::new(seeds()[0], &limits(cuts)), &mut cluster);
+    run_schedule(&Schedule::new(seeds()[0], &limits(cuts)), &mut cluster);
     load.verdict().require();
 }
 
-/// Repeats the commands at the first node until all succeed. They need a settled cluster.
+/// Retries the CLI commands on node 1 until all succeed, which requires a settled cluster.
 fn operate(cluster: &Cluster, commands: &[&[&str]]) {
     eventually(&format!("{commands:?}"), || {
         let succeeds = |words: &&[&str]| {
@@ -59,16 +60,17 @@ fn join_empty(cluster: &mut Cluster) {
     cluster.restart_with(LAST, &["--join", &seed]);
 }
 
-/// A resize waits for this. The faults may have made the rollout go back.
+/// Finalizes the rollout, which would otherwise block a resize. The faults may have caused a
+/// rollback instead.
 fn end_rollout(node: &Node) {
-    eventually("the rollout to end", || {
+    eventually("the rollout to be finalized or rolled back", || {
         node.cli(&["guest", "finalize", "--service", "vault"]);
         let shown = node.must(&["service", "show", "vault"]);
         (shown.contains("finalized") || shown.contains("rolled-back")).then_some(())
     });
 }
 
-/// Starts the operation of a round. The round's faults hit it while it runs.
+/// Starts a round's operator action. The round's faults are injected while it runs.
 fn begin_operation(cluster: &mut Cluster, round: u64) {
     let backup = cluster.folder().join(format!("backup{}", round / 8));
     let data = cluster.node(LAST).data.clone();
@@ -112,7 +114,8 @@ fn begin_operation(cluster: &mut Cluster, round: u64) {
     }
 }
 
-/// Makes every clock jump, by up to a day either way, and the disk of one node slow. Returns that.
+/// Shifts every clock by up to a day in either direction, and slows one node's disk. Returns that
+/// node's number.
 fn distort(cluster: &Cluster, distortion: &Distortion, dice: &mut Dice) -> usize {
     let seconds = |node: &Node| {
         node.client().run("TIME").items()[0]
@@ -128,7 +131,7 @@ fn distort(cluster: &Cluster, distortion: &Distortion, dice: &mut Dice) -> usize
             let ignored = cluster.node(1).metric("vnode_clock_error_seconds").unwrap();
             assert!(
                 ((seconds(cluster.node(1)) - right - shift) as f64 + ignored).abs() < 1_800.0,
-                "the clock has jumped"
+                "the clock shift did not take effect"
             );
         }
     }
@@ -154,7 +157,7 @@ fn histories_are_linearizable_through_lost_disks_and_operations() {
         println!("round {round}");
         begin_operation(&mut cluster, round);
         let slow = distort(&cluster, &distortion, &mut dice);
-        follow(&Schedule::new(seeds()[0] + round, &limits), &mut cluster);
+        run_schedule(&Schedule::new(seeds()[0] + round, &limits), &mut cluster);
         distortion.delay_syncs(slow, 0);
         operate(&cluster, &[&["cluster", "wait"]]);
         load.await_progress();
@@ -164,13 +167,13 @@ fn histories_are_linearizable_through_lost_disks_and_operations() {
 }
 
 #[test]
-fn the_same_check_finds_violations_in_a_causal_service() {
+fn the_checker_detects_violations_in_a_partitioned_causal_service() {
     let Some(cluster) = Cluster::in_network(3, SMALL) else {
         return;
     };
     deploy(cluster.node(1), "vault", &[]);
     cluster.network().cut(&[1], &[2, 3]);
-    eventually("the sides to miss each other", || {
+    eventually("each side of the partition to see the other as down", || {
         let seen = |number: usize| up(&cluster.node(number).json("/v1/cluster")).len();
         (seen(1) == 1 && seen(2) == 2).then_some(())
     });

@@ -1,4 +1,4 @@
-//! Idempotency tokens: a retry returns the first reply and applies nothing.
+//! Idempotency tokens: a retry returns the stored reply and is not applied again.
 
 use tests::Cluster;
 use tests::resp::Reply;
@@ -31,7 +31,7 @@ fn a_retry_gets_the_first_reply_whichever_node_has_failed() {
 }
 
 #[test]
-fn a_token_with_other_arguments_is_an_error() {
+fn reusing_a_token_with_different_arguments_is_an_error() {
     let cluster = Cluster::apart(1, SMALL);
     deploy(cluster.node(1), "wallet", &[]);
     let mut client = cluster.node(1).client();

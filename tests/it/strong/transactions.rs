@@ -1,4 +1,4 @@
-//! `MULTI` and `WATCH` with guests that know nothing of them.
+//! `MULTI` and `WATCH` with guests that have no transaction support of their own.
 
 use tests::{Cluster, eventually};
 
@@ -13,10 +13,10 @@ fn serving(guest: &str, flags: &[&str]) -> Cluster {
 }
 
 #[test]
-fn a_failed_command_leaves_nothing_and_the_others_commit() {
+fn a_failed_command_in_a_transaction_writes_nothing_and_the_others_commit() {
     let cluster = serving("wallet", &[]);
     let client = &mut cluster.node(1).client();
-    // SAVE has written the savings when it finds that the balance is too low.
+    // The first SAVE has already written the savings row when it finds that the balance is too low.
     let script = "MULTI; DEPOSIT ann 10; SAVE ann 11; SAVE ann 4; BALANCE ann; PING; EXEC";
     assert_eq!(run(client, script), "[10 INSUFFICIENT 6 [6 4] PONG]");
     assert_eq!(run(client, "BALANCE ann"), "[6 4]");
@@ -47,7 +47,7 @@ fn each_tag_of_a_transaction_sends_its_own_messages() {
                   TRANSFER bob 2 cy; TRANSFER ann 4 cy; EXEC";
     assert_eq!(run(&mut node.client(), script), "[9 9 8 INSUFFICIENT 7 4]");
     let pending = r#"vnode_tasks_pending{service="wallet",kind="message"}"#;
-    eventually("all three messages", || {
+    eventually("all three transfer messages to be delivered", || {
         let is_done = shown(retry(node, "BALANCE cy")) == "[7 0]";
         (is_done && node.metric(pending) == Some(0.0)).then_some(())
     });
@@ -55,7 +55,7 @@ fn each_tag_of_a_transaction_sends_its_own_messages() {
 }
 
 #[test]
-fn watching_a_tag_follows_all_its_rows_and_ends_with_a_failover() {
+fn watch_covers_all_rows_of_a_tag_and_a_failover_aborts_the_transaction() {
     let mut cluster = vaults_with(3, &in_memory());
     let list = cluster
         .node(1)
@@ -91,7 +91,7 @@ fn a_guarded_rollout_compares_transactions() {
         "--soak",
         "1h",
     ]);
-    eventually("the rollback", || {
+    eventually("the rollout to be rolled back", || {
         let script = "MULTI; SEND k0 k1; NOTE k0 sent; EXEC";
         assert_eq!(run(&mut node.client(), script), "[OK OK]");
         let rollout = node.json("/v1/services/courier/rollouts/current");
@@ -100,6 +100,6 @@ fn a_guarded_rollout_compares_transactions() {
     assert_eq!(
         retry(node, "STATE k1").items()[4].int(),
         0,
-        "none was the new version's"
+        "no message from the new version may be delivered"
     );
 }

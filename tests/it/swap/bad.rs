@@ -3,29 +3,29 @@
 use tests::resp::{Reply, line};
 use tests::{Cluster, Node, eventually};
 
-use super::{AT_ANY_PACE, all_run, cluster, guest, rollout};
+use super::{NO_LATENCY_GATES, await_version, cluster, guest, rollout};
 
 const MEMORY: &[&str] = &["--storage", "memory", "--rollout-commands-min", "200"];
 
-/// Begins a rollout that has time to be watched.
-fn begin(node: &Node, make: &str) {
+/// Starts an unguarded rollout whose soak time keeps it at the canary stage.
+fn begin(node: &Node, variant: &str) {
     node.must(&[
         "guest",
         "upgrade",
-        &guest(make),
+        &guest(variant),
         "--soak",
         "1h",
         "--unguarded",
     ]);
 }
 
-/// Calls a command on many keys, whose partitions are everywhere, until the rollout has gone back. What it answers is not looked at:
-/// on a canary it may fail.
-fn call_until_back(cluster: &Cluster, command: impl Fn(usize) -> String) -> String {
+/// Runs a command on keys in all partitions until the rollout is rolled back, and returns the
+/// reason. Ignores the replies, because a canary may fail.
+fn call_until_rollback(cluster: &Cluster, command: impl Fn(usize) -> String) -> String {
     let mut client = cluster.node(1).client();
     let mut n = 0;
     let node = cluster.node(2);
-    eventually("the rollout to go back", || {
+    eventually("the rollout to be rolled back", || {
         for _ in 0..50 {
             n += 1;
             client.run(&command(n));
@@ -37,7 +37,7 @@ fn call_until_back(cluster: &Cluster, command: impl Fn(usize) -> String) -> Stri
 }
 
 fn serves_as_before(cluster: &Cluster) {
-    all_run(cluster.nodes(), "1.0.0");
+    await_version(cluster.nodes(), "1.0.0");
     for node in cluster.nodes() {
         let mut client = node.client();
         for n in 0..50 {
@@ -47,10 +47,10 @@ fn serves_as_before(cluster: &Cluster) {
 }
 
 #[test]
-fn one_that_traps_always_is_stopped_at_the_canaries() {
+fn a_version_that_always_traps_is_stopped_at_the_canaries() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-trap-all");
-    let why = call_until_back(&cluster, |n| format!("ADD k{n} 1"));
+    let why = call_until_rollback(&cluster, |n| format!("ADD k{n} 1"));
     assert!(
         why.starts_with("canary:") && why.contains("trapped"),
         "{why}"
@@ -59,10 +59,10 @@ fn one_that_traps_always_is_stopped_at_the_canaries() {
 }
 
 #[test]
-fn one_that_traps_on_some_keys_is_stopped_at_the_canaries() {
+fn a_version_that_traps_on_some_keys_is_stopped_at_the_canaries() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-trap-key");
-    let why = call_until_back(&cluster, |n| match n % 10 {
+    let why = call_until_rollback(&cluster, |n| match n % 10 {
         0 => format!("ADD bad{n} 1"),
         _ => format!("ADD k{n} 1"),
     });
@@ -71,20 +71,21 @@ fn one_that_traps_on_some_keys_is_stopped_at_the_canaries() {
 }
 
 #[test]
-fn one_that_never_returns_is_stopped_at_the_canaries() {
+fn a_version_that_never_returns_is_stopped_at_the_canaries() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-loop");
-    let why = call_until_back(&cluster, |n| format!("BALANCE bad{n}"));
+    let why = call_until_rollback(&cluster, |n| format!("BALANCE bad{n}"));
     assert!(why.contains("ran out of time"), "{why}");
     serves_as_before(&cluster);
 }
 
 #[test]
-fn one_that_refuses_what_the_old_one_did_is_stopped_at_the_canaries() {
+fn a_version_that_rejects_valid_commands_is_stopped_at_the_canaries() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-refuse");
-    let why = call_until_back(&cluster, |n| format!("ADD k{n} 1"));
-    // The gate sees that more fails, and that the old version would have answered.
+    let why = call_until_rollback(&cluster, |n| format!("ADD k{n} 1"));
+    // The gate may first notice either the higher error rate or a reply that differs from the old
+    // version's.
     let seen = [
         "failed; of the old version",
         "answers ERR this make refuses",
@@ -94,10 +95,10 @@ fn one_that_refuses_what_the_old_one_did_is_stopped_at_the_canaries() {
 }
 
 #[test]
-fn one_that_answers_wrong_without_failing_is_stopped_at_the_canaries() {
+fn a_version_with_wrong_replies_is_stopped_at_the_canaries() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-wrong");
-    let why = call_until_back(&cluster, |n| format!("BALANCE k{n}"));
+    let why = call_until_rollback(&cluster, |n| format!("BALANCE k{n}"));
     assert!(why.starts_with("canary:"), "{why}");
     assert!(
         why.contains("BALANCE did not end as with the old version"),
@@ -108,16 +109,16 @@ fn one_that_answers_wrong_without_failing_is_stopped_at_the_canaries() {
 }
 
 #[test]
-fn one_that_writes_something_else_is_stopped_at_the_canaries() {
+fn a_version_that_writes_different_values_is_stopped_at_the_canaries() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-stray");
-    let why = call_until_back(&cluster, |n| format!("ADD k{n} 1"));
+    let why = call_until_rollback(&cluster, |n| format!("ADD k{n} 1"));
     assert!(why.contains(" = 1001, the old version "), "{why}");
     serves_as_before(&cluster);
 }
 
 #[test]
-fn one_that_does_not_start_on_what_is_there_leaves_the_old_one_serving() {
+fn a_version_that_fails_to_start_on_existing_data_leaves_the_old_one_serving() {
     let cluster = cluster(3, MEMORY);
     let mut client = cluster.node(1).client();
     for n in 0..500 {
@@ -139,46 +140,46 @@ fn one_that_does_not_start_on_what_is_there_leaves_the_old_one_serving() {
 }
 
 #[test]
-fn a_vnode_whose_old_version_does_not_start_keeps_no_other_from_going_back() {
+fn a_vnode_that_cannot_restart_the_old_version_does_not_block_a_rollback() {
     let old = guest("clerk-trap-init");
-    let cluster = Cluster::apart(1, &[&["--vnode", &old], MEMORY, AT_ANY_PACE].concat());
+    let cluster = Cluster::apart(1, &[&["--vnode", &old], MEMORY, NO_LATENCY_GATES].concat());
     let node = cluster.node(1);
     let how = ["--force", "--all-at-once", "--soak", "0s", "--wait"];
     node.must(&[&["guest", "upgrade", &guest("clerk")][..], &how].concat());
-    all_run(cluster.nodes(), "1.0.0");
+    await_version(cluster.nodes(), "1.0.0");
     assert_eq!(node.client().run("ADD k 1"), Reply::Int(1));
     node.must(&["guest", "rollback"]);
-    eventually("all others to go back", || {
+    eventually("the vnodes without rows to be rolled back", || {
         let vnodes = node.json("/v1/vnodes");
         let vnodes = vnodes["vnodes"].as_array()?.iter();
         let stay =
             vnodes.filter(|vnode| vnode["service"] == "clerk" && vnode["version"] == "1.0.0");
-        // Those with the rows of the key.
+        // Only the vnodes that hold the key's rows stay on the version being rolled back.
         (stay.count() <= 3).then_some(())
     });
 }
 
 #[test]
-fn one_that_is_slower_is_stopped() {
+fn a_version_with_a_higher_p99_latency_is_rolled_back() {
     let flags = "--storage memory --rollout-commands-min 20 --rollout-p99-percent 100 --rollout-time-percent 1000000";
     let flags: Vec<&str> = flags.split(' ').collect();
     let cluster = cluster(3, &flags);
     begin(cluster.node(1), "clerk-slow");
-    let why = call_until_back(&cluster, |n| format!("ADD k{n} 1"));
+    let why = call_until_rollback(&cluster, |n| format!("ADD k{n} 1"));
     assert!(why.contains("99 of 100 commands"), "{why}");
     serves_as_before(&cluster);
 }
 
 #[test]
-fn one_whose_guest_takes_longer_is_stopped_at_the_canaries() {
+fn a_version_that_uses_more_guest_time_is_stopped_at_the_canaries() {
     let flags = "--storage memory --rollout-commands-min 20 --rollout-p99-percent 1000000";
     let flags: Vec<&str> = flags.split(' ').collect();
     let cluster = cluster(3, &flags);
     begin(cluster.node(1), "clerk-slower");
-    // Few commands are for the canaries, and hundreds are timed.
+    // Send many commands: few reach the canaries, and the gate needs hundreds of timings.
     let mut client = cluster.node(1).client();
     let all: Vec<_> = (0..1000).map(|n| line(&format!("ADD k{n} 1"))).collect();
-    let why = eventually("the rollout to go back", || {
+    let why = eventually("the rollout to be rolled back", || {
         client.pipeline(&all);
         let rollout = rollout(cluster.node(2));
         (rollout["state"] == "rolled-back").then(|| rollout["why"].to_string())
@@ -192,10 +193,10 @@ fn one_whose_guest_takes_longer_is_stopped_at_the_canaries() {
 }
 
 #[test]
-fn one_that_takes_nearly_all_memory_is_stopped_at_the_canaries() {
+fn a_version_that_uses_nearly_all_its_memory_is_stopped_at_the_canaries() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-hoard");
-    let why = call_until_back(&cluster, |n| format!("ADD k{n} 1"));
+    let why = call_until_rollback(&cluster, |n| format!("ADD k{n} 1"));
     assert!(
         why.starts_with("canary:") && why.contains("% of the memory"),
         "{why}"
@@ -204,14 +205,15 @@ fn one_that_takes_nearly_all_memory_is_stopped_at_the_canaries() {
 }
 
 #[test]
-fn one_that_is_too_large_is_refused_in_words() {
+fn an_oversized_component_is_refused_and_the_error_names_the_limit() {
     let cluster = cluster(1, MEMORY);
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("large.wasm");
     std::fs::write(&file, vec![0; 40 << 20]).unwrap();
     let file = file.display().to_string();
     for what in ["upgrade", "shadow"] {
-        // Whether the node's answer is still read, or its end of the connection is noticed first.
+        // The error must name the limit whether the CLI first reads the node's response or sees the
+        // connection close.
         let said = cluster
             .node(1)
             .cli(&["guest", what, &file, "--service", "clerk"]);
@@ -222,23 +224,23 @@ fn one_that_is_too_large_is_refused_in_words() {
 }
 
 #[test]
-fn with_too_little_traffic_a_stage_says_so() {
+fn a_rollout_stage_reports_when_it_has_too_little_traffic() {
     let cluster = cluster(1, &["--storage", "memory"]);
     let node = cluster.node(1);
     node.must(&["guest", "upgrade", &guest("clerk-two"), "--soak", "2s"]);
-    eventually("the state", || {
+    eventually("the gate to report too little traffic", || {
         let gate = rollout(node)["gate"].clone();
         (gate["state"] == "too little traffic").then_some(())
     });
     node.must(&["guest", "pause"]);
     assert_eq!(rollout(node)["state"], "paused");
     node.must(&["guest", "rollback"]);
-    all_run(cluster.nodes(), "1.0.0");
+    await_version(cluster.nodes(), "1.0.0");
     let how = ["--all-at-once", "--soak", "1s", "--wait", "--unguarded"];
     let shown = node.must(&[&["guest", "upgrade", &guest("clerk-two")][..], &how].concat());
     assert!(
         shown.contains("too few commands came to judge it"),
         "{shown}"
     );
-    all_run(cluster.nodes(), "2.0.0");
+    await_version(cluster.nodes(), "2.0.0");
 }

@@ -1,4 +1,4 @@
-//! A version that is as good as the one before.
+//! Rollouts of a correct new version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,8 +10,8 @@ use tests::resp::{Client, Reply};
 use tests::{Cluster, eventually};
 
 use super::{
-    all_run, another_kv, cluster, done, guest, replace_at_once, replace_who, rollout, running,
-    settle, tellers,
+    await_version, another_kv, cluster, done, guest, replace_at_once, upgrade_to_second_version, rollout, running,
+    assert_total, load_clients,
 };
 
 const MEMORY: &[&str] = &["--storage", "memory"];
@@ -19,10 +19,10 @@ const MEMORY: &[&str] = &["--storage", "memory"];
 #[test]
 fn one_node_replaces_its_guest_while_it_serves() {
     let cluster = cluster(1, MEMORY);
-    let tellers = tellers(&cluster, 4);
+    let load_clients = load_clients(&cluster, 4);
     let node = cluster.node(1);
     let mut events = node.events();
-    let shown = replace_who(node);
+    let shown = upgrade_to_second_version(node);
     assert!(shown.contains("done   64/64 partitions"), "{shown}");
     for stage in [
         "canary, 1 of 64",
@@ -32,60 +32,60 @@ fn one_node_replaces_its_guest_while_it_serves() {
     ] {
         events.wait_for(&format!("clerk 1.0.0 -> 2.0.0: {stage}"));
     }
-    all_run(cluster.nodes(), "2.0.0");
+    await_version(cluster.nodes(), "2.0.0");
     assert_eq!(node.client().run("WHO x"), "2.0.0".into());
     let plan = node.must(&["guest", "plan", &guest("clerk")]);
     assert!(
         plan.contains("there is no way back to 1.0.0 then"),
         "{plan}"
     );
-    settle(&cluster, tellers);
+    assert_total(&cluster, load_clients);
 }
 
 #[test]
 #[ignore = "soak"]
-fn three_nodes_go_there_and_back_several_times_and_nothing_fails() {
+fn repeated_upgrades_and_a_rollback_on_three_nodes_fail_no_command() {
     let cluster = cluster(3, MEMORY);
-    let tellers = tellers(&cluster, 4);
-    for (make, version) in [
+    let load_clients = load_clients(&cluster, 4);
+    for (variant, version) in [
         ("clerk-two", "2.0.0"),
         ("clerk", "1.0.0"),
         ("clerk-two", "2.0.0"),
     ] {
         let node = cluster.node(2);
-        // The first version lacks a command of the second.
+        // `--force` is needed because the first version lacks a command that the second has.
         let words = [
             "guest",
             "upgrade",
-            &guest(make),
+            &guest(variant),
             "--soak",
             "0s",
             "--wait",
             "--force",
         ];
         node.must(&words);
-        all_run(cluster.nodes(), version);
-        tellers.iter().for_each(|teller| teller.does(100));
+        await_version(cluster.nodes(), version);
+        load_clients.iter().for_each(|load_client| load_client.await_progress(100));
     }
     let node = cluster.node(3);
     node.must(&["guest", "rollback"]);
-    all_run(cluster.nodes(), "1.0.0");
-    eventually("the rollout to be over", || {
+    await_version(cluster.nodes(), "1.0.0");
+    eventually("the rollout to be rolled back", || {
         (rollout(node)["state"] == "rolled-back").then_some(())
     });
-    tellers.iter().for_each(|teller| teller.does(100));
-    settle(&cluster, tellers);
+    load_clients.iter().for_each(|load_client| load_client.await_progress(100));
+    assert_total(&cluster, load_clients);
 }
 
 #[test]
-fn a_command_of_the_new_version_waits_until_all_replicas_have_it() {
+fn a_new_command_is_refused_until_all_replicas_run_the_new_version() {
     let cluster = cluster(3, MEMORY);
     let node = cluster.node(1);
     let mut client = node.client();
     let unknown = client.run("DOUBLE a");
     assert!(unknown.is_error("ERR"), "{unknown:?}");
     node.must(&["guest", "upgrade", &guest("clerk-two"), "--soak", "1h"]);
-    eventually("the canaries", || {
+    eventually("the rollout to reach the canary stage", || {
         (rollout(node)["stage"] == "canary").then_some(())
     });
     all_run_assigned(&cluster);
@@ -97,12 +97,12 @@ fn a_command_of_the_new_version_waits_until_all_replicas_have_it() {
         let reply = client.run(&format!("DOUBLE a{n}"));
         assert!(reply.is_error("NOTACTIVE"), "{reply:?}");
     }
-    // The operator has seen enough.
+    // Advance through the stages manually instead of waiting for the soak time.
     for _ in 0..4 {
         all_run_assigned(&cluster);
         node.must(&["guest", "advance"]);
     }
-    eventually("the new command", || {
+    eventually("every node to accept the new command", || {
         cluster
             .nodes()
             .all(|node| node.client().run("DOUBLE a") == Reply::Int(0))
@@ -114,16 +114,16 @@ fn a_command_of_the_new_version_waits_until_all_replicas_have_it() {
     node.refuses(&rollback, &["no such rollout"]);
 }
 
-/// Waits until every node runs what the present stage asks of it.
+/// Waits until every node runs the versions that the current stage assigns to it.
 fn all_run_assigned(cluster: &Cluster) {
-    eventually("the nodes to report", || {
+    eventually("all nodes to report the current stage as reached", || {
         let waits_for = rollout(cluster.node(1))["waits_for"].clone();
         (waits_for == serde_json::json!([])).then_some(())
     });
 }
 
 #[test]
-fn a_plan_says_what_changes_and_what_needs_force() {
+fn a_rollout_plan_lists_the_changes_and_which_need_force() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     let plan = node.must(&["guest", "plan", &guest("clerk-two")]);
@@ -156,24 +156,24 @@ fn a_plan_says_what_changes_and_what_needs_force() {
 }
 
 #[test]
-fn a_node_that_joins_or_starts_again_runs_what_the_cluster_runs() {
+fn a_joining_or_restarted_node_runs_the_clusters_guest_version() {
     let mut cluster = cluster(2, &["--sync", "always"]);
     let node = cluster.node(1);
     assert_eq!(node.client().run("ADD a 5"), Reply::Int(5));
-    replace_who(node);
-    // Whoever is asked first for the component has it no more.
+    upgrade_to_second_version(node);
+    // Corrupt the components on node 1, the first node that a joiner fetches them from.
     damage_components(&cluster, 1);
-    // It is started with the first version, as they all were.
+    // The new node starts with the first version in its flags, like the others.
     let third = cluster.add(&[]);
     cluster.join(third);
     cluster.commit();
-    all_run(cluster.nodes(), "2.0.0");
-    // And whatever its disk has made of the component.
+    await_version(cluster.nodes(), "2.0.0");
+    // A restarted node also runs the new version when its stored components are corrupt.
     cluster.kill(2);
     damage_components(&cluster, 2);
     cluster.restart(2);
     cluster.agree();
-    all_run(cluster.nodes(), "2.0.0");
+    await_version(cluster.nodes(), "2.0.0");
     for node in cluster.nodes() {
         assert_eq!(node.client().run("BALANCE a"), Reply::Int(5));
         assert_eq!(node.client().run("WHO a"), "2.0.0".into());
@@ -182,22 +182,22 @@ fn a_node_that_joins_or_starts_again_runs_what_the_cluster_runs() {
 
 fn damage_components(cluster: &Cluster, number: usize) {
     for path in files(cluster, number, "guests") {
-        let mut bytes = fs::read(&path).expect("a component");
+        let mut bytes = fs::read(&path).expect("the file is readable");
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
-        fs::write(&path, bytes).expect("it can be damaged");
+        fs::write(&path, bytes).expect("the corrupted component is written");
     }
 }
 
 /// The files in a folder of a node's data directory.
 fn files(cluster: &Cluster, number: usize, folder: &str) -> BTreeSet<PathBuf> {
     let folder = cluster.folder().join(format!("node{number}@test/{folder}"));
-    let files = fs::read_dir(folder).expect("a folder");
+    let files = fs::read_dir(folder).expect("the directory is readable");
     files.map(|file| file.expect("a file").path()).collect()
 }
 
 #[test]
-fn nothing_is_kept_of_a_version_that_was_refused() {
+fn a_refused_version_leaves_no_component_or_cache_file() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     node.must(&["guest", "upgrade", &guest("clerk-two"), "--soak", "1h"]);
@@ -205,15 +205,15 @@ fn nothing_is_kept_of_a_version_that_was_refused() {
     let before = kept();
     let other = guest("clerk-wrong");
     node.refuses(&["guest", "upgrade", &other], &["is under way"]);
-    eventually("the refused one to go", || (kept() == before).then_some(()));
+    eventually("the refused version's files to be removed", || (kept() == before).then_some(()));
 }
 
 #[test]
-fn a_rollout_is_not_judged_by_what_was_thought_of_the_one_before() {
+fn a_new_rollout_does_not_inherit_the_previous_rollouts_gate_state() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     replace_at_once(node, "clerk-two", "0s");
-    eventually("the first one to be judged", || {
+    eventually("the first rollout's gate to reach the guarding state", || {
         (rollout(node)["gate"]["state"] == "guarding").then_some(())
     });
     let next = [
@@ -225,24 +225,25 @@ fn a_rollout_is_not_judged_by_what_was_thought_of_the_one_before() {
         "1h",
     ];
     let shown = node.must(&[&next[..], &["--format", "json"]].concat());
-    let shown: serde_json::Value = serde_json::from_str(&shown).expect("JSON");
+    let shown: serde_json::Value = serde_json::from_str(&shown).expect("the text is valid JSON");
     assert_eq!(shown["stage"], "distributing", "{shown}");
     assert_ne!(shown["gate"]["state"], "guarding", "{shown}");
 }
 
 #[test]
-fn two_services_get_other_versions_at_the_same_time() {
+fn two_services_can_be_upgraded_concurrently() {
     let cluster = cluster(3, MEMORY);
     let (one, other) = (cluster.node(1), cluster.node(2));
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let file = another_kv(folder.path());
     let kv = [file.as_str(), "--service", "kv"];
-    // It is compiled now, so that the node has it while it still compiles the other one.
+    // Compile the kv version now, so that it is ready while the node still compiles the clerk
+    // version.
     other.must(&[&["guest", "plan"], &kv[..]].concat());
     one.must(&["guest", "upgrade", &guest("clerk-two"), "--soak", "0s"]);
     other.must(&[&["guest", "upgrade", "--soak", "0s"], &kv[..]].concat());
     done(one);
-    eventually("the other rollout to be done", || {
+    eventually("the kv rollout to be done", || {
         let rollout = one.json("/v1/services/kv/rollouts/current");
         (rollout["state"] == "done").then_some(())
     });
@@ -251,12 +252,12 @@ fn two_services_get_other_versions_at_the_same_time() {
 #[test]
 fn a_node_that_joins_with_an_older_version_never_answers_with_it() {
     let mut cluster = cluster(2, MEMORY);
-    replace_who(cluster.node(1));
+    upgrade_to_second_version(cluster.node(1));
     let third = cluster.add(&[]);
     let (resp, over) = (cluster.node(1).resp, AtomicBool::new(false));
     std::thread::scope(|scope| {
-        let asks = scope.spawn(|| {
-            let stream = TcpStream::connect(resp).expect("the node takes clients");
+        let reader = scope.spawn(|| {
+            let stream = TcpStream::connect(resp).expect("the node accepts connections");
             let mut client = Client::new(stream);
             let mut asked = 0_usize;
             while !over.load(Ordering::Relaxed) {
@@ -269,15 +270,15 @@ fn a_node_that_joins_with_an_older_version_never_answers_with_it() {
         cluster.join(third);
         cluster.commit();
         over.store(true, Ordering::Relaxed);
-        assert!(asks.join().unwrap() > 0);
+        assert!(reader.join().unwrap() > 0);
     });
-    all_run(cluster.nodes(), "2.0.0");
+    await_version(cluster.nodes(), "2.0.0");
 }
 
 #[test]
 fn partitions_move_to_a_new_member_while_versions_change() {
     let mut cluster = cluster(2, MEMORY);
-    let tellers = tellers(&cluster, 2);
+    let load_clients = load_clients(&cluster, 2);
     let two = guest("clerk-two");
     let words = ["guest", "upgrade", &two, "--soak", "2s"];
     cluster.node(1).must(&words);
@@ -292,7 +293,7 @@ fn partitions_move_to_a_new_member_while_versions_change() {
         .node(1)
         .must(&["cluster", "commit", "--wait", "60s"]);
     done(cluster.node(1));
-    all_run(cluster.nodes(), "2.0.0");
+    await_version(cluster.nodes(), "2.0.0");
     cluster.node(3).must(&["guest", "finalize"]);
-    settle(&cluster, tellers);
+    assert_total(&cluster, load_clients);
 }

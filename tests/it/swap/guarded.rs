@@ -4,20 +4,20 @@ use tests::resp::{Reply, line};
 use tests::{Cluster, Node, eventually};
 
 use super::{
-    AT_ANY_PACE, all_run, cluster, done, guest, replace_at_once, rollout, settle, tellers,
+    NO_LATENCY_GATES, await_version, cluster, done, guest, replace_at_once, rollout, assert_total, load_clients,
 };
 
 const MEMORY: &[&str] = &["--storage", "memory", "--ring-size", "16"];
 
-/// Accounts that the test itself keeps. Of their names one in ten starts with `bad`, one in ten
-/// ends with 7, and one in a hundred with 42.
+/// The number of accounts that the test uses directly. One name in ten starts with `bad`, one in
+/// ten ends with 7, and one in a hundred ends with 42.
 const KEYS: usize = 200;
 
 fn key(n: usize) -> String {
     format!("{}{n}", if n % 10 == 3 { "bad" } else { "k" })
 }
 
-/// Adds 1 to every account and reads it. Each answer has to be `round`.
+/// Adds 1 to every account and reads it back. Every reply must equal `round`.
 fn add_to_all(node: &Node, round: i64) {
     let mut client = node.client();
     for command in [|key| format!("ADD {key} 1"), |key| format!("BALANCE {key}")] {
@@ -28,27 +28,28 @@ fn add_to_all(node: &Node, round: i64) {
     }
 }
 
-/// Rolls a make out under checked load, and returns why it was rolled back.
-fn harms_nobody(make: &str, flags: &[&str]) -> String {
+/// Rolls out a bad guest variant under load, asserts that no client or row is affected, and returns
+/// the reason for the rollback.
+fn rollback_reason(variant: &str, flags: &[&str]) -> String {
     let cluster = cluster(3, &[MEMORY, flags].concat());
-    let (tellers, node) = (tellers(&cluster, 1), cluster.node(1));
+    let (load_clients, node) = (load_clients(&cluster, 1), cluster.node(1));
     let mut round = 1;
     add_to_all(node, round);
     node.must(&[
         "guest",
         "upgrade",
-        &guest(make),
+        &guest(variant),
         "--all-at-once",
         "--soak",
         "1h",
     ]);
-    let why = eventually("the rollback", || {
+    let why = eventually("the rollout to be rolled back", || {
         round += 1;
         add_to_all(cluster.node(2), round);
         let rollout = rollout(node);
         (rollout["state"] == "rolled-back").then(|| rollout["why"].to_string())
     });
-    all_run(cluster.nodes(), "1.0.0");
+    await_version(cluster.nodes(), "1.0.0");
     add_to_all(cluster.node(3), round + 1);
     let reset: Vec<_> = (0..KEYS)
         .map(|n| line(&format!("ADD {} -{}", key(n), round + 1)))
@@ -59,72 +60,72 @@ fn harms_nobody(make: &str, flags: &[&str]) -> String {
             .iter()
             .all(|reply| *reply == Reply::Int(0))
     );
-    settle(&cluster, tellers);
+    assert_total(&cluster, load_clients);
     why
 }
 
-fn assert_names(why: &str, words: &str) {
+fn assert_contains(why: &str, words: &str) {
     assert!(why.contains(words), "{why}");
 }
 
 #[test]
-fn a_version_that_traps() {
-    assert_names(&harms_nobody("clerk-trap-all", &[]), "trapped");
-    assert_names(&harms_nobody("clerk-trap-key", &[]), "trapped");
+fn guard_rolls_back_a_version_that_traps() {
+    assert_contains(&rollback_reason("clerk-trap-all", &[]), "trapped");
+    assert_contains(&rollback_reason("clerk-trap-key", &[]), "trapped");
 }
 
 #[test]
-fn a_version_that_loops() {
-    assert_names(
-        &harms_nobody("clerk-loop", &["--command-budget", "1s"]),
+fn guard_rolls_back_a_version_that_loops() {
+    assert_contains(
+        &rollback_reason("clerk-loop", &["--command-budget", "1s"]),
         "ran out of time",
     );
 }
 
 #[test]
-fn a_version_that_answers_wrongly() {
-    assert_names(&harms_nobody("clerk-wrong", &[]), "BALANCE");
-    assert_names(&harms_nobody("clerk-refuse", &[]), "this make refuses");
+fn guard_rolls_back_a_version_with_wrong_replies() {
+    assert_contains(&rollback_reason("clerk-wrong", &[]), "BALANCE");
+    assert_contains(&rollback_reason("clerk-refuse", &[]), "this make refuses");
 }
 
 #[test]
-fn a_version_that_writes_wrongly() {
-    assert_names(&harms_nobody("clerk-stray", &[]), "ADD");
+fn guard_rolls_back_a_version_with_wrong_writes() {
+    assert_contains(&rollback_reason("clerk-stray", &[]), "ADD");
 }
 
 #[test]
-fn a_version_that_writes_wrongly_on_one_key_in_a_hundred() {
-    assert_names(&harms_nobody("clerk-rare", &[]), "42");
+fn guard_rolls_back_a_version_with_wrong_writes_on_one_key_in_a_hundred() {
+    assert_contains(&rollback_reason("clerk-rare", &[]), "42");
 }
 
 #[test]
-fn a_version_that_changes_its_format_silently() {
-    assert_names(&harms_nobody("clerk-silent", &[]), "#");
+fn guard_rolls_back_a_version_with_an_undeclared_format_change() {
+    assert_contains(&rollback_reason("clerk-silent", &[]), "#");
 }
 
 #[test]
-fn a_version_that_migrates_badly() {
-    assert_names(
-        &harms_nobody("clerk-migrates-wrong", &[]),
+fn guard_rolls_back_a_version_with_a_faulty_migration() {
+    assert_contains(
+        &rollback_reason("clerk-migrates-wrong", &[]),
         "the old version",
     );
-    assert_names(&harms_nobody("clerk-migrates-lossy", &[]), "bad");
+    assert_contains(&rollback_reason("clerk-migrates-lossy", &[]), "bad");
 }
 
 #[test]
 fn an_idle_service_stays_guarded_after_the_last_wave() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
-    assert_names(&replace_at_once(node, "clerk-stray", "0s"), "still guarded");
+    assert_contains(&replace_at_once(node, "clerk-stray", "0s"), "still guarded");
     add_to_all(node, 1);
-    eventually("the rollback", || {
+    eventually("the rollout to be rolled back", || {
         (rollout(node)["state"] == "rolled-back").then_some(())
     });
     add_to_all(node, 2);
 }
 
 #[test]
-fn the_guard_lifts_once_enough_writes_are_compared() {
+fn the_rollout_guard_is_lifted_once_enough_writes_are_compared() {
     let cluster = cluster(3, &[MEMORY, &["--rollout-commands-min", "100"]].concat());
     let node = cluster.node(1);
     replace_at_once(node, "clerk-two", "0s");
@@ -145,7 +146,7 @@ fn the_guard_lifts_once_enough_writes_are_compared() {
 }
 
 #[test]
-fn a_restore_undoes_the_writes_of_a_new_command_unless_they_were_overwritten() {
+fn rollback_with_restore_undoes_a_new_commands_writes_unless_overwritten() {
     let cluster = cluster(3, MEMORY);
     let (node, mut client) = (cluster.node(1), cluster.node(2).client());
     replace_at_once(node, "clerk-two", "0s");
@@ -156,23 +157,23 @@ fn a_restore_undoes_the_writes_of_a_new_command_unless_they_were_overwritten() {
         assert_eq!(client.run(&format!("DOUBLE {key}")), Reply::Int(doubled));
     }
     let listed = node.must(&["guest", "rollback"]);
-    assert_names(&listed, "3 keys written by the new version");
+    assert_contains(&listed, "3 keys written by the new version");
     assert!(!listed.contains("compared\""), "{listed}");
     assert_eq!(client.run("ADD changed 1"), Reply::Int(11));
     for _ in 0..2 {
         let restored = cluster.node(3).must(&["guest", "rollback", "--restore"]);
-        assert_names(
+        assert_contains(
             &restored,
             "2 keys restored so far:\n  \"new\"\n  \"undone\"",
         );
-        assert_names(&restored, "another node:\n  \"changed\"");
+        assert_contains(&restored, "another node:\n  \"changed\"");
         assert_eq!(client.run("BALANCE undone"), Reply::Int(5));
         assert_eq!(client.run("TOTAL"), Reply::Int(5 + 11 + 5));
     }
 }
 
 #[test]
-fn a_declared_difference_counts_and_can_be_restored() {
+fn a_declared_divergence_is_applied_and_rollback_with_restore_undoes_it() {
     let cluster = cluster(1, MEMORY);
     let (node, mut client) = (cluster.node(1), cluster.node(1).client());
     assert_eq!(client.run("ADD k 1"), Reply::Int(1));
@@ -192,14 +193,15 @@ fn a_declared_difference_counts_and_can_be_restored() {
 }
 
 #[test]
-fn identical_code_that_stores_a_hash_map_is_not_rolled_back_and_check_reports_it() {
+fn hash_map_order_causes_no_rollback_and_host_check_warns_about_it() {
     let quirks = guest("clerk-quirks");
     let flags = ["--vnode", &quirks, "--rollout-commands-min", "100"];
-    let cluster = Cluster::apart(1, &[&flags, MEMORY, AT_ANY_PACE].concat());
+    let cluster = Cluster::apart(1, &[&flags, MEMORY, NO_LATENCY_GATES].concat());
     let (node, twin) = (cluster.node(1), cluster.folder().join("twin.wasm"));
     let bytes = [std::fs::read(&quirks).unwrap(), b"\0\x05\x04demo".to_vec()];
     std::fs::write(&twin, bytes.concat()).unwrap();
-    // The serving instances have made maps before, so theirs have other orders than a new one's.
+    // The serving instances have already created hash maps, so their iteration order differs from a
+    // new instance's.
     let posts: Vec<_> = (0..KEYS)
         .map(|n| line(&format!("CLERK.POST map{n}")))
         .collect();
@@ -224,6 +226,6 @@ fn identical_code_that_stores_a_hash_map_is_not_rolled_back_and_check_reports_it
         (rollout(node)["guard"] == "lifted").then_some(())
     });
     let report = tests::text(&tests::run(&["check", &quirks]));
-    assert_names(&report, "POST looks like HTTP");
-    assert_names(&report, "order of a hash map");
+    assert_contains(&report, "POST looks like HTTP");
+    assert_contains(&report, "order of a hash map");
 }

@@ -1,4 +1,5 @@
-//! Versions of one guest in three languages replace each other: Rust, Python, JavaScript and Rust again.
+//! Upgrades one service through versions in three languages: Rust, Python, JavaScript and Rust
+//! again.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,22 +12,23 @@ use std::time::Duration;
 use tests::resp::{Client, Reply};
 use tests::{Cluster, Node, eventually};
 
-use super::{AT_ANY_PACE, all_of_run, guest};
+use super::{NO_LATENCY_GATES, await_service_version, guest};
 
-/// Keys of each kind that a writer has.
+/// The number of counter keys, and of binary keys, per writer.
 const KEYS: usize = 10;
 
-/// Time of a writer between its commands, so that it leaves some to the nodes.
-const THINKS: Duration = Duration::from_millis(5);
+/// The pause between a writer's commands, which leaves CPU time for the nodes.
+const PAUSE: Duration = Duration::from_millis(5);
 
-/// What a writer has left under each of its keys.
-type Left = BTreeMap<String, Vec<u8>>;
+/// The expected value of each key.
+type Expected = BTreeMap<String, Vec<u8>>;
 
-/// A client that writes numbers and texts under keys that nobody else touches, and looks at every answer.
+/// A background client that writes counters and binary values to its own keys, and verifies every
+/// reply.
 struct Writer {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
-    thread: JoinHandle<Left>,
+    thread: JoinHandle<Expected>,
 }
 
 impl Writer {
@@ -35,52 +37,53 @@ impl Writer {
         let done = Arc::new(AtomicU64::new(0));
         let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&done));
         let thread = std::thread::spawn(move || {
-            let stream = std::net::TcpStream::connect(address).expect("the node takes clients");
+            let stream = std::net::TcpStream::connect(address).expect("the node accepts connections");
             let mut client = Client::new(stream);
-            let mut left = Left::new();
+            let mut expected = Expected::new();
             for round in 1_i64.. {
                 for n in 0..KEYS {
-                    counts(&mut client, &format!("{name}-number-{n}"), round, &mut left);
-                    writes(&mut client, &format!("{name}-text-{n}"), round, &mut left);
-                    std::thread::sleep(THINKS);
+                    increment(&mut client, &format!("{name}-number-{n}"), round, &mut expected);
+                    overwrite(&mut client, &format!("{name}-text-{n}"), round, &mut expected);
+                    std::thread::sleep(PAUSE);
                 }
                 counted.fetch_add(1, Ordering::Relaxed);
                 if stopped.load(Ordering::Relaxed) {
                     break;
                 }
             }
-            left
+            expected
         });
         Writer { stop, done, thread }
     }
 
-    /// Waits until it has written all its keys so many times more.
-    fn does(&self, more: u64) {
+    /// Waits until the writer has completed `more` further rounds over its keys.
+    fn await_progress(&self, more: u64) {
         let wanted = self.done.load(Ordering::Relaxed) + more;
-        eventually("a writer to go on", || {
-            assert!(!self.thread.is_finished(), "an answer was wrong");
+        eventually("a writer to complete more rounds", || {
+            assert!(!self.thread.is_finished(), "a writer got a wrong reply");
             (self.done.load(Ordering::Relaxed) >= wanted).then_some(())
         });
     }
 
-    fn end(self) -> Left {
+    fn finish(self) -> Expected {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().expect("every answer was right")
+        self.thread.join().expect("the writer got only correct replies")
     }
 }
 
-fn counts(client: &mut Client, key: &str, round: i64, left: &mut Left) {
+fn increment(client: &mut Client, key: &str, round: i64, expected: &mut Expected) {
     assert_eq!(
         client.run(&format!("POLYGLOT.INCR {key}")),
         Reply::Int(round),
         "{key}"
     );
-    left.insert(key.to_owned(), round.to_string().into_bytes());
+    expected.insert(key.to_owned(), round.to_string().into_bytes());
 }
 
-/// Bytes that are no text are kept, too; every third time the key is deleted.
-fn writes(client: &mut Client, key: &str, round: i64, left: &mut Left) {
-    let before = left.remove(key);
+/// Verifies a key's previous value and writes a new, non-UTF-8 one. Every third round deletes the
+/// key instead.
+fn overwrite(client: &mut Client, key: &str, round: i64, expected: &mut Expected) {
+    let before = expected.remove(key);
     let value = client.run(&format!("POLYGLOT.GET {key}"));
     assert_eq!(
         value,
@@ -95,13 +98,13 @@ fn writes(client: &mut Client, key: &str, round: i64, left: &mut Left) {
     let value = [&b"\0\xff\r\n"[..], round.to_string().as_bytes()].concat();
     let reply = client.call(&[b"POLYGLOT.SET", key.as_bytes(), &value]);
     assert_eq!(reply, Reply::ok(), "{key}");
-    left.insert(key.to_owned(), value);
+    expected.insert(key.to_owned(), value);
 }
 
-/// Runs a command, which every replica has to answer by that version.
-fn answers(client: &mut Client, version: &str, words: &str, reply: &Reply) {
+/// Runs a command, and asserts its reply and that every replica reports guest version `version`.
+fn assert_answered_by(client: &mut Client, version: &str, words: &str, reply: &Reply) {
     let mut traced = client.run(&format!("VNODE.TRACE {words}")).items();
-    let steps = traced.pop().expect("steps").items();
+    let steps = traced.pop().expect("a traced reply has a result and steps").items();
     assert_eq!(traced.first(), Some(reply), "{words}");
     assert!(!steps.is_empty(), "{words}");
     for step in steps {
@@ -110,10 +113,11 @@ fn answers(client: &mut Client, version: &str, words: &str, reply: &Reply) {
     }
 }
 
-/// Has another version take over. An instance of an interpreter takes as long as it takes: each writer has to go on meanwhile.
-fn upgrade(node: &Node, make: &str, writers: &[Writer]) {
+/// Upgrades to `variant`. An interpreter can take long to instantiate, and every writer must make
+/// progress meanwhile.
+fn upgrade(node: &Node, variant: &str, writers: &[Writer]) {
     let endpoint = format!("http://{}", node.http);
-    let words = ["guest", "upgrade", &guest(make), "--soak", "0s", "--wait"];
+    let words = ["guest", "upgrade", &guest(variant), "--soak", "0s", "--wait"];
     let mut command = tests::command();
     let mut upgrading = command
         .args(["-e", &endpoint])
@@ -122,23 +126,23 @@ fn upgrade(node: &Node, make: &str, writers: &[Writer]) {
         .stderr(Stdio::piped())
         .spawn()
         .expect("the program starts");
-    while upgrading.try_wait().expect("it is known").is_none() {
-        writers.iter().for_each(|writer| writer.does(1));
+    while upgrading.try_wait().expect("the process status is readable").is_none() {
+        writers.iter().for_each(|writer| writer.await_progress(1));
     }
-    let output = upgrading.wait_with_output().expect("its output is read");
+    let output = upgrading.wait_with_output().expect("the process output is readable");
     let shown = tests::text(&output);
-    assert!(output.status.success(), "{make}: {shown}");
-    assert!(shown.contains("done   8/8 partitions"), "{make}: {shown}");
+    assert!(output.status.success(), "{variant}: {shown}");
+    assert!(shown.contains("done   8/8 partitions"), "{variant}: {shown}");
 }
 
-/// All that the writers have left is there, and nothing else, whichever node is asked.
-fn settle(node: &Node, left: &Left) {
+/// Asserts that the node serves exactly the expected keys and values.
+fn assert_contents(node: &Node, expected: &Expected) {
     let mut client = node.client();
-    for (key, value) in left {
+    for (key, value) in expected {
         let reply = client.run(&format!("POLYGLOT.GET {key}"));
         assert_eq!(reply, Reply::Bulk(value.clone()), "{key} at {}", node.name);
     }
-    let count = i64::try_from(left.len()).expect("few");
+    let count = i64::try_from(expected.len()).expect("the count fits in i64");
     assert_eq!(
         client.run("POLYGLOT.DBSIZE"),
         Reply::Int(count),
@@ -152,7 +156,7 @@ fn settle(node: &Node, left: &Left) {
         .map(Reply::text)
         .collect();
     keys.sort();
-    assert_eq!(keys, left.keys().cloned().collect::<Vec<_>>());
+    assert_eq!(keys, expected.keys().cloned().collect::<Vec<_>>());
 }
 
 #[test]
@@ -160,8 +164,8 @@ fn guests_in_three_languages_replace_each_other_under_load() {
     replace_each_other(1);
 }
 
-/// Three nodes that load an interpreter at once can stall a busy machine for longer than the failure
-/// detector waits, and a command to a node that is taken for down fails.
+/// Soak only: three nodes that load an interpreter at once can stall a busy machine past the
+/// failure detector's timeout, and commands to a node that is seen as down fail.
 #[test]
 #[ignore = "soak"]
 fn guests_in_three_languages_replace_each_other_on_three_nodes() {
@@ -176,49 +180,49 @@ fn replace_each_other(nodes: usize) {
         ("polyglot-rust", "1.0.0"),
     ];
     let folder = tests::root().join("target/guests");
-    let is_there = |make: &str| folder.join(make).with_extension("wasm").exists();
-    let missing = versions.iter().find(|(make, _)| !is_there(make));
-    if let Some((make, _)) = missing {
-        return tests::skip(&format!("{make} could not be built"));
+    let is_there = |variant: &str| folder.join(variant).with_extension("wasm").exists();
+    let missing = versions.iter().find(|(variant, _)| !is_there(variant));
+    if let Some((variant, _)) = missing {
+        return tests::skip(&format!("{variant} could not be built"));
     }
     let first = guest("polyglot-rust");
-    // An instance of an interpreter takes some megabytes, so there are few.
+    // Use a small ring, because each interpreter instance takes several megabytes.
     let flags = ["--vnode", &first, "--ring-size", "8", "--storage", "memory"];
-    let cluster = Cluster::of(nodes, &[&flags, AT_ANY_PACE].concat());
+    let cluster = Cluster::of(nodes, &[&flags, NO_LATENCY_GATES].concat());
     cluster.seated();
     let writers = cluster
         .nodes()
         .flat_map(|node| (0..2).map(move |n| Writer::at(node.resp, format!("{}-{n}", node.name))));
     let writers: Vec<Writer> = writers.collect();
     let mut client = cluster.node(nodes).client();
-    let mut left = Left::new();
-    for (nth, (make, version)) in (1..).zip(versions) {
+    let mut expected = Expected::new();
+    for (nth, (variant, version)) in (1..).zip(versions) {
         if nth > 1 {
-            let guest = tests::guest(make);
+            let guest = tests::guest(variant);
             cluster
                 .nodes()
                 .for_each(|node| tests::bring_guest(&node.data, &guest));
-            upgrade(cluster.node(1), make, &writers);
+            upgrade(cluster.node(1), variant, &writers);
         }
-        all_of_run(cluster.nodes(), "polyglot", version);
-        writers.iter().for_each(|writer| writer.does(3));
-        // It reads what those before it have left, and goes on with it.
-        for (key, value) in &left {
+        await_service_version(cluster.nodes(), "polyglot", version);
+        writers.iter().for_each(|writer| writer.await_progress(3));
+        // The new version must read and update the data that earlier versions wrote.
+        for (key, value) in &expected {
             let value = Reply::Bulk(value.clone());
-            answers(&mut client, version, &format!("POLYGLOT.GET {key}"), &value);
+            assert_answered_by(&mut client, version, &format!("POLYGLOT.GET {key}"), &value);
         }
         let counted = Reply::Int(nth);
-        answers(&mut client, version, "POLYGLOT.INCR all", &counted);
-        left.insert("all".into(), nth.to_string().into_bytes());
-        let key = format!("of-{make}-{nth}");
+        assert_answered_by(&mut client, version, "POLYGLOT.INCR all", &counted);
+        expected.insert("all".into(), nth.to_string().into_bytes());
+        let key = format!("of-{variant}-{nth}");
         assert_eq!(
             client.run(&format!("POLYGLOT.SET {key} {version}")),
             Reply::ok()
         );
-        left.insert(key, version.into());
+        expected.insert(key, version.into());
     }
     for writer in writers {
-        left.extend(writer.end());
+        expected.extend(writer.finish());
     }
-    cluster.nodes().for_each(|node| settle(node, &left));
+    cluster.nodes().for_each(|node| assert_contents(node, &expected));
 }

@@ -1,9 +1,9 @@
-//! A version that stores its values in another schema, and migrates them.
+//! Rollouts of a version that uses a new value schema and migrates the stored values.
 
 use tests::resp::{Reply, line};
 use tests::{Cluster, Node, eventually, signal};
 
-use super::{all_run, another_kv, cluster, done, guest, rollout, settle, tellers};
+use super::{await_version, another_kv, cluster, done, guest, rollout, assert_total, load_clients};
 
 const MEMORY: &[&str] = &["--storage", "memory"];
 const KEYS: usize = 100;
@@ -15,7 +15,7 @@ fn fill(node: &Node, name: &str) {
     }
 }
 
-/// What each replica of a key has stored, as its bytes are.
+/// The raw stored values of a key, for each replica.
 fn stored(node: &Node, key: &str) -> Vec<Reply> {
     let Reply::Array(replicas) = node
         .client()
@@ -30,7 +30,7 @@ fn stored(node: &Node, key: &str) -> Vec<Reply> {
     values.collect()
 }
 
-/// Waits until every replica of a key has stored just this value.
+/// Waits until every replica of a key stores exactly this value.
 pub(super) fn all_store(cluster: &Cluster, key: &str, value: &str) {
     let wanted = Reply::Array(vec![value.into()]);
     eventually(&format!("{key} to be stored as {value} everywhere"), || {
@@ -40,22 +40,22 @@ pub(super) fn all_store(cluster: &Cluster, key: &str, value: &str) {
 }
 
 #[test]
-fn values_are_migrated_when_they_are_read_and_stored_anew_when_the_version_is_final() {
+fn values_are_migrated_on_read_and_rewritten_after_finalization() {
     let cluster = cluster(3, MEMORY);
     fill(cluster.node(1), "k");
-    let tellers = tellers(&cluster, 2);
+    let load_clients = load_clients(&cluster, 2);
     let node = cluster.node(2);
-    let make = guest("clerk-migrates");
-    let plan = node.must(&["guest", "plan", &make]);
+    let variant = guest("clerk-migrates");
+    let plan = node.must(&["guest", "plan", &variant]);
     assert!(plan.contains("schema     1 -> 2"), "{plan}");
     assert!(
         plan.contains("way back   any time before it is finalized"),
         "{plan}"
     );
-    node.must(&["guest", "upgrade", &make, "--soak", "0s"]);
+    node.must(&["guest", "upgrade", &variant, "--soak", "0s"]);
     done(node);
-    all_run(cluster.nodes(), "2.0.0");
-    // The old version could take over again at any time.
+    await_version(cluster.nodes(), "2.0.0");
+    // Values stay in the old schema until finalization, so that a rollback remains possible.
     let mut client = node.client();
     assert_eq!(client.run("BALANCE k1"), Reply::Int(7));
     assert_eq!(client.run("ADD k2 1"), Reply::Int(8));
@@ -66,29 +66,29 @@ fn values_are_migrated_when_they_are_read_and_stored_anew_when_the_version_is_fi
     all_store(&cluster, "k2", "n=8");
     assert_eq!(client.run("ADD k3 1"), Reply::Int(8));
     all_store(&cluster, "k3", "n=8");
-    tellers.iter().for_each(|teller| teller.does(100));
+    load_clients.iter().for_each(|load_client| load_client.await_progress(100));
     node.refuses(
         &["guest", "upgrade", &guest("clerk"), "--service", "clerk"],
         &["schemas up to 1, and 2 is stored"],
     );
     let counted = 7 * KEYS as i64 + 2;
     client.run(&format!("ADD all-{counted} -{counted}"));
-    settle(&cluster, tellers);
+    assert_total(&cluster, load_clients);
 }
 
 #[test]
-fn a_migration_that_takes_longer_than_an_executor_has_time_is_waited_for() {
+fn a_migration_longer_than_an_executors_time_slice_completes() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     let mut client = node.client();
     for key in ["k1", "k2"] {
         assert_eq!(client.run(&format!("ADD {key} 7")), Reply::Int(7));
     }
-    let make = guest("clerk-migrates-slow");
-    node.must(&["guest", "upgrade", &make, "--soak", "0s"]);
+    let variant = guest("clerk-migrates-slow");
+    node.must(&["guest", "upgrade", &variant, "--soak", "0s"]);
     done(node);
-    all_run(cluster.nodes(), "2.0.0");
-    // One is migrated to be read, one to be stored, and one both.
+    await_version(cluster.nodes(), "2.0.0");
+    // The first command migrates a value on read, the second on write, and the third on both.
     assert_eq!(client.run("BALANCE k1"), Reply::Int(7));
     assert_eq!(client.run("ADD new 1"), Reply::Int(1));
     assert_eq!(client.run("ADD k2 1"), Reply::Int(8));
@@ -98,17 +98,17 @@ fn a_migration_that_takes_longer_than_an_executor_has_time_is_waited_for() {
 }
 
 #[test]
-fn a_service_does_not_wait_until_the_values_of_another_were_tried() {
+fn a_slow_trial_migration_does_not_delay_another_services_rollout() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     fill(node, "k");
     let slow = guest("clerk-migrates-slow");
     node.must(&["guest", "upgrade", &slow, "--all-at-once", "--soak", "1h"]);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let kv = another_kv(folder.path());
     let upgrade = ["guest", "upgrade", &kv, "--service", "kv"];
     node.must(&[&upgrade[..], &["--all-at-once", "--soak", "0s"]].concat());
-    eventually("the other service to be through", || {
+    eventually("the kv rollout to be done", || {
         let rollout = node.json("/v1/services/kv/rollouts/current");
         (rollout["state"] == "done").then_some(())
     });
@@ -116,14 +116,14 @@ fn a_service_does_not_wait_until_the_values_of_another_were_tried() {
 }
 
 #[test]
-fn what_a_node_writes_that_does_not_know_yet_is_stored_anew_too() {
+fn writes_by_a_node_that_missed_the_finalization_are_migrated_too() {
     let cluster = cluster(3, MEMORY);
     let (node, late) = (cluster.node(1), cluster.node(3));
     fill(node, "k");
-    let make = guest("clerk-migrates");
-    node.must(&["guest", "upgrade", &make, "--soak", "0s"]);
+    let variant = guest("clerk-migrates");
+    node.must(&["guest", "upgrade", &variant, "--soak", "0s"]);
     done(node);
-    all_run(cluster.nodes(), "2.0.0");
+    await_version(cluster.nodes(), "2.0.0");
     let others = [1, 2].map(|number| cluster.node(number).events());
     let mut client = late.client();
     signal("STOP", &late.pid().to_string());
@@ -136,9 +136,9 @@ fn what_a_node_writes_that_does_not_know_yet_is_stored_anew_too() {
     }
     signal("CONT", &late.pid().to_string());
     for n in 0..KEYS {
-        // It may have been refused, since the node had been missed.
+        // Ignore the reply: the write may be refused because the node was seen as down.
         client.reply();
-        eventually(&format!("k{n} to be stored anew everywhere"), || {
+        eventually(&format!("k{n} to be in the new schema on all replicas"), || {
             let stored = stored(node, &format!("k{n}"));
             let new = |one: &Reply| {
                 ["n=7", "n=8"]
@@ -151,19 +151,19 @@ fn what_a_node_writes_that_does_not_know_yet_is_stored_anew_too() {
 }
 
 #[test]
-fn a_version_that_migrates_goes_back_without_loss() {
+fn a_version_that_migrates_can_be_rolled_back_without_data_loss() {
     let cluster = cluster(3, MEMORY);
     fill(cluster.node(1), "k");
     let node = cluster.node(1);
     node.must(&["guest", "upgrade", &guest("clerk-migrates"), "--soak", "0s"]);
     done(node);
-    all_run(cluster.nodes(), "2.0.0");
+    await_version(cluster.nodes(), "2.0.0");
     let mut client = node.client();
     for n in 0..KEYS {
         assert_eq!(client.run(&format!("ADD k{n} 1")), Reply::Int(8));
     }
     node.must(&["guest", "rollback"]);
-    all_run(cluster.nodes(), "1.0.0");
+    await_version(cluster.nodes(), "1.0.0");
     for n in 0..KEYS {
         assert_eq!(client.run(&format!("ADD k{n} 1")), Reply::Int(9));
     }
@@ -171,26 +171,26 @@ fn a_version_that_migrates_goes_back_without_loss() {
 }
 
 #[test]
-fn going_back_does_not_wait_until_all_rows_were_tried() {
+fn a_rollback_does_not_wait_for_the_trial_migration_to_finish() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     fill(node, "k");
-    // It takes minutes for all of them.
-    let make = guest("clerk-migrates-slow");
-    node.must(&["guest", "upgrade", &make, "--all-at-once"]);
-    eventually("the first rows to be tried", || {
+    // This variant needs minutes for the trial migration of all rows.
+    let variant = guest("clerk-migrates-slow");
+    node.must(&["guest", "upgrade", &variant, "--all-at-once"]);
+    eventually("the trial migration to start", || {
         (rollout(node)["stage"] == "wave 100%").then_some(())
     });
     node.must(&["guest", "rollback"]);
-    eventually("the rollout to be over", || {
+    eventually("the rollout to be rolled back", || {
         (rollout(node)["state"] == "rolled-back").then_some(())
     });
-    all_run(cluster.nodes(), "1.0.0");
+    await_version(cluster.nodes(), "1.0.0");
 }
 
 #[test]
-fn one_that_cannot_migrate_what_is_there_never_serves_it() {
-    for (make, words) in [
+fn a_version_that_cannot_migrate_the_stored_values_never_serves_them() {
+    for (variant, words) in [
         ("clerk-migrates-trap", "cannot migrate that"),
         ("clerk-migrates-loop", "used its budget"),
         ("clerk-migrates-lossy", "comes back as another one"),
@@ -198,8 +198,8 @@ fn one_that_cannot_migrate_what_is_there_never_serves_it() {
         let cluster = cluster(3, MEMORY);
         fill(cluster.node(1), "bad");
         let node = cluster.node(2);
-        node.must(&["guest", "upgrade", &guest(make), "--soak", "0s"]);
-        let why = eventually("the rollout to go back", || {
+        node.must(&["guest", "upgrade", &guest(variant), "--soak", "0s"]);
+        let why = eventually("the rollout to be rolled back", || {
             let rollout = rollout(node);
             assert_ne!(rollout["state"], "done", "{rollout}");
             let why = rollout["why"].as_str().unwrap_or("").to_owned();
@@ -209,7 +209,7 @@ fn one_that_cannot_migrate_what_is_there_never_serves_it() {
             why.contains("migrating a value from schema 1 to 2") && why.contains(words),
             "{why}"
         );
-        all_run(cluster.nodes(), "1.0.0");
+        await_version(cluster.nodes(), "1.0.0");
         let mut client = node.client();
         for n in 0..KEYS {
             assert_eq!(client.run(&format!("ADD bad{n} 1")), Reply::Int(8));
@@ -218,21 +218,21 @@ fn one_that_cannot_migrate_what_is_there_never_serves_it() {
 }
 
 #[test]
-fn one_that_cannot_go_back_needs_force_and_what_it_stored_is_refused_to_the_old_one() {
+fn a_one_way_migration_needs_force_and_the_old_version_is_denied_migrated_values() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     fill(node, "k");
-    let make = guest("clerk-migrates-one-way");
-    let plan = node.must(&["guest", "plan", &make]);
+    let variant = guest("clerk-migrates-one-way");
+    let plan = node.must(&["guest", "plan", &variant]);
     assert!(plan.contains("way back   none"), "{plan}");
-    node.refuses(&["guest", "upgrade", &make], &["there is no way back"]);
-    node.must(&["guest", "upgrade", &make, "--soak", "0s", "--force"]);
+    node.refuses(&["guest", "upgrade", &variant], &["there is no way back"]);
+    node.must(&["guest", "upgrade", &variant, "--soak", "0s", "--force"]);
     done(node);
     let mut client = node.client();
     assert_eq!(client.run("ADD k1 1"), Reply::Int(8));
     all_store(&cluster, "k1", "n=8");
     node.must(&["guest", "rollback"]);
-    all_run(cluster.nodes(), "1.0.0");
+    await_version(cluster.nodes(), "1.0.0");
     let refused = client.run("BALANCE k1");
     assert!(refused.is_error("ERR"), "{refused:?}");
     assert!(

@@ -1,15 +1,15 @@
-//! Services that are deployed to a serving cluster, changed and removed.
+//! Deploying, changing and removing services on a serving cluster.
 
 use serde_json::json;
 use tests::resp::{Reply, line};
 use tests::{Cluster, Node, Starter, eventually};
 
-use super::{cluster, guest, settle, tellers};
+use super::{cluster, guest, assert_total, load_clients};
 
 const SMALL: &[&str] = &["--ring-size", "16"];
 const ROWS: usize = 100;
 
-/// Runs `host service` with these words, which has to succeed.
+/// Runs `host service` with these arguments, and asserts that it succeeds.
 fn service(node: &Node, words: &str) -> String {
     node.must(&[&["service"][..], &Vec::from_iter(words.split(' '))].concat())
 }
@@ -35,7 +35,7 @@ fn assert_filled(node: &Node, name: &str) {
     }
 }
 
-/// The sum of a figure over the vnodes of a service.
+/// The sum of the JSON field `figure` over the vnodes of a service.
 fn sum<'a>(nodes: impl Iterator<Item = &'a Node>, name: &str, figure: &str) -> usize {
     let of_node = |node: &Node| -> u64 {
         let all = node.json("/v1/vnodes");
@@ -58,7 +58,7 @@ fn await_rows(cluster: &Cluster, name: &str, rows: usize) {
 #[test]
 fn deploys_and_removals_fail_no_command_of_other_services() {
     let cluster = cluster(3, SMALL);
-    let (tellers, node) = (tellers(&cluster, 1), cluster.node(1));
+    let (load_clients, node) = (load_clients(&cluster, 1), cluster.node(1));
     assert_eq!(node.client().run("SET k short"), Reply::ok());
     let deployed = service(node, "deploy kv --as carts");
     assert!(deployed.contains("CARTS.GET"), "{deployed}");
@@ -85,12 +85,12 @@ fn deploys_and_removals_fail_no_command_of_other_services() {
     assert!(!service(node, "list").contains("carts"));
     service(node, "deploy kv --as carts");
     assert_eq!(cluster.node(3).client().run("CARTS.DBSIZE"), Reply::Int(0));
-    tellers.iter().for_each(|teller| teller.does(50));
-    settle(&cluster, tellers);
+    load_clients.iter().for_each(|load_client| load_client.await_progress(50));
+    assert_total(&cluster, load_clients);
 }
 
 #[test]
-fn a_node_that_missed_a_purge_brings_no_row_back() {
+fn a_node_that_missed_a_purge_resurrects_no_row() {
     let mut cluster = cluster(3, SMALL);
     service(cluster.node(1), "deploy kv --as carts");
     fill(cluster.node(1), "carts");
@@ -133,7 +133,7 @@ fn a_node_without_vnode_flags_fetches_every_service_and_restarts_alone() {
 }
 
 #[test]
-fn a_restart_keeps_what_the_cluster_has_over_the_flags() {
+fn on_restart_the_clusters_service_list_overrides_the_vnode_flags() {
     let mut cluster = Cluster::apart(1, SMALL);
     service(cluster.node(1), "deploy kv --as carts --set a=b");
     fill(cluster.node(1), "carts");
@@ -199,7 +199,7 @@ fn a_change_of_configuration_reaches_every_node_unless_the_guest_refuses_it() {
 }
 
 #[test]
-fn a_change_of_n_fills_and_trims_replicas_while_every_read_is_right() {
+fn changing_n_fills_and_trims_replicas_while_reads_stay_correct() {
     let cluster = cluster(3, SMALL);
     let node = cluster.node(1);
     service(node, "deploy kv --as carts --n 1");
@@ -270,7 +270,7 @@ fn instances_start_on_demand_and_stop_when_idle() {
 }
 
 #[test]
-fn fewer_replicas_are_refused_while_a_member_is_down() {
+fn lowering_n_is_refused_while_a_member_is_down() {
     let mut cluster = Cluster::of(3, SMALL);
     cluster.kill(3);
     let node = cluster.node(1);

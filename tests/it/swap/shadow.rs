@@ -1,4 +1,5 @@
-//! A version that is tried on live commands: what differs is found, and nobody but the operator notices that it is there.
+//! Shadow runs: a new version runs beside the serving one on live commands. Differences are
+//! reported, and clients are not affected.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -6,18 +7,18 @@ use serde_json::Value;
 use tests::resp::Reply;
 use tests::{Node, eventually, text};
 
-use super::{all_run, cluster, done, guest, rollout, settle, tellers};
+use super::{await_version, cluster, done, guest, rollout, assert_total, load_clients};
 
 const MEMORY: &[&str] = &["--storage", "memory"];
 
-/// What was seen of the version that is tried.
+/// The report of the `clerk` service's shadow run.
 fn report(node: &Node) -> Value {
     node.json("/v1/services/clerk/shadow")
 }
 
-/// What was seen of one command.
+/// The report's row for one command.
 fn row<'a>(report: &'a Value, command: &str) -> &'a Value {
-    let mut rows = report["commands"].as_array().expect("rows").iter();
+    let mut rows = report["commands"].as_array().expect("the JSON field is an array").iter();
     rows.find(|row| row["command"] == command)
         .unwrap_or_else(|| panic!("no {command}: {report}"))
 }
@@ -26,10 +27,10 @@ fn count(row: &Value, of: &str) -> u64 {
     row[of].as_u64().unwrap_or_else(|| panic!("no {of}: {row}"))
 }
 
-/// Tries a make in all partitions of a node until enough was seen, and ends it then. Returns what the command line showed, and the
-/// report.
-fn tried(node: &Node, make: &str, enough: impl Fn(&Value) -> bool) -> (String, Value) {
-    let file = guest(make);
+/// Shadows `variant` on all of a node's partitions until `enough` accepts the report, then stops
+/// the run. Returns the CLI's output and the report.
+fn run_shadow(node: &Node, variant: &str, enough: impl Fn(&Value) -> bool) -> (String, Value) {
+    let file = guest(variant);
     let words = ["guest", "shadow", &file, "--share", "100%", "--for", "1h"];
     let over = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -38,17 +39,18 @@ fn tried(node: &Node, make: &str, enough: impl Fn(&Value) -> bool) -> (String, V
             over.store(true, Ordering::Relaxed);
             text(&output)
         });
-        eventually("enough to be seen", || {
+        eventually("the shadow report to meet the test's condition", || {
             let (status, body) = node.get("/v1/services/clerk/shadow");
-            // One that was tried before is not meant.
-            let report: Value = serde_json::from_str(&body).expect("JSON");
-            assert!(!over.load(Ordering::Relaxed), "it ended early: {report}");
+            // Require the state "running", so that an earlier run's report is not mistaken for this
+            // one's.
+            let report: Value = serde_json::from_str(&body).expect("the text is valid JSON");
+            assert!(!over.load(Ordering::Relaxed), "the shadow run ended early: {report}");
             (status == 200 && report["state"] == "running" && enough(&report)).then_some(())
         });
         node.cli(&["guest", "shadow", "--stop"]);
         let report = report(node);
         assert_eq!(report["state"], "ended");
-        (shown.join().expect("the command line ends"), report)
+        (shown.join().expect("the CLI thread does not panic"), report)
     })
 }
 
@@ -57,11 +59,11 @@ fn compared(report: &Value) -> u64 {
 }
 
 #[test]
-fn one_that_is_equal_shows_no_difference() {
+fn shadow_of_an_equivalent_version_reports_no_difference() {
     let cluster = cluster(1, MEMORY);
-    let tellers = tellers(&cluster, 4);
+    let load_clients = load_clients(&cluster, 4);
     let node = cluster.node(1);
-    let (shown, report) = tried(node, "clerk-two", |report| compared(report) > 500);
+    let (shown, report) = run_shadow(node, "clerk-two", |report| compared(report) > 500);
     assert!(
         shown.contains(" 0 differ (0 replies, 0 effects)"),
         "{shown}"
@@ -75,36 +77,36 @@ fn one_that_is_equal_shows_no_difference() {
     let series = "service=\"clerk\",command=\"ADD\",outcome=\"equal\"";
     let series = format!("vnode_shadow_commands_total{{{series}}}");
     assert!(node.metric(&series).is_some_and(|count| count > 0.0));
-    settle(&cluster, tellers);
+    assert_total(&cluster, load_clients);
 }
 
 #[test]
-fn values_are_compared_as_they_would_be_stored_whatever_schema_a_version_writes() {
+fn shadow_compares_values_as_stored_regardless_of_the_schema_it_writes() {
     let cluster = cluster(1, MEMORY);
-    let tellers = tellers(&cluster, 4);
+    let load_clients = load_clients(&cluster, 4);
     let node = cluster.node(1);
-    let (shown, _) = tried(node, "clerk-migrates", |report| compared(report) > 500);
+    let (shown, _) = run_shadow(node, "clerk-migrates", |report| compared(report) > 500);
     assert!(
         shown.contains(" 0 differ (0 replies, 0 effects)"),
         "{shown}"
     );
-    settle(&cluster, tellers);
+    assert_total(&cluster, load_clients);
 }
 
 #[test]
-fn one_that_answers_wrong_is_found_out_by_command_and_key() {
+fn shadow_reports_wrong_replies_by_command_and_key() {
     let cluster = cluster(1, MEMORY);
-    let tellers = tellers(&cluster, 4);
+    let load_clients = load_clients(&cluster, 4);
     let wrong = |report: &Value| count(&report["total"], "differ") > 5;
-    let (shown, report) = tried(cluster.node(1), "clerk-wrong", wrong);
+    let (shown, report) = run_shadow(cluster.node(1), "clerk-wrong", wrong);
     let balance = row(&report, "BALANCE");
     assert_eq!(balance["replies_differ"], balance["differ"]);
     assert_eq!(balance["effects_differ"], 0);
     assert_eq!(row(&report, "ADD")["differ"], 0, "{report}");
-    let examples = report["examples"].as_array().expect("examples");
+    let examples = report["examples"].as_array().expect("the JSON field is an array");
     assert!((1..=3).contains(&examples.len()), "{examples:?}");
     for example in examples {
-        let key = example["key"].as_str().expect("a key");
+        let key = example["key"].as_str().expect("the JSON field is a string");
         assert!(
             key.ends_with('7') && example["command"] == "BALANCE",
             "{example}"
@@ -118,46 +120,46 @@ fn one_that_answers_wrong_is_found_out_by_command_and_key() {
         assert_eq!(number("shadow"), Some(right + 1), "{example}");
     }
     assert!(shown.contains("differs    BALANCE "), "{shown}");
-    settle(&cluster, tellers);
+    assert_total(&cluster, load_clients);
 }
 
 #[test]
-fn what_one_writes_is_compared_and_never_seen() {
+fn shadow_writes_are_compared_but_never_visible() {
     let cluster = cluster(3, MEMORY);
-    let tellers = tellers(&cluster, 2);
-    let (_, report) = tried(cluster.node(2), "clerk-stray", |report| {
+    let load_clients = load_clients(&cluster, 2);
+    let (_, report) = run_shadow(cluster.node(2), "clerk-stray", |report| {
         compared(report) > 300
     });
     let add = row(&report, "ADD");
     assert_eq!(add["effects_differ"], add["compared"]);
     assert_eq!(add["replies_differ"], 0);
     assert_eq!(row(&report, "BALANCE")["differ"], 0, "{report}");
-    settle(&cluster, tellers);
+    assert_total(&cluster, load_clients);
 }
 
 #[test]
-fn one_that_traps_is_given_up_and_nothing_fails() {
+fn a_shadow_that_traps_is_abandoned_and_fails_no_command() {
     let cluster = cluster(1, MEMORY);
-    let tellers = tellers(&cluster, 4);
+    let load_clients = load_clients(&cluster, 4);
     let given_up = |report: &Value| {
         let vnodes = report["vnodes"].as_array().into_iter().flatten();
         vnodes.filter(|vnode| vnode["state"] == "given up").count() > 3
     };
-    let (shown, report) = tried(cluster.node(1), "clerk-trap-all", given_up);
+    let (shown, report) = run_shadow(cluster.node(1), "clerk-trap-all", given_up);
     assert!(shown.contains("this make fails"), "{shown}");
     assert!(count(&report["total"], "traps") >= 12, "{report}");
     assert_eq!(report["total"]["compared"], 0);
     let vnodes = cluster.node(1).json("/v1/vnodes");
-    for vnode in vnodes["vnodes"].as_array().expect("vnodes") {
-        assert_eq!(vnode["traps"], 0, "its own guest did not trap: {vnode}");
+    for vnode in vnodes["vnodes"].as_array().expect("the JSON field is an array") {
+        assert_eq!(vnode["traps"], 0, "the serving guest must not trap: {vnode}");
     }
-    settle(&cluster, tellers);
+    assert_total(&cluster, load_clients);
 }
 
 #[test]
-fn one_that_never_returns_is_given_up_and_nothing_fails() {
+fn a_shadow_that_never_returns_is_abandoned_and_fails_no_command() {
     let cluster = cluster(1, MEMORY);
-    let tellers = tellers(&cluster, 2);
+    let load_clients = load_clients(&cluster, 2);
     let node = cluster.node(1);
     let over = AtomicBool::new(false);
     let report = std::thread::scope(|scope| {
@@ -169,31 +171,31 @@ fn one_that_never_returns_is_given_up_and_nothing_fails() {
                 }
             }
         });
-        let (_, report) = tried(node, "clerk-loop", |report| {
+        let (_, report) = run_shadow(node, "clerk-loop", |report| {
             let vnodes = report["vnodes"].as_array().into_iter().flatten();
             vnodes.filter(|vnode| vnode["state"] == "given up").count() > 3
         });
         over.store(true, Ordering::Relaxed);
-        asked.join().expect("every answer was right");
+        asked.join().expect("the client got only correct replies");
         report
     });
     assert!(count(&report["total"], "overruns") >= 12, "{report}");
-    settle(&cluster, tellers);
+    assert_total(&cluster, load_clients);
 }
 
 #[test]
-fn one_that_is_slower_is_compared_all_the_same() {
+fn a_slower_shadow_is_still_compared() {
     let cluster = cluster(1, MEMORY);
-    let tellers = tellers(&cluster, 4);
-    let (_, report) = tried(cluster.node(1), "clerk-slower", |report| {
+    let load_clients = load_clients(&cluster, 4);
+    let (_, report) = run_shadow(cluster.node(1), "clerk-slower", |report| {
         compared(report) > 200
     });
     assert_eq!(report["total"]["differ"], 0, "{report}");
-    settle(&cluster, tellers);
+    assert_total(&cluster, load_clients);
 }
 
 #[test]
-fn causal_contexts_are_those_that_the_serving_version_gives() {
+fn a_shadow_returns_the_same_causal_contexts_as_the_serving_version() {
     let cluster = cluster(1, &[]);
     let node = cluster.node(1);
     let path = "/v1/services/kv/shadow";
@@ -224,19 +226,19 @@ fn causal_contexts_are_those_that_the_serving_version_gives() {
                 client.run(&format!("DELETE {key}"));
             }
             let (status, body) = node.get(path);
-            let report: Value = serde_json::from_str(&body).expect("JSON");
+            let report: Value = serde_json::from_str(&body).expect("the text is valid JSON");
             let rows = report["commands"].as_array().into_iter().flatten();
             let seen = rows.filter(|row| count(row, "compared") > 50).count();
             (status == 200 && seen >= 4).then_some(())
         });
         node.cli(&["guest", "shadow", "--stop", "--service", "kv"]);
         assert_eq!(node.json(path)["total"]["differ"], 0, "{}", node.json(path));
-        shown.join().expect("the command line ends");
+        shown.join().expect("the CLI thread does not panic");
     });
 }
 
 #[test]
-fn one_ends_by_itself_and_what_cannot_be_tried_is_refused() {
+fn a_shadow_run_stops_on_time_or_at_a_rollout_and_invalid_runs_are_refused() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     let two = guest("clerk-two");
@@ -249,7 +251,7 @@ fn one_ends_by_itself_and_what_cannot_be_tried_is_refused() {
     node.refuses(&words, &["hostile"]);
     let words = ["guest", "shadow", &two, "--partitions", "64"];
     node.refuses(&words, &["there is no partition"]);
-    // Nobody asks for anything meanwhile.
+    // No client sends commands during this run.
     let words = [
         "guest",
         "shadow",
@@ -266,7 +268,7 @@ fn one_ends_by_itself_and_what_cannot_be_tried_is_refused() {
     std::thread::scope(|scope| {
         let words = ["guest", "shadow", &two, "--for", "1h"];
         let first = scope.spawn(move || node.cli(&words));
-        eventually("the first to run", || {
+        eventually("the first shadow run to start", || {
             (report(node)["state"] == "running").then_some(())
         });
         node.refuses(
@@ -274,7 +276,7 @@ fn one_ends_by_itself_and_what_cannot_be_tried_is_refused() {
             &["version 2.0.0 is tried already"],
         );
         node.must(&["guest", "upgrade", &two, "--soak", "1h"]);
-        first.join().expect("the command line ends");
+        first.join().expect("the CLI thread does not panic");
     });
     assert_eq!(report(node)["why"], "a rollout has begun");
     node.refuses(
@@ -285,25 +287,25 @@ fn one_ends_by_itself_and_what_cannot_be_tried_is_refused() {
 }
 
 #[test]
-fn the_old_version_beside_the_canaries_finds_nothing_wrong_with_an_equal_one() {
+fn canaries_of_an_equivalent_version_match_the_old_version() {
     let cluster = cluster(3, MEMORY);
-    let tellers = tellers(&cluster, 4);
+    let load_clients = load_clients(&cluster, 4);
     let node = cluster.node(1);
     node.must(&["guest", "upgrade", &guest("clerk-two"), "--soak", "1h"]);
     eventually("the canaries to be compared", || {
         let rollout = rollout(node);
         assert_ne!(rollout["state"], "rolled-back", "{rollout}");
-        // More than what three of them are given in a second.
+        // More comparisons than three canaries make in one second.
         (rollout["gate"]["compared"]["compared"].as_u64()? > 200).then_some(())
     });
     assert_eq!(rollout(node)["gate"]["compared"]["differ"], 0);
     node.must(&["guest", "rollback"]);
-    all_run(cluster.nodes(), "1.0.0");
-    settle(&cluster, tellers);
+    await_version(cluster.nodes(), "1.0.0");
+    assert_total(&cluster, load_clients);
 }
 
 #[test]
-fn one_that_is_meant_to_answer_something_else_goes_through() {
+fn a_rollout_with_a_declared_divergence_completes() {
     let cluster = cluster(3, MEMORY);
     let node = cluster.node(1);
     let wrong = guest("clerk-wrong");
@@ -337,12 +339,12 @@ fn one_that_is_meant_to_answer_something_else_goes_through() {
         (rollout["gate"]["compared"]["differ"].as_u64()? > 20).then_some(())
     });
     while rollout(node)["stage"] != "done" {
-        eventually("the nodes to report", || {
+        eventually("all nodes to report the current stage as reached", || {
             (rollout(node)["waits_for"] == serde_json::json!([])).then_some(())
         });
         node.must(&["guest", "advance"]);
     }
     done(node);
-    all_run(cluster.nodes(), "2.0.0");
+    await_version(cluster.nodes(), "2.0.0");
     assert_eq!(client.run("BALANCE k7"), Reply::Int(1));
 }

@@ -1,4 +1,4 @@
-//! Whoever asks about a command hears which version ran it, while some vnodes run one version and some another.
+//! During a rollout, traces and metrics report which guest version ran each command.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,15 +6,15 @@ use serde_json::{Value, json};
 use tests::resp::{Client, Reply};
 use tests::{Cluster, Node, eventually};
 
-use super::{all_run, cluster, guest, rollout};
+use super::{await_version, cluster, guest, rollout};
 
 const MEMORY: &[&str] = &["--storage", "memory"];
 const KEYS: usize = 60;
 
-/// The version that each vnode runs, by its node and its partition.
+/// The guest version that each vnode runs, by node and partition.
 type Running = BTreeMap<(String, i64), String>;
 
-/// Three nodes of which some vnodes run the second version, and stay so.
+/// Starts three nodes and holds a rollout at the canary stage, so that both versions run.
 fn at_the_canaries() -> (Cluster, Running) {
     let cluster = cluster(3, MEMORY);
     let node = cluster.node(1);
@@ -26,7 +26,7 @@ fn at_the_canaries() -> (Cluster, Running) {
         "1h",
         "--expect-divergence=WHO",
     ]);
-    eventually("the canaries", || {
+    eventually("the rollout to reach the canary stage", || {
         let rollout = rollout(node);
         let reached = rollout["stage"] == "canary" && rollout["waits_for"] == json!([]);
         reached.then_some(())
@@ -37,18 +37,18 @@ fn at_the_canaries() -> (Cluster, Running) {
 
 fn vnodes(node: &Node) -> Vec<((String, i64), String)> {
     let view = node.json("/v1/vnodes");
-    let vnodes = view["vnodes"].as_array().expect("vnodes").iter();
+    let vnodes = view["vnodes"].as_array().expect("the JSON field is an array").iter();
     let vnodes = vnodes.filter(|vnode| vnode["service"] == "clerk");
     let of = |vnode: &Value| {
-        let partition = vnode["partition"].as_i64().expect("a partition");
-        let version = vnode["version"].as_str().expect("a version");
+        let partition = vnode["partition"].as_i64().expect("the JSON field is a number");
+        let version = vnode["version"].as_str().expect("the JSON field is a string");
         ((node.name.clone(), partition), version.to_owned())
     };
     vnodes.map(of).collect()
 }
 
-/// Where the items of a trace are from, and the version that stands last in each.
-fn told(items: Vec<Reply>) -> Running {
+/// Maps the node and partition of each trace item to its last field, the guest version.
+fn reported(items: Vec<Reply>) -> Running {
     let of = |item: Reply| {
         let parts = item.items();
         let version = parts.last().expect("a version").text();
@@ -57,17 +57,18 @@ fn told(items: Vec<Reply>) -> Running {
     items.into_iter().map(of).collect()
 }
 
-/// Runs a command with a trace, of which each step has to name the version that its vnode runs: the reply, and the versions.
+/// Runs a traced command, and asserts that each step names the version that its vnode runs. Returns
+/// the reply and the versions.
 fn traced(client: &mut Client, words: &str, running: &Running) -> (Reply, BTreeSet<String>) {
     let mut parts = client.run(&format!("VNODE.TRACE {words}")).items();
-    let told = told(parts.pop().expect("steps").items());
-    check(&told, running, words);
-    (parts.remove(0), told.into_values().collect())
+    let reported = reported(parts.pop().expect("a traced reply has a result and steps").items());
+    check(&reported, running, words);
+    (parts.remove(0), reported.into_values().collect())
 }
 
-fn check(told: &Running, running: &Running, words: &str) {
-    assert!(!told.is_empty(), "{words}");
-    for (vnode, version) in told {
+fn check(reported: &Running, running: &Running, words: &str) {
+    assert!(!reported.is_empty(), "{words}");
+    for (vnode, version) in reported {
         assert_eq!(running.get(vnode), Some(version), "{words} at {vnode:?}");
     }
 }
@@ -85,7 +86,7 @@ fn a_trace_names_the_version_of_each_vnode_at_every_node() {
             seen.insert(versions);
             traced(&mut client, &format!("BALANCE k{n}"), &running);
             traced(&mut client, &format!("EACH k{n}"), &running);
-            // Without others there is the one step, of whoever ran it.
+            // With `R 1` the trace has a single step, for the replica that ran the command.
             let (who, versions) = traced(
                 &mut client,
                 &format!("VNODE.WITH R 1 -- WHO k{n}"),
@@ -96,7 +97,7 @@ fn a_trace_names_the_version_of_each_vnode_at_every_node() {
             let (refused, _) = traced(&mut client, &refused, &running);
             assert!(refused.is_error("ERR"), "{refused:?}");
             let replicas = client.run(&format!("VNODE.REPLICAS k{n} SERVICE clerk"));
-            let replicas = told(replicas.items());
+            let replicas = reported(replicas.items());
             assert_eq!(replicas.len(), 3);
             check(&replicas, &running, "VNODE.REPLICAS");
         }
@@ -105,27 +106,27 @@ fn a_trace_names_the_version_of_each_vnode_at_every_node() {
     }
     assert!(
         seen.contains(&both),
-        "a write went to replicas of both versions: {seen:?}"
+        "no write reached replicas of both versions: {seen:?}"
     );
 }
 
 #[test]
-fn http_and_the_command_line_name_the_version_too() {
+fn http_and_cli_traces_name_the_guest_version() {
     let (cluster, running) = at_the_canaries();
     let node = cluster.node(3);
     for n in 0..KEYS {
         let body = json!({"args": [format!("k{n}"), "1"], "trace": true});
         let path = "/v1/services/clerk/commands/add";
         let (status, body) = node.post(path, &body.to_string());
-        let body: Value = serde_json::from_str(&body).expect("JSON");
+        let body: Value = serde_json::from_str(&body).expect("the text is valid JSON");
         assert_eq!(status, 200, "{body}");
-        let steps = body["replicas"].as_array().expect("replicas").iter();
-        let told = steps.map(|step| {
-            let partition = step["partition"].as_i64().expect("a partition");
-            let text = |name: &str| step[name].as_str().expect("text").to_owned();
+        let steps = body["replicas"].as_array().expect("the JSON field is an array").iter();
+        let reported = steps.map(|step| {
+            let partition = step["partition"].as_i64().expect("the JSON field is a number");
+            let text = |name: &str| step[name].as_str().expect("the JSON field is a string").to_owned();
             ((text("node"), partition), text("version"))
         });
-        check(&told.collect(), &running, "by HTTP");
+        check(&reported.collect(), &running, "by HTTP");
     }
     let shown = node.must(&["call", "--trace", "total"]);
     for words in ["VERSION", "1.0.0", "2.0.0"] {
@@ -133,7 +134,7 @@ fn http_and_the_command_line_name_the_version_too() {
     }
 }
 
-/// What a family says of a command at all nodes, by version.
+/// The number of successful runs of `command` by guest version, summed over all nodes' metrics.
 fn counted(cluster: &Cluster, command: &str) -> BTreeMap<String, f64> {
     let mut counted = BTreeMap::new();
     for node in cluster.nodes() {
@@ -146,14 +147,14 @@ fn counted(cluster: &Cluster, command: &str) -> BTreeMap<String, f64> {
             let (version, _) = rest.split_once('"').expect("a version");
             let (_, count) = line.rsplit_once(' ').expect("a number");
             *counted.entry(version.to_owned()).or_default() +=
-                count.parse::<f64>().expect("a number");
+                count.parse::<f64>().expect("the text is a number");
         }
     }
     counted
 }
 
 #[test]
-fn metrics_count_by_version_and_forget_none_that_may_come_back() {
+fn metrics_count_by_guest_version_and_keep_the_previous_version() {
     let cluster = cluster(3, MEMORY);
     let mut client = cluster.node(2).client();
     let add = |client: &mut Client, count: usize| {
@@ -172,11 +173,11 @@ fn metrics_count_by_version_and_forget_none_that_may_come_back() {
         "--wait",
     ];
     cluster.node(1).must(&words);
-    all_run(cluster.nodes(), "2.0.0");
+    await_version(cluster.nodes(), "2.0.0");
     add(&mut client, 7);
     let both = [("1.0.0".to_owned(), 10.0), ("2.0.0".to_owned(), 7.0)];
     assert_eq!(counted(&cluster, "ADD"), BTreeMap::from(both));
-    // A command that only one of them has.
+    // Only the second version has `DOUBLE`.
     assert_eq!(client.run("DOUBLE k1"), Reply::Int(4));
     let two = BTreeMap::from([("2.0.0".to_owned(), 1.0)]);
     assert_eq!(counted(&cluster, "DOUBLE"), two);

@@ -19,7 +19,7 @@ fn status(node: &Node, path: &str, headers: &str) -> u16 {
 }
 
 #[test]
-fn probes_answer_under_any_host_and_the_rest_under_allowed_ones() {
+fn probes_accept_any_host_header_and_other_routes_only_allowed_ones() {
     let allow = [
         "--http-allow",
         "*.svc,db.example",
@@ -27,7 +27,7 @@ fn probes_answer_under_any_host_and_the_rest_under_allowed_ones() {
         "https://ops.example",
     ];
     let node = Starter::new(&[KV, &allow].concat()).start();
-    eventually("readiness", || (node.get("/readyz").0 == 200).then_some(()));
+    eventually("the node to be ready", || (node.get("/readyz").0 == 200).then_some(()));
     for (path, headers, expected) in [
         ("/healthz", "Host: other.example", 200),
         ("/readyz", "Host: other.example", 200),
@@ -55,7 +55,7 @@ fn probes_answer_under_any_host_and_the_rest_under_allowed_ones() {
 }
 
 #[test]
-fn the_names_in_the_certificate_are_allowed() {
+fn host_names_in_the_certificate_are_allowed() {
     let certificates = Certificates::new(&["--host", "db.example"]);
     let node = certificates.starter(&[]).start();
     for (headers, expected) in [

@@ -12,7 +12,7 @@ use super::{Certificates, KV};
 
 const DAY: f64 = 24.0 * 60.0 * 60.0;
 
-/// For a node that also serves plain HTTP.
+/// The texts of the node's problems with this code. The node must also serve plain HTTP.
 fn problems(node: &Node, code: &str) -> Vec<String> {
     let status = node.json("/v1/status");
     let all = status["problems"].as_array().unwrap().iter();
@@ -22,7 +22,7 @@ fn problems(node: &Node, code: &str) -> Vec<String> {
 }
 
 fn await_problems(node: &Node, code: &str, count: usize) -> Vec<String> {
-    eventually(&format!("{count} problems {code}"), || {
+    eventually(&format!("{count} problems with code {code}"), || {
         Some(problems(node, code)).filter(|found| found.len() == count)
     })
 }
@@ -92,7 +92,7 @@ fn a_bad_file_is_reported_and_the_old_certificate_stays() {
     );
 }
 
-/// A node whose log goes to a file, where a test can wait for a line.
+/// Starts a node that logs to a file, so that a test can wait for a line.
 fn logging_to(log: &std::path::Path, starter: Starter) -> Node {
     starter
         .wrapped(&["sh", "-c", r#"exec "$@" 2>"$0""#, arg(&log)])
@@ -100,7 +100,7 @@ fn logging_to(log: &std::path::Path, starter: Starter) -> Node {
 }
 
 #[test]
-fn sighup_reloads_and_ends_no_node() {
+fn sighup_reloads_certificates_and_never_stops_a_node() {
     let certificates = Certificates::new(&[]);
     for (starter, line) in [
         (certificates.starter(&[]), "certificate reloaded"),
@@ -125,7 +125,8 @@ fn peers_use_the_certificate_of_a_swapped_secret() {
         Certificates::new(&[]),
         Certificates::new(&["--valid-for", "90d"]),
     );
-    // As the kubelet mounts a secret: links through one link, which it replaces.
+    // Mount the secret as the kubelet does: each file links through `..data`, a symlink that is
+    // replaced atomically.
     let mount = tempfile::tempdir().unwrap();
     let path = |name: &str| mount.path().join(name);
     let link = |target: &str, name: &str| std::os::unix::fs::symlink(target, path(name)).unwrap();
@@ -145,7 +146,7 @@ fn peers_use_the_certificate_of_a_swapped_secret() {
 
     link(new.dir(), "..next");
     fs::rename(path("..next"), path("..data")).unwrap();
-    eventually("the reload", || {
+    eventually("the node to load the new certificate", || {
         (days_left(&first, "peer") == 90.0).then_some(())
     });
     second.must(&join);

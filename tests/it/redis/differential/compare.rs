@@ -3,7 +3,7 @@
 use super::generator::{KEYS, Words};
 use super::wire::Value;
 
-/// Deadlines that were computed from two clocks differ by less than this, in seconds.
+/// The allowed difference between the two servers' expiry times, in seconds.
 const CLOCK_TOLERANCE: f64 = 600.0;
 
 /// Runs a command on one server.
@@ -70,8 +70,9 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// Has Redis remove the members that we popped. Its reply is that of SRANDMEMBER, which has as
-    /// many members, or that of SREM if it lacks one of ours.
+    /// Runs `SPOP` on the guest and removes the same members from Redis. The replies agree if Redis
+    /// had all those members and `SRANDMEMBER` returns as many. Otherwise the reply of `SREM` is
+    /// reported as the difference.
     fn spop(&mut self, words: &[Vec<u8>]) -> (Value, Value) {
         let ours = (self.ours)(words);
         let popped: Words = ours
@@ -130,7 +131,8 @@ fn agree(name: &str, ours: &Value, redis: &Value) -> bool {
         }
         "TTL" | "EXPIRETIME" => alike(ours, redis, &|_, a, b| is_near(a, b, tolerance)),
         "PTTL" | "PEXPIRETIME" => alike(ours, redis, &|_, a, b| is_near(a, b, 1000.0 * tolerance)),
-        // Redis prints 17 digits, and we print the shortest form of the same number.
+        // Compare numerically: Redis prints 17 digits, and the guest the shortest form of the same
+        // number.
         _ if has_doubles => alike(ours, redis, &|_, a, b| {
             number(a).is_some() && number(a) == number(b)
         }),
@@ -138,10 +140,11 @@ fn agree(name: &str, ours: &Value, redis: &Value) -> bool {
     }
 }
 
-/// Whether two scalars of one type may differ in this way.
+/// Decides whether a difference between two scalars of the same type is acceptable.
 type Excuse<'a> = &'a dyn Fn(u8, &[u8], &[u8]) -> bool;
 
-/// Whether two replies have the same structure, and scalars that are equal or excused.
+/// Whether two replies have the same structure, with scalars that are equal or accepted by
+/// `excuse`.
 fn alike(ours: &Value, redis: &Value, excuse: Excuse) -> bool {
     match (ours, redis) {
         (Value::Scalar(kind, a), Value::Scalar(other, b)) => {

@@ -1,4 +1,4 @@
-//! Random commands, decided by a seed.
+//! Seeded random generation of Redis commands.
 
 use tests::dice::Dice;
 
@@ -20,7 +20,7 @@ pub(super) const KEYS: [&[u8]; 10] = [
     b"zset",
 ];
 
-/// The words that garble a command. None is a short time to live.
+/// Arguments used to corrupt a command. None of them is valid as a short TTL.
 const JUNK: &str = "x||0|-1|1.5|01|+1|nan|inf|(|NX|COUNT|LIMIT|WITHSCORES|9223372036854775807|\
                     -9223372036854775807|9223372036854775808";
 
@@ -38,7 +38,7 @@ impl Generator {
         }
     }
 
-    /// The next few commands. No transaction is left open after them.
+    /// Generates the next few commands, leaving no transaction open.
     pub(super) fn step(&mut self) -> Vec<Words> {
         match self.dice.index(1000) {
             0 => vec![self.command(&["FLUSHALL|FLUSHDB [SYNC]"])],
@@ -73,7 +73,7 @@ impl Generator {
         if self.dice.percent(30) {
             commands.push(vec![b"DEL".to_vec(), start[1].clone()]);
         }
-        // A request has at most 1024 words.
+        // A request has at most 1024 arguments.
         let (requests, items) = [(1, 30), (1, 300), (4, 500)][self.dice.index(3)];
         for _ in 0..requests {
             let items = (0..items).flat_map(|_| self.expand(item));
@@ -91,7 +91,7 @@ impl Generator {
         words
     }
 
-    /// Removes, replaces or inserts a word after the first argument.
+    /// Removes, replaces or inserts an argument after the first one.
     fn garble(&mut self, words: &mut Words) {
         let at = (2 + self.dice.index(words.len() - 1)).min(words.len());
         let removed = at..(at + self.dice.index(2)).min(words.len());
@@ -145,7 +145,8 @@ impl Generator {
             "$timeout" => return self.word("0.001|0.001|0.002|-1|x"),
             "$far" => (number % 3000).cast_signed().wrapping_sub(1500).to_string(),
             "$decimal" => format!("{}.{}", number % 1000, number % 99_991),
-            // Times are far from now and from each other, so the clocks never decide a reply.
+            // Times are far from now and from each other, so no reply depends on the servers'
+            // clocks.
             "$ttl" => (100_000_000 + number % 1_000_000_000_000).to_string(),
             "$unix" => (10_000_000_000 + number % 4).to_string(),
             "$unixms" => (10_000_000_000_000 + number % 4 * 500).to_string(),
@@ -158,7 +159,7 @@ impl Generator {
         text.into_bytes()
     }
 
-    /// Mostly one of the two keys of a type, and sometimes any key.
+    /// Usually picks one of the two keys of type `kind`, and occasionally any key.
     fn key(&mut self, kind: usize) -> Vec<u8> {
         match self.dice.percent(4) {
             true => self.word("$key"),

@@ -2,7 +2,7 @@
 //!
 //! `a|b` is one of the words, `[a b]` is optional, and `{a b}` is repeated one to three times.
 //! `$name` is a random word of that kind; see `Generator::word`. A template that starts with `!` is
-//! never garbled, because that could block for ever or ask for something that Redis leaves open.
+//! never garbled, because the result could block forever or be undefined in Redis.
 
 /// Commands that may also be queued in a transaction.
 pub(super) const KEYED: &[&str] = &[
@@ -105,19 +105,20 @@ pub(super) const KEYED: &[&str] = &[
 pub(super) const UNQUEUED: &[&str] = &[
     "KEYS $pattern",
     "DBSIZE",
-    // The host refuses a key without a value when MSET is queued, and Redis when it runs.
+    // The host refuses a key without a value when MSET is queued, but Redis only when it runs.
     "MSET {$string $value}",
     "!SCAN 0 [MATCH $pattern] [COUNT $count] [TYPE string|HASH|list|set|zset|x]",
     "!HSCAN $hash 0|0|0|x [MATCH $pattern] [COUNT 100|1000|0|x]",
     "!SSCAN $set 0 [MATCH $pattern] [COUNT 100|1000] [TYPE|MATCH]",
     "!ZSCAN $zset 0 [MATCH $pattern] [COUNT 100|1000]",
     "!SPOP $set [$count|-1]",
-    // In a transaction, Redis answers these with another kind of nil than after a timeout.
+    // Inside a transaction, Redis answers these commands with a different nil type than after a
+    // timeout.
     "!BLMOVE $list $list LEFT|RIGHT LEFT|RIGHT|x $timeout",
     "!BRPOPLPUSH $list $list $timeout",
 ];
 
-/// The commands that build large collections: the key, and what is repeated after it.
+/// Commands that add or remove many members: the name, the key and the repeated arguments.
 pub(super) const BULK: &[(&str, &str, &str)] = &[
     ("HSET", "$hash", "$many $value"),
     ("LPUSH", "$list", "$many"),

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 
 use tests::resp::encode;
 
-/// A reply, each with the byte that gives its type.
+/// A reply. Each variant carries its RESP type byte.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Value {
     Nil(u8),
@@ -73,7 +73,8 @@ impl Connection {
                 let items = if kind == b'%' { 2 * length() } else { length() };
                 Value::Aggregate(kind, (0..items).map(|_| self.read()).collect())
             }
-            // The host trims error messages, which shows when one quotes an empty word.
+            // The host trims error messages, which makes a difference when a message ends with an
+            // empty argument.
             (b'-', _) => Value::Scalar(kind, rest.trim_ascii_end().to_vec()),
             _ => Value::Scalar(kind, rest.to_vec()),
         }
